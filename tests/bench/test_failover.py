@@ -35,7 +35,7 @@ def replaced_processes(side: ClusterSide, row: Row) -> int:
 
 
 @pytest.mark.parametrize("row", failover_rows(), ids=lambda row: row.name)
-def test_a_partition_goes_on_and_the_node_comes_back(side: ClusterSide, row: Row) -> None:
+def test_a_failover_run_replaces_a_killed_process_and_not_a_frozen_one(side: ClusterSide, row: Row) -> None:
     assert replaced_processes(side, row) == (0 if "frozen" in row.name else 1)
 
 

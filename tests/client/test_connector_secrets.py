@@ -64,7 +64,7 @@ def test_secret_settings_are_hidden_unless_they_are_references(name: str) -> Non
         ("query", "SELECT * FROM sessions WHERE token = 'a'"),
     ],
 )
-def test_what_is_not_secret_stays(name: str, value: str) -> None:
+def test_values_that_are_not_secret_stay_visible(name: str, value: str) -> None:
     assert hide_value(name, value) == value
 
 

@@ -22,7 +22,7 @@ Transcripts = dict[str, tuple[Told, Told]]
 
 
 @pytest.mark.parametrize("name", sorted(SCENARIOS))
-def test_both_answer_the_same(name: str, transcripts: Transcripts) -> None:
+def test_moldau_responds_like_kafka_apart_from_listed_deviations(name: str, transcripts: Transcripts) -> None:
     kafka, moldau = transcripts[name]
     assert not kafka.failure, f"on Apache Kafka:\n{kafka.failure}\n{json.dumps(kafka.transcript, indent=1)}"
     assert not moldau.failure, f"on Moldau:\n{moldau.failure}\n{json.dumps(moldau.transcript, indent=1)}"

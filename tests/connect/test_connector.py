@@ -25,7 +25,7 @@ def test_making_one_opens_nothing(tmp_path: Path) -> None:
     Lines("c", {"file": str(tmp_path / "none"), "topic": "t"}).stop()
 
 
-def test_a_sink_has_what_it_wrote(tmp_path: Path) -> None:
+def test_by_default_a_sink_has_no_stored_offsets_and_flushes_everything(tmp_path: Path) -> None:
     sink = JsonLines("c", {"file": str(tmp_path / "a")})
     place = TopicPartition("t", 0)
     assert sink.open([place]) == {}
@@ -33,7 +33,7 @@ def test_a_sink_has_what_it_wrote(tmp_path: Path) -> None:
     sink.close([place])
 
 
-def test_a_put_in_two_steps_is_a_put(tmp_path: Path) -> None:
+def test_by_default_begin_put_writes_at_once(tmp_path: Path) -> None:
     sink = JsonLines("c", {"file": str(tmp_path / "a")})
     sink.start()
     finish = sink.begin_put([SinkRecord("t", 0, 0, None, "x")])

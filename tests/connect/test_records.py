@@ -15,7 +15,7 @@ def test_positions_are_found_by_their_partition() -> None:
     assert len(positions) == 2
 
 
-def test_records_of_one_key_are_records() -> None:
+def test_same_key_records_behave_as_a_sequence_of_records() -> None:
     records = SameKeyRecords("t", "k", ["a", "b", "c"])
     assert list(records) == [SourceRecord("t", value, "k") for value in "abc"]
     assert (len(records), list(records[1:])) == (3, list(records)[1:])
@@ -35,7 +35,7 @@ def test_none_forgets_a_partition() -> None:
     assert list(positions) == []
 
 
-def test_texts_in_utf8_are_texts() -> None:
+def test_utf8_texts_behave_as_a_sequence_of_strings() -> None:
     texts = Texts(["ä".encode(), b"b", b"c"])
     assert list(texts) == ["ä", "b", "c"]
     assert (texts[0], list(texts[1:]), len(texts)) == ("ä", ["b", "c"], 3)

@@ -68,7 +68,7 @@ def test_a_secret_does_not_show() -> None:
         ("xyz", "1", "Full has no such setting"),
     ],
 )
-def test_what_cannot_be_is_refused_by_name(name: str, value: str, why: str) -> None:
+def test_an_invalid_setting_is_rejected_by_name(name: str, value: str, why: str) -> None:
     assert problems(**{name: value}) == {name.replace("_", "."): why}
 
 

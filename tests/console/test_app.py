@@ -104,7 +104,7 @@ def log_in(web: Web, user: str, password: str, then: str = "") -> str:
     return f"{answer.status_code} {answer.url.path} {answer.text}"
 
 
-def test_who_wants_in_logs_in_as_the_clusters_user(closed: InProcessBroker) -> None:
+def test_a_visitor_must_log_in_as_a_user_of_the_cluster(closed: InProcessBroker) -> None:
     given = Connection.build(f"127.0.0.1:{closed.port}", "", "", {"sasl.username": "alice", "sasl.password": "secret"})
     with Web({"here": given}) as web:
         asked = web.get("/topics?q=x")
@@ -139,7 +139,7 @@ def test_a_login_that_the_broker_revokes_ends_the_session(closed: InProcessBroke
         assert login.ended.is_set()
 
 
-def test_who_may_see_little_is_offered_little(closed: InProcessBroker) -> None:
+def test_pages_offer_only_what_the_user_is_allowed_to_do(closed: InProcessBroker) -> None:
     with Web({"here": f"127.0.0.1:{closed.port}"}) as web:
         log_in(web, "alice", "secret")
         web.post("/topics", {"name": "hers"})

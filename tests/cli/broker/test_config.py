@@ -46,7 +46,7 @@ def test_show_says_where_each_setting_comes_from(
     assert shown["log.retention.ms"] == (None, "default")
 
 
-def test_without_anything_the_data_lives_where_serve_puts_it(capsys: pytest.CaptureFixture[str]) -> None:
+def test_show_lists_the_default_log_directory_without_any_settings(capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["config", "show", "--no-environment", "--output", "json"]) == Exit.OK
     (row,) = json.loads(capsys.readouterr().out)
     assert (row["key"], row["source"]) == ("log.dirs", "default")

@@ -13,7 +13,7 @@ from moldau.cli.main import run
 from moldau.core.server.process import runner as server
 
 
-def test_without_anything_it_listens_everywhere() -> None:
+def test_the_container_listens_on_all_interfaces_by_default() -> None:
     assert container.defaults({}) == {
         "listeners": "PLAINTEXT://0.0.0.0:9092",
         "moldau.metrics.listener": "0.0.0.0:9644",

@@ -70,7 +70,9 @@ def test_listeners_may_be_several_and_named(started: list[Mapping[str, str]]) ->
     assert started[1]["listeners"] == "PLAINTEXT://127.0.0.1:30600", "a port alone is one of this machine"
 
 
-def test_what_is_passed_over_is_said(started: list[Mapping[str, str]], capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_setting_without_an_effect_causes_a_warning(
+    started: list[Mapping[str, str]], capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(["serve", "-X", "background.threads=3"]) == Exit.OK
     assert capsys.readouterr().err.startswith("warning: -X background.threads: background.threads is a Kafka setting")
 
@@ -103,7 +105,7 @@ def test_wrong_settings_stop_it(
     assert started == []
 
 
-def test_what_the_broker_refuses_is_one_line(
+def test_a_failed_start_is_reported_in_one_line(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def refuse(settings: Mapping[str, str]) -> int:

@@ -76,7 +76,9 @@ def test_settings_are_printed_or_saved(rig: Rig, tmp_path: Path, capsys: pytest.
     assert run(["cluster", "join", "--id", "2147483648"]) == Exit.USAGE
 
 
-def test_one_that_runs_gives_everything_away_and_is_to_be_stopped(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_running_node_is_emptied_and_the_user_is_told_to_stop_it(
+    rig: Rig, capsys: pytest.CaptureFixture[str]
+) -> None:
     rig.hold(2)
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.OK
     assert rig.asked == [("move", {("t", 0): (1,)}), ("take vote", 2, "dir-2")]
@@ -101,7 +103,7 @@ def test_the_active_controller_is_to_be_stopped_once_it_has_found_the_next(
     assert answers == [found]
 
 
-def test_one_that_is_gone_is_forgotten(rig: Rig) -> None:
+def test_a_stopped_node_is_emptied_and_unregistered(rig: Rig) -> None:
     rig.hold(1, 3)
     assert run(["cluster", "leave", "3", "--yes"]) == Exit.OK
     assert rig.asked == [("move", {("t", 0): (1, 2)}), ("take vote", 3, "dir-3"), ("forget", 3)]
@@ -122,7 +124,7 @@ def test_a_second_call_waits_for_the_moves_of_the_first(rig: Rig, monkeypatch: p
     assert rig.asked == [("take vote", 3, "dir-3"), ("forget", 3)]
 
 
-def test_what_does_not_move_is_not_waited_for(
+def test_a_partition_that_is_not_being_moved_fails_the_wait(
     rig: Rig, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     rig.hold(2)

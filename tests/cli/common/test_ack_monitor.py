@@ -53,7 +53,7 @@ def test_the_cause_is_looked_for_while_nothing_is_acknowledged(clock: Clock) -> 
     assert seen == [0, 1, 1, 2, 2, 2, 3, 3]
 
 
-def test_who_can_only_wait_does_so_for_the_timeout(clock: Clock) -> None:
+def test_a_producer_that_only_waits_fails_after_the_timeout(clock: Clock) -> None:
     acknowledgements = AckMonitor(Looks(), timeout_s=10, now_s=clock)
     for _ in range(4):
         clock.now_s += 5

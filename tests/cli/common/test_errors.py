@@ -115,7 +115,7 @@ def test_each_cause_has_its_own_way_out(error: Exception, code: Exit, hint: str)
         (ValueError("bug"), False),
     ],
 )
-def test_what_says_nothing_of_the_cause_is_looked_into(error: Exception, unclear: bool) -> None:
+def test_only_errors_without_a_clear_cause_need_a_diagnosis(error: Exception, unclear: bool) -> None:
     assert needs_diagnosis(error) is unclear
 
 

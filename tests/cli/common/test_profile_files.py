@@ -20,7 +20,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_what_is_written_is_read_back(home: Path) -> None:
+def test_profiles_round_trip_through_a_private_file(home: Path) -> None:
     prod = Profile("a:1,b:1", "/x.properties", {"sasl.password": 'p"\\'})
     held = Profiles("prod", {"prod": prod, "dev": Profile("c:1")})
     path = profile_files.user_file()

@@ -18,7 +18,7 @@ from moldau.cli.common.signals import ShutdownGuard, check_pipe_open, deferred_i
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
-def test_they_interrupt_inside_and_not_outside(number: signal.Signals) -> None:
+def test_sigterm_and_sighup_interrupt_only_inside_the_block(number: signal.Signals) -> None:
     before = signal.signal(number, signal.SIG_DFL)  # it may be ignored where the tests run under nohup
     try:
         with pytest.raises(KeyboardInterrupt), interrupted_by_signals():

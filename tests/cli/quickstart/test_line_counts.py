@@ -33,7 +33,7 @@ def test_lines_are_counted_by_source_severity_and_minute() -> None:
     assert (state.counted, state.caught_up, state.repeated) == (3, 0, 0)
 
 
-def test_what_earlier_runs_left_is_told_apart() -> None:
+def test_lines_of_earlier_runs_are_counted_as_catching_up() -> None:
     state = LineCounts(nexts={0: 2})
     state.begin_run({0: 5, 1: 1})
     assert state.backlog() == 4

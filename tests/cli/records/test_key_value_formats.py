@@ -50,7 +50,9 @@ def held(monkeypatch: pytest.MonkeyPatch) -> FakeConnection:
     return connection
 
 
-def test_what_fits_is_json_and_the_rest_stays(client: RegistryClient, capsys: pytest.CaptureFixture[str]) -> None:
+def test_records_with_a_schema_are_decoded_and_others_left_unchanged(
+    client: RegistryClient, capsys: pytest.CaptureFixture[str]
+) -> None:
     client.register("orders-value", ORDER)
     client.register("orders-key", '"string"')
     decode = OutputDecoder(None, None, lambda: client, detect=True)

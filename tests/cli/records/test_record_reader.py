@@ -44,20 +44,20 @@ def test_exit_ends_at_the_ends_it_found() -> None:
     assert sorted(read(connection)) == [b"0-0", b"0-1", b"0-2", b"2-0", b"2-1"]  # type: ignore[type-var]
 
 
-def test_what_is_not_kept_is_not_counted() -> None:
+def test_filtered_records_do_not_count_towards_the_limit() -> None:
     held = topic(6)
     kept = {"keep": lambda message: message.value() in (b"0-2", b"0-4", b"0-5")}
     assert read(fake_connection(held), **kept) == [b"0-2", b"0-4", b"0-5"]
     assert read(fake_connection(held), count=2, **kept) == [b"0-2", b"0-4"]
 
 
-def test_what_is_not_kept_is_committed_all_the_same() -> None:
+def test_filtered_records_are_still_committed() -> None:
     connection = fake_connection(topic(3))
     assert read(connection, group="g", keep=lambda _: False) == []
     assert {(at.partition, at.offset) for at in connection.consumers[0].stored} == {(0, 3)}
 
 
-def test_nothing_there_is_over_at_once() -> None:
+def test_an_empty_topic_ends_the_read_at_once() -> None:
     assert read(fake_connection(topic(0, 0))) == []
 
 
@@ -106,7 +106,7 @@ def test_a_group_has_read_the_markers_behind_the_last_record_too() -> None:
     assert stored == {0: 3, 1: 1}
 
 
-def test_what_came_after_the_end_is_neither_shown_nor_committed() -> None:
+def test_records_after_the_end_are_neither_shown_nor_committed() -> None:
     held = topic(2)
     late = iter([b"late", b"later"])
 
@@ -144,7 +144,7 @@ def test_partitions_that_went_while_a_batch_was_written_are_their_next_owners() 
 
 
 @pytest.mark.parametrize("code", [KafkaError.GROUP_AUTHORIZATION_FAILED, KafkaError.COORDINATOR_NOT_AVAILABLE])
-def test_who_reads_without_a_group_needs_no_coordinator(code: int) -> None:
+def test_a_reader_without_a_group_ignores_coordinator_errors(code: int) -> None:
     held = topic(1)
     held.partitions[0].append(FakeMessage(None, topic=None, partition=-1, offset=-1, error=KafkaError(code)))
     held.add(0, b"last")

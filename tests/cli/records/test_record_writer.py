@@ -32,15 +32,15 @@ def written(lines: list[bytes], **shape: Any) -> list[tuple[bytes | None, bytes 
     return [(key, value, partition, headers) for _, key, value, partition, headers in made.producers[0].produced]
 
 
-def test_lines() -> None:
+def test_each_line_becomes_a_record_without_a_key() -> None:
     assert written([b"a", b"", b"c"]) == [(None, b"a", -1, None), (None, b"", -1, None), (None, b"c", -1, None)]
 
 
-def test_key_headers_and_partition_of_every_record() -> None:
+def test_every_record_gets_the_given_key_headers_and_partition() -> None:
     assert written([b"a"], key="k", headers=(("h", "v"),), partition=1) == [(b"k", b"a", 1, [("h", "v")])]
 
 
-def test_key_separator_and_tombstones() -> None:
+def test_the_separator_splits_off_the_key_and_an_empty_value_may_be_a_tombstone() -> None:
     assert written([b"k:v:w", b"k:"], key_separator=":") == [(b"k", b"v:w", -1, None), (b"k", b"", -1, None)]
     assert written([b"k:"], key_separator=":", tombstones=True) == [(b"k", None, -1, None)]
 
@@ -100,7 +100,7 @@ def test_an_empty_separator_is_refused() -> None:
         written([b"k:v"], key_separator="")
 
 
-def test_what_consume_writes_as_json_is_read_again() -> None:
+def test_the_json_output_of_consume_is_accepted_as_input() -> None:
     lines = [
         {
             "topic": "t",
@@ -131,7 +131,7 @@ def test_what_consume_writes_as_json_is_read_again() -> None:
         b"[" * 100_000,
     ],
 )
-def test_what_is_no_record_is_named(line: bytes) -> None:
+def test_a_line_that_is_not_a_record_is_named(line: bytes) -> None:
     with pytest.raises(CliError, match="line 1 is not a record"):
         written([line], form="ndjson")
 
@@ -185,7 +185,7 @@ def _interrupt() -> None:
     raise KeyboardInterrupt
 
 
-def test_what_keeps_the_cluster_from_taking_records_is_raised(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_lasting_cluster_problem_is_raised(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connectivity, "find_lasting_cause", lambda _connection: LogDirUnwritable("the disk is full"))
     made = connection()
     writer = CliProducer(made, "topic", ProduceOptions())
@@ -205,7 +205,7 @@ def test_a_refused_record_is_an_error() -> None:
         writer.flush()
 
 
-def test_what_is_left_behind_is_said(capsys: pytest.CaptureFixture[str]) -> None:
+def test_unacknowledged_records_are_reported_after_an_error(capsys: pytest.CaptureFixture[str]) -> None:
     made = connection()
     writer = CliProducer(made, "topic", ProduceOptions())
     writer.flush_after_error(1.0)
@@ -222,7 +222,7 @@ def test_topics_and_partitions_are_checked_first() -> None:
         CliProducer(connection(writable=False), "topic", ProduceOptions())
 
 
-def test_settings_of_the_producer() -> None:
+def test_options_become_producer_settings() -> None:
     made = connection()
     CliProducer(made, "topic", ProduceOptions(acks="1", compression="zstd"))
     settings = made.producers[0].settings

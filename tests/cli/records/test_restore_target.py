@@ -79,7 +79,9 @@ def test_a_missing_topic_comes_back_with_its_records_partitions_and_settings(
     assert moldau.out.count("partitions = 5") == moldau.out.count("compact") == 2
 
 
-def test_what_the_target_cannot_keep_is_reported(moldau: Commands, restore: Callable[..., str]) -> None:
+def test_partition_and_retention_differences_of_the_target_are_reported(
+    moldau: Commands, restore: Callable[..., str]
+) -> None:
     moldau("topic create small -p 2")
     warnings = restore("small")
     assert "has 2 partitions, and the backed-up one had 5" in warnings

@@ -45,7 +45,7 @@ def test_it_is_found_in_the_current_directory() -> None:
         ("found_here:name", "found_here:name is of type str, not int"),
     ],
 )
-def test_what_is_wrong_is_said(name: str, message: str) -> None:
+def test_a_bad_object_name_is_rejected_with_a_reason(name: str, message: str) -> None:
     with pytest.raises(CliError) as refused:
         find_object(name, int)
     assert message in refused.value.message

@@ -34,7 +34,7 @@ def test_entries_come_and_go(connection: Connection) -> None:
     assert acls.acls(connection) == [ENTRY]
 
 
-def test_a_refusal_is_raised(connection: Connection) -> None:
+def test_a_rejected_acl_raises_its_error(connection: Connection) -> None:
     with pytest.raises(KafkaError) as refused:
         acls.create_acls(connection, [ENTRY._replace(principal="a")])
     assert refused.value.code is ErrorCode.INVALID_REQUEST

@@ -53,7 +53,7 @@ def test_altering_quotas_sets_values_and_removes_those_that_are_none(monkeypatch
     ]
 
 
-def test_a_refusal_is_raised(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_rejected_quota_raises_its_error(monkeypatch: pytest.MonkeyPatch) -> None:
     answering(monkeypatch, AlterClientQuotasResponse(entries=[AlterResponseEntryData(42, "no", [])]))
     with pytest.raises(KafkaError, match="no"):
         quotas.alter_quotas(NOWHERE, {"user": "a"}, {"nope": 5.0})

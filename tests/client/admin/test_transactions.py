@@ -57,7 +57,7 @@ def test_a_producer_is_fenced(wire: Wire, connection: Connection) -> None:
     assert me.describe().transaction_state == "Empty"
 
 
-def test_what_hangs_is_found_and_ended(wire: Wire, connection: Connection) -> None:
+def test_a_hanging_transaction_is_found_and_aborted(wire: Wire, connection: Connection) -> None:
     topic, known, lost = new_topic(wire, 2), Producer(wire.call, new_name()), Producer(wire.call, new_name())
     known.begin()
     known.add(topic.name, 1)

@@ -42,7 +42,7 @@ def test_markers_and_aborted_records_are_not_counted(brokers: BrokerPool, topic:
     assert counted(brokers, topic) == (9, False)
 
 
-def test_what_is_beyond_the_limit_makes_a_count_an_upper_bound(
+def test_a_count_beyond_the_byte_limit_is_an_upper_bound(
     brokers: BrokerPool, topic: TransactionalTopic, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for _ in range(3):

@@ -61,7 +61,7 @@ def test_yaml_anchors_and_merges_are_resolved() -> None:
         ("a.json", '{"a":' * 60 + "1" + "}" * 60, "nested deeper"),
     ],
 )
-def test_what_is_broken_is_named(name: str, text: str, problem: str) -> None:
+def test_a_malformed_document_is_rejected_with_its_place(name: str, text: str, problem: str) -> None:
     with pytest.raises(MoldauError, match=problem):
         read(name, text)
 

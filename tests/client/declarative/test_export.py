@@ -40,5 +40,5 @@ def test_it_reads_back_as_the_same_and_holds_no_passwords(form: str) -> None:
 
 
 @pytest.mark.parametrize("form", FORMATS)
-def test_nothing_is_a_file_too(form: str) -> None:
+def test_an_empty_export_is_a_valid_file(form: str) -> None:
     assert list(documents(f"a.{form}", render({}, form).encode())) == []

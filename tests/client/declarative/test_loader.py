@@ -26,7 +26,7 @@ def test_standard_input_has_any_format(monkeypatch: pytest.MonkeyPatch, text: st
     assert list(read(["-"]).items) == [ItemKey("topic", "a")]
 
 
-def test_what_is_no_file_of_ours_is_said(tmp_path: Path) -> None:
+def test_files_of_unknown_types_are_rejected(tmp_path: Path) -> None:
     with pytest.raises(InvalidDeclaration, match="has no file that ends"):
         read([str(tmp_path)])
     (tmp_path / "a.txt").write_text("")

@@ -55,7 +55,7 @@ def test_every_kind_of_declaration_becomes_an_item() -> None:
         ({"quotas": [{"user": "a", "producer_byte_rate": "much"}]}, "not a non-negative number"),
     ],
 )
-def test_what_cannot_be_is_named(document: dict[str, Any], problem: str) -> None:
+def test_an_invalid_declaration_is_rejected_with_a_reason(document: dict[str, Any], problem: str) -> None:
     with pytest.raises(InvalidDeclaration, match=problem):
         items(**document)
 

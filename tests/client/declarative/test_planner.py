@@ -18,7 +18,7 @@ def said(
     return [f"{change.sign} {change.text}" for change in found.changes] + found.problems + found.skipped
 
 
-def test_what_is_there_is_left_alone() -> None:
+def test_a_matching_cluster_needs_no_change() -> None:
     same: dict[ItemKey, ItemValue] = {ORDERS: TopicSize(3, 1), RETENTION: "1000", ALICE: PasswordSource(made="x")}
     assert said(same, same) == []
     assert said({ORDERS: TopicSize()}, {ORDERS: TopicSize(3, 1), RETENTION: "1000"}) == []
@@ -45,7 +45,7 @@ def test_the_plan_describes_additions_and_changes() -> None:
     ]
 
 
-def test_what_cannot_be_names_the_next_step() -> None:
+def test_an_impossible_change_names_the_next_step() -> None:
     fewer, moved = said({ORDERS: TopicSize(2)}, {ORDERS: TopicSize(3, 1)}), {ORDERS: TopicSize(3, 3)}
     assert fewer[0].startswith(
         "topic orders has 3 partitions, but 2 are declared: partitions cannot be removed. Write 3"

@@ -124,7 +124,7 @@ def test_connectors_in_a_list_are_read_and_other_resources_skipped() -> None:
         ("KafkaUser", "{authorization: {acls: [{resource: {type: topic}}]}}", "operations are missing"),
     ],
 )
-def test_what_cannot_be_is_named(kind: str, spec: str, problem: Any) -> None:
+def test_an_invalid_resource_is_rejected_with_a_reason(kind: str, spec: str, problem: Any) -> None:
     with pytest.raises(InvalidDeclaration, match=problem):
         wanted(resource(kind, spec))
     with pytest.raises(InvalidDeclaration, match=r"no metadata\.name"):

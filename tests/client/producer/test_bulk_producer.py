@@ -55,7 +55,7 @@ def read(connection: Connection, topic: str) -> dict[int, list[tuple[bytes | Non
         return found
 
 
-def test_what_is_committed_is_there_once_and_in_order(
+def test_committed_records_are_stored_once_and_in_order(
     shared_connection: Connection, topic: str, producer: BulkProducer
 ) -> None:
     expected: dict[int, list[tuple[bytes | None, bytes | None]]] = {0: [], 1: [], 2: []}
@@ -83,7 +83,7 @@ def test_large_and_many_records_are_cut_into_batches(
     assert read(shared_connection, topic)[partition_of(b"k", 3)] == [(b"k", value) for value in values]
 
 
-def test_what_is_not_committed_is_aborted(shared_connection: Connection, topic: str) -> None:
+def test_uncommitted_records_are_aborted(shared_connection: Connection, topic: str) -> None:
     for lost in (b"closed", b"left open"):
         one = BulkProducer(shared_connection, topic, 60_000)
         one.open()

@@ -16,7 +16,7 @@ def test_a_call_that_ends_in_time_passes_through() -> None:
     assert done == [1]
 
 
-def test_what_a_call_raises_reaches_its_caller() -> None:
+def test_an_exception_of_the_call_reaches_its_caller() -> None:
     with pytest.raises(ZeroDivisionError):
         call_within(60.0, "divide", lambda: 1 // 0)
 

@@ -37,7 +37,7 @@ def test_named_files_come_first(folder: Path) -> None:
     assert found(folder, ["b.log"], patterns=["*.log"])[0] == ["b.log", "a.log", "b.log"]
 
 
-def test_what_is_not_read_is_said(folder: Path) -> None:
+def test_skipped_paths_are_reported_with_a_reason(folder: Path) -> None:
     paths, left_out = found(folder, ["none", "web"], patterns=["*.log"])
     assert paths == ["a.log", "b.log"]
     assert left_out == {

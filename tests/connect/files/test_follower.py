@@ -495,7 +495,7 @@ def test_the_last_line_of_a_file_that_was_rotated_away_waits_a_minute() -> None:
     assert follower.read(200_000) == []
 
 
-def test_what_lies_in_a_folder_to_leave_out_is_not_followed(tmp_path: Path) -> None:
+def test_files_in_an_excluded_folder_are_not_followed(tmp_path: Path) -> None:
     inside = tmp_path / "data" / "topic-0"
     inside.mkdir(parents=True)
     (inside / "0.log").write_text("no\n")

@@ -50,7 +50,7 @@ def test_peek_returns_the_head_and_the_uncompressed_length(tmp_path: Path) -> No
     assert (found.head, found.length) == (CONTENT[:4096], len(CONTENT))
 
 
-def test_what_is_not_complete_is_an_error(tmp_path: Path) -> None:
+def test_an_incomplete_gzip_file_is_an_error(tmp_path: Path) -> None:
     half = tmp_path / "half.gz"
     files = GzipFiles(OsLogFiles())
     for content in (b"", gzip.compress(CONTENT)[:-9], b"no gzip at all, but long enough\n"):
@@ -63,7 +63,7 @@ def test_what_is_not_complete_is_an_error(tmp_path: Path) -> None:
         peek_gzip(OsLogFiles(), str(half))
 
 
-def test_other_files_are_as_they_are(tmp_path: Path) -> None:
+def test_uncompressed_files_are_read_unchanged(tmp_path: Path) -> None:
     (tmp_path / "a.log").write_bytes(b"text")
     files = GzipFiles(OsLogFiles())
     assert files.list(str(tmp_path)) == ["a.log"]

@@ -31,7 +31,9 @@ def test_foreign_headers_are_no_positions(header: bytes) -> None:
     st.sampled_from([b"", b"\n", b"\r\n"]),
     st.booleans(),
 )
-def test_what_stood_around_a_line_counts_for_its_check(start: int, value: bytes, line_end: bytes, marked: bool) -> None:
+def test_the_checksum_of_a_line_includes_its_byte_order_mark_and_line_end(
+    start: int, value: bytes, line_end: bytes, marked: bool
+) -> None:
     stored = (b"\xef\xbb\xbf" if marked and start == 0 else b"") + value + line_end
     found = position_of("key", value, position_header("g-1", start, start + len(stored)), 5)
     assert found is not None
@@ -59,6 +61,6 @@ def test_lines_in_utf8_are_the_same_without_decoding(lines: list[bytes], start: 
     )
 
 
-def test_what_is_no_text_in_utf8_is_seen() -> None:
+def test_a_block_that_is_not_utf8_is_detected() -> None:
     assert not LineBlock("a", "g", b"\xe4\n", 0).is_utf8
     assert not LineBlock("a", "g", b"a\n", 0, "iso8859-1").is_utf8

@@ -144,7 +144,7 @@ def test_lost_events_cause_a_full_scan(tmp_path: Path, watch: Watch) -> None:
 
 
 @pytest.mark.parametrize("cause", ["files.watches.max=3", "is on NFS", "has no inotify"])
-def test_what_cannot_be_watched_is_polled(
+def test_files_that_cannot_be_watched_are_polled(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, cause: str
 ) -> None:
     caplog.set_level(logging.INFO)

@@ -249,7 +249,7 @@ def test_more_files_than_runs_are_all_read(journal: Journal, monkeypatch: pytest
     assert journal.messages(batch_size="2") == ["a97", "b98", "a297", "c99", "b298", "c299"]
 
 
-def test_what_journald_moves_from_run_to_var_is_not_read_again(
+def test_entries_that_journald_moves_from_run_to_var_are_not_read_again(
     journal: Journal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     journal.settings, machine = {"topic": "t"}, "0" * 32

@@ -86,7 +86,7 @@ def test_a_chunk_of_each_mode_is_acknowledged_after_its_commit(middle: list[Any]
         ]
 
 
-def test_what_precedes_a_bad_request_is_kept() -> None:
+def test_events_before_a_bad_request_are_kept() -> None:
     with listening(ForwardSource, "tcp") as listener, listener.connect() as sender:
         sender.sendall(encode(["a", 1795531741, {"log": as_string(b"\xff"), "x": float("inf")}]) + encode("no array"))
         assert rest_of(sender) == b""

@@ -76,7 +76,7 @@ def test_an_error_has_its_severity(logger: str) -> None:
         "2026-11-24 14:49:01 we saw PHP Fatal error: once",
     ],
 )
-def test_words_that_resemble_these_levels_are_none(line: str) -> None:
+def test_words_that_resemble_a_level_give_no_severity(line: str) -> None:
     assert parser_of(AUTO).value(line, {}, NOW)["severity"] == "plain"
 
 

@@ -108,7 +108,7 @@ def test_a_definition_has_the_syntax_of_logstash() -> None:
     "source", [r"(?<a>x)\g<a>", r"a\K(?<b>b)", r"(?<a>\p{Han})", "(?<a>(?~b))", "(?<a>[[:wide:]])"]
 )
 @pytest.mark.parametrize("parser", ["regex", "grok"])
-def test_what_is_not_supported_is_rejected(parser: str, source: str) -> None:
+def test_unsupported_syntax_is_rejected(parser: str, source: str) -> None:
     with pytest.raises(BadSettings, match=rf"parser\.{parser}: .*(not supported|unknown class)"):
         parsed(parser, source, "")
 

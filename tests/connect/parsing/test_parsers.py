@@ -191,7 +191,7 @@ def test_a_line_of_no_known_format_is_unparsed(name: str, line: str) -> None:
 
 
 @given(name=st.sampled_from(NAMES), line=st.text(' <>[]{}"=:1aN/+-', max_size=60))
-def test_any_line_is_parsed_or_not(name: str, line: str) -> None:
+def test_no_line_makes_a_parser_raise(name: str, line: str) -> None:
     parsed(name, line)
 
 

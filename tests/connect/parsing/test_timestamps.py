@@ -64,5 +64,5 @@ def test_a_time_without_a_zone_is_one_of_the_chosen_zone() -> None:
 
 
 @given(st.text("0123456789-/:. T+ZNovTue", max_size=30))
-def test_any_text_is_a_time_or_none(text: str) -> None:
+def test_no_text_makes_the_parser_raise(text: str) -> None:
     assert isinstance(TimestampParser(None, lambda: NOW).read(text), int | None)

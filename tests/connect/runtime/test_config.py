@@ -57,7 +57,7 @@ def test_the_converter_of_a_connector_overrides_that_of_the_worker() -> None:
         ({"file": "${file:/no/such:x}"}, "file", "No such file"),
     ],
 )
-def test_what_is_not_served_is_an_error(more: dict[str, str], name: str, why: str) -> None:
+def test_unsupported_settings_are_rejected_by_name(more: dict[str, str], name: str, why: str) -> None:
     assert why in problems({**SOURCE, **more})[name]
 
 

@@ -32,7 +32,7 @@ def test_references_to_files_directories_and_variables_are_resolved(
     }
 
 
-def test_what_is_not_there_is_an_error_of_its_setting(tmp_path: Path) -> None:
+def test_an_unresolvable_reference_is_an_error_of_its_setting(tmp_path: Path) -> None:
     (tmp_path / "a").write_text("b=1")
     given = {
         "x": f"${{file:{tmp_path}/a:c}}",

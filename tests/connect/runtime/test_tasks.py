@@ -122,7 +122,7 @@ def test_once_it_ends_where_waiting_mends_nothing() -> None:
     assert isinstance(task.failure, ConnectorTaskFailed)
 
 
-def test_who_was_taken_over_waits_longest() -> None:
+def test_a_fenced_task_does_not_use_the_short_restart_delays() -> None:
     failed = threading.Event()
 
     def run(task: WorkerTask) -> None:

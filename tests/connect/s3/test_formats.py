@@ -197,7 +197,7 @@ def test_parquet_wraps_plain_values_and_bounds_its_columns() -> None:
 
 
 @pytest.mark.parametrize("kind", ["JsonFormat", "ParquetFormat", "AvroFormat"])
-def test_what_cannot_be_written_is_rejected_alone(kind: str) -> None:
+def test_an_unwritable_record_is_rejected_alone(kind: str) -> None:
     with pytest.raises(BadRecords) as bad:
         written(records_of([{"a": "x"}, {"a": "\ud800"}, {"a": "y"}, {"a": object()}]), {"format.class": kind})
     assert list(bad.value.reasons) == [1, 3]

@@ -71,7 +71,7 @@ def test_jdbc_tls_options_map_to_libpq_parameters(query: str, expected: dict[str
         ("shop", "expected a URL"),
     ],
 )
-def test_what_is_not_served_is_named(url: str, named: str) -> None:
+def test_an_unsupported_url_is_rejected_with_a_reason(url: str, named: str) -> None:
     with pytest.raises(ValueError, match=named):
         parse_address(url)
 

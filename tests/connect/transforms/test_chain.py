@@ -108,7 +108,7 @@ def test_a_function_changes_its_own_copy_and_the_schema_follows() -> None:
         ({"value_schema": "string"}, "must be a Schema"),
     ],
 )
-def test_what_a_function_returns_is_checked(told: Any, why: str) -> None:
+def test_an_invalid_function_result_rejects_the_record(told: Any, why: str) -> None:
     assert why in chain_of((f"{MINE}as_told", {})).apply([Record("t", 1, told)]).rejected[0].why
 
 

@@ -87,7 +87,7 @@ def test_nobody_waits_twice_for_a_cluster_that_hangs() -> None:
     later.run()
 
 
-def test_what_is_not_allowed_any_more_is_not_shown() -> None:
+def test_a_cached_value_is_not_shown_once_access_is_denied() -> None:
     clock = Clock()
     cache = RefreshingCache(Later(), now=clock)
     assert cache.get("a", lambda: 7).value == 7

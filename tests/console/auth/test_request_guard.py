@@ -22,7 +22,7 @@ GUARD = RequestGuard(nothing, "console.example:8443")
         {"host": "127.0.0.1:8080", "origin": "https://console.example:8443", "sec-fetch-site": "same-origin"},
     ],
 )
-def test_our_own_pages_may_ask(headers: dict[str, str]) -> None:
+def test_a_post_from_our_own_pages_is_accepted(headers: dict[str, str]) -> None:
     assert GUARD.rejection_reason("POST", headers) == ""
 
 

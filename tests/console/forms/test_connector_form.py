@@ -25,7 +25,7 @@ def test_secret_settings_are_recognized_and_hidden(name: str, value: str, secret
     assert redacted_config({name: value}) == {name: "hidden" if secret else value}
 
 
-def test_what_matters_comes_first() -> None:
+def test_required_and_set_fields_come_first() -> None:
     checks = [
         SettingCheck("poll.ms", None, (), default="100"),
         SettingCheck("url", None, ("it is missing",), required=True),

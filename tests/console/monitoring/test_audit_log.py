@@ -33,5 +33,5 @@ def test_each_kind_of_audit_event_is_parsed() -> None:
 
 
 @pytest.mark.parametrize("text", [b"", b"{", b"[]", b'{"data":1,"type":2}', b'"\xff"', b"[" * 100_000])
-def test_what_is_no_event_is_shown_as_that(text: bytes) -> None:
+def test_a_malformed_event_is_shown_as_not_an_audit_event(text: bytes) -> None:
     assert parse_event(1, text).action == "not an audit event"

@@ -14,7 +14,7 @@ from tests.support.brokers.in_process import InProcessBroker
 from tests.support.wire.topic_admin import make_topic
 
 
-def test_looks_give_rates_lag_and_disks(broker: InProcessBroker) -> None:
+def test_polling_gives_rates_lag_and_disk_usage(broker: InProcessBroker) -> None:
     address = f"127.0.0.1:{broker.port}"
     make_topic(address, "watched", 2)
     now = [time.time()]

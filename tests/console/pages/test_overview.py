@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.console.pages.conftest import Full
 
 
-def test_what_is_wrong_comes_first_with_its_next_step(full: Full) -> None:
+def test_problems_come_first_with_their_next_step(full: Full) -> None:
     page = full.web.get("/overview")
     assert "1 thing to look at" in page.text
     assert "Connector broken: 1 of 1 tasks failed Read the error on its page, then restart it." in page.text

@@ -43,13 +43,13 @@ def test_masked_fields_are_nowhere() -> None:
 
 
 @pytest.mark.parametrize("value", [b"secret", b"\xff secret", b'{"email": "secret"', b'"secret"'])
-def test_what_cannot_be_decoded_is_hidden_whole(value: bytes) -> None:
+def test_an_undecodable_masked_value_is_hidden_whole(value: bytes) -> None:
     record = shown(value, EMAIL)
     assert "secret" not in repr(record)
     assert (record.value.text, record.masked) == (UNDECODED, True)
 
 
-def test_a_schemas_problem_tells_nothing_of_a_masked_record() -> None:
+def test_a_decoding_error_does_not_quote_a_masked_record() -> None:
     def decode(data: bytes, *_: object) -> tuple[object, str, str, str]:
         return None, "AVRO", "3", f"cannot read {data!r}"
 

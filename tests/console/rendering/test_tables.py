@@ -19,7 +19,7 @@ def test_rows_are_sorted_and_paged() -> None:
     assert names({"page": "2"}, 2) == "c"
 
 
-def test_nonsense_counts_as_nothing() -> None:
+def test_invalid_sort_and_page_parameters_fall_back_to_valid_ones() -> None:
     assert names({"sort": "--name", "page": "-1"}) == "abc"
     assert names({"page": "999999999999999"}, 2) == "ab"
     page = paginate([], {"page": "7"}, "name", ("name",))

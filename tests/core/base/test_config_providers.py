@@ -38,7 +38,7 @@ def test_file_directory_and_environment_references_are_expanded(tmp_path: Path) 
     assert expanded("PLAINTEXT://:${env:PORT},SSL://:1${env:PORT}") == "PLAINTEXT://:9092,SSL://:19092"
 
 
-def test_what_is_no_reference_is_text() -> None:
+def test_text_that_is_not_a_known_reference_is_unchanged() -> None:
     assert providers().expanded("${nobody:x} $${} ${}") == "${nobody:x} $${} ${}"
     assert ConfigProviders({}, {"PORT": "1"}).expanded("${env:PORT}") == "${env:PORT}"
     assert is_reference("a ${env:PORT}")

@@ -8,7 +8,7 @@ import threading
 from moldau.core.base.executors import InlineExecutor, ThreadExecutor
 
 
-def test_inline_runs_at_once_and_hands_failures_on() -> None:
+def test_the_inline_executor_runs_at_once_and_passes_on_errors() -> None:
     seen: list[object] = []
     worker = InlineExecutor()
     worker.submit(lambda: 5, lambda result, error: seen.append((result, error)))

@@ -45,7 +45,7 @@ def test_a_base_keeps_what_is_not_named() -> None:
         ("nothing", "1", "Unknown config name: nothing"),
     ],
 )
-def test_what_cannot_be_is_refused_with_kafkas_words(key: str, text: str, says: str) -> None:
+def test_invalid_values_are_rejected_in_the_wording_of_kafka(key: str, text: str, says: str) -> None:
     with pytest.raises(ConfigError) as caught:
         parse(Sample, {key: text})
     assert says in str(caught.value)

@@ -22,7 +22,7 @@ def test_any_label_comes_back(first: str, second: str, value: float) -> None:
     assert (family.type, family.documentation) == ("gauge", GAUGE.help)
 
 
-def test_what_is_not_unicode_does_not_break_the_page() -> None:
+def test_a_lone_surrogate_in_a_label_is_replaced() -> None:
     assert labelled(("a",), ("x\ud800y",)) == '{a="x?y"}'
     assert labelled((), ()) == ""
 

@@ -47,7 +47,7 @@ def test_an_empty_file_is_an_empty_text() -> None:
         (codecs.BOM_UTF16_LE + "a\nb".encode("utf-16-le") + b"c", r"^a.txt, line 2: broken UTF-16-LE"),
     ],
 )
-def test_what_is_no_text_is_refused_with_its_line(content: bytes, message: str) -> None:
+def test_undecodable_text_is_rejected_with_its_line(content: bytes, message: str) -> None:
     with pytest.raises(TextDecodeError, match=message):
         decode_text(content, "a.txt")
 

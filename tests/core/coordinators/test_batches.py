@@ -28,7 +28,7 @@ def test_it_reads_what_the_full_reader_reads(contents: list[batches.RecordKeyVal
     assert batches.read_plain(data) == (pairs if compression == "none" else None)
 
 
-def test_what_is_built_is_a_good_batch() -> None:
+def test_a_built_batch_is_intact_and_has_its_records() -> None:
     data = batches.build([CoordinatorRecord(b"k", b"v"), CoordinatorRecord(b"gone", None)], 123)
     batch = RecordBatch(data)
     assert batch.is_intact()

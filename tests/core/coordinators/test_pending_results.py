@@ -6,11 +6,11 @@ from moldau.core.base.pending import WEIGHT, Pending
 from moldau.core.coordinators.pending_results import ENTRY_WEIGHT, gather_pending, map_pending, with_weight
 
 
-def test_what_is_there_is_mapped_at_once() -> None:
+def test_a_plain_value_is_mapped_at_once() -> None:
     assert map_pending(3, str) == "3"
 
 
-def test_what_comes_later_is_mapped_later() -> None:
+def test_a_pending_value_is_mapped_when_it_completes() -> None:
     answer: Pending[int] = Pending()
     result = map_pending(answer, str)
     assert isinstance(result, Pending)

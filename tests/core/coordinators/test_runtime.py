@@ -233,7 +233,7 @@ def test_loading_waits_until_all_that_is_stored_is_committed() -> None:
 @pytest.mark.parametrize(
     "code", [ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.NOT_ENOUGH_REPLICAS, ErrorCode.INVALID_RECORD]
 )
-def test_a_refused_append_starts_the_shard_over(code: ErrorCode) -> None:
+def test_a_rejected_append_reloads_the_shard(code: ErrorCode) -> None:
     bench = Bench()
     bench.lead()
     bench.add(1)
@@ -262,7 +262,7 @@ def test_a_shard_that_only_records_change_outlives_a_refusal() -> None:
     assert bench.read().value == 1
 
 
-def test_what_is_committed_is_loaded_once_for_all_that_is_refused() -> None:
+def test_committed_state_is_loaded_once_for_many_rejected_writes() -> None:
     bench = Bench(commits_by_itself=False)
     bench.log.append(batches.build([CoordinatorRecord(b"key", b"5")], 1))
     bench.log.commit()
@@ -395,7 +395,7 @@ def test_timers_wait_while_the_log_takes_nothing() -> None:
     assert bench.read().value == 100
 
 
-def test_an_answer_does_not_wait_for_ever() -> None:
+def test_a_write_that_is_not_committed_in_time_gets_an_error() -> None:
     bench = Bench(commits_by_itself=False)
     bench.lead()
     waiting = bench.add(1)
@@ -437,7 +437,7 @@ def test_a_log_that_fails_before_it_is_loaded_is_tried_again() -> None:
     assert bench.read().value == 0
 
 
-def test_what_is_due_is_carried_out() -> None:
+def test_a_shard_timer_fires_at_its_deadline() -> None:
     bench = Bench()
     bench.lead()
 

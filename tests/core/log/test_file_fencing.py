@@ -63,7 +63,7 @@ def test_a_path_is_reached_until_the_fence(name: str) -> None:
     assert files.calls == before
 
 
-def test_what_is_open_stays_usable() -> None:
+def test_open_handles_stay_usable_after_the_fence() -> None:
     _, fenced = prepared()
     handle = fenced.open_write("/d/file")
     fenced.fence()

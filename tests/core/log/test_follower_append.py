@@ -98,7 +98,7 @@ def cut_off_the_last(rig: LogRig) -> None:
     [LogRig.settle, lambda rig: (rig.shut_down(), rig.open()), LogRig.kill, LogRig.crash, cut_off_the_last],
     ids=["at once", "an orderly restart", "kill -9", "power loss", "a cut"],
 )
-def test_who_takes_over_knows_the_last_five_batches(before: Callable[[LogRig], object]) -> None:
+def test_a_follower_that_takes_over_knows_the_last_five_batches(before: Callable[[LogRig], object]) -> None:
     """Whoever led before may have stored five whose answers never arrived."""
     sent = [make_batch([b"x" * 60, b"y"], sender=Sender(7, 1, 2 * number)) for number in range(7)]
     later = [] if before is not cut_off_the_last else [make_batch(sender=Sender(7, 2, 0))]  # begun anew at that leader
@@ -127,7 +127,7 @@ def test_transactions_are_open_and_end_as_at_the_leader() -> None:
     assert [(each.producer_id, each.first_offset) for each in log.segments[-1].aborted.since(0)] == [(7, 0)]
 
 
-def test_what_could_not_be_written_is_taken_back() -> None:
+def test_a_replicated_marker_whose_write_failed_is_rolled_back() -> None:
     begun = make_batch(sender=Sender(7, 1, 0), attributes=TRANSACTIONAL)
     ended = build_marker((7, 1), 3, 1_700_000_000_000, commit=False)
     one, two = stored(leader_with(begun, ended))

@@ -109,7 +109,7 @@ def test_a_reader_at_the_tail_needs_no_search() -> None:
     assert "pread" not in rig.files.calls
 
 
-def test_who_reads_what_others_read_needs_no_search() -> None:
+def test_a_repeated_read_needs_no_search() -> None:
     rig = LogRig()
     log = filled(rig, 20)
     read(log, 7).release()
@@ -118,7 +118,7 @@ def test_who_reads_what_others_read_needs_no_search() -> None:
     assert rig.files.calls["pread"] == 1  # the slice itself
 
 
-def test_what_is_remembered_is_bounded() -> None:
+def test_the_cache_of_positions_is_bounded() -> None:
     rig = LogRig()
     log = filled(rig, POSITIONS_MAX + 20)
     for upto in range(1, POSITIONS_MAX + 20):

@@ -41,7 +41,7 @@ def test_a_segment_has_a_path_for_each_of_its_files() -> None:
     ]
 
 
-def test_what_is_not_there_need_not_be_removed() -> None:
+def test_removing_a_missing_file_is_no_error() -> None:
     files = MemoryFiles()
     files.write_file("/a", b"")
     unlink_all(files, ["/a", "/b"])

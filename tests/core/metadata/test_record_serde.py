@@ -33,6 +33,6 @@ def test_an_image_survives_as_bytes() -> None:
 
 
 @pytest.mark.parametrize("value", [b"", b"\x01\xff\x7f\x00", b"\x02\x0c\x00", b"\x01\x0c\x00\x11meta"])
-def test_what_cannot_be_read_is_corrupt(value: bytes) -> None:
+def test_an_undecodable_record_raises_corrupt_data(value: bytes) -> None:
     with pytest.raises(CorruptData):
         record_serde.decode(value)

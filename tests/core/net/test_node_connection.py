@@ -91,7 +91,7 @@ def test_responses_come_out_whole_and_in_order(rig: Rig, piece: int) -> None:
 
 
 @pytest.mark.parametrize("wrong", [b"\xff\xff\xff\xff", b"HTTP/1.1 400", response(99, 1)])
-def test_what_is_no_response_ends_the_connection(rig: Rig, wrong: bytes) -> None:
+def test_an_invalid_response_closes_the_connection(rig: Rig, wrong: bytes) -> None:
     heard: list[RequestOutcome] = []
     rig.ask(heard.append)
     rig.ask(heard.append)

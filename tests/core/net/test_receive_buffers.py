@@ -150,7 +150,7 @@ def test_a_pooled_buffer_is_counted_as_what_it_is() -> None:
     assert pool.budget.used == 0
 
 
-def test_those_who_wait_are_served_in_their_order() -> None:
+def test_waiters_are_served_in_order() -> None:
     budget = MemoryBudget(100)
     budget.charge(100)
     calls: list[str] = []
@@ -174,7 +174,7 @@ def test_those_who_wait_are_served_in_their_order() -> None:
     assert not budget.contended
 
 
-def test_who_leaves_the_line_is_not_called() -> None:
+def test_a_waiter_that_stopped_waiting_is_not_called() -> None:
     budget = MemoryBudget(100)
     calls: list[str] = []
 

@@ -235,7 +235,7 @@ def test_a_cold_slice_is_read_elsewhere_first_and_stays_open_meanwhile(
 
 
 @pytest.mark.parametrize("length", [1000, 100_000])
-def test_what_is_not_proven_waits_for_its_proof(content: tuple[int, bytes], length: int) -> None:
+def test_an_unverified_slice_is_sent_after_its_verification(content: tuple[int, bytes], length: int) -> None:
     handle, data = content
     piece = Piece(handle, 0, length)
     piece.unverified = "not yet"
@@ -250,7 +250,7 @@ def test_what_is_not_proven_waits_for_its_proof(content: tuple[int, bytes], leng
     run(body)
 
 
-def test_what_is_broken_ends_the_connection_unsent(content: tuple[int, bytes]) -> None:
+def test_a_damaged_slice_breaks_the_connection_and_is_not_sent(content: tuple[int, bytes]) -> None:
     handle, _ = content
     piece = Piece(handle, 0, 1000)
     piece.unverified, piece.sound = "not yet", False

@@ -143,7 +143,7 @@ def test_any_answers_arrive_as_they_were(content: tuple[int, bytes], seed: int) 
     run(body)
 
 
-def test_what_a_slow_reader_makes_us_hold_is_counted(content: tuple[int, bytes]) -> None:
+def test_bytes_held_for_a_slow_reader_count_against_the_budget(content: tuple[int, bytes]) -> None:
     handle, data = content
 
     async def body(ends: Ends) -> None:

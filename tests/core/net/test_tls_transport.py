@@ -135,7 +135,7 @@ def test_a_large_request_comes_in_gulps_and_its_end_at_once(loop: str) -> None:
     run(loop, body)
 
 
-def test_who_sends_a_large_request_slowly_is_heard(loop: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_large_request_that_is_sent_slowly_is_delivered(loop: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("moldau.core.net.tls_transport.POLL_SECONDS", 0.01)
 
     async def body(ear: Ear, far: socket.socket) -> None:
@@ -164,7 +164,7 @@ def test_each_end_says_goodbye(loop: str) -> None:
 @pytest.mark.parametrize(
     "noise", [b"GET / HTTP/1.0\r\n\r\n", b"\0\0\0\x0b\0\x12\0\0\0\0\0\0\0\0", b"\x16\x03\x01\x02\x00\x01"]
 )
-def test_who_does_not_speak_tls_is_not_heard(loop: str, noise: bytes) -> None:
+def test_a_client_without_tls_is_disconnected(loop: str, noise: bytes) -> None:
     async def body(ear: Ear, far: socket.socket) -> None:
         far.sendall(noise)
         far.shutdown(socket.SHUT_WR)
@@ -194,7 +194,7 @@ def test_data_sent_during_a_paused_handshake_arrives_after_the_resume(loop: str)
     run(loop, body)
 
 
-def test_who_has_to_wait_shakes_no_hands_yet(loop: str) -> None:
+def test_a_connection_that_waits_for_admission_starts_no_handshake(loop: str) -> None:
     """A listener that takes so many connections a second must not pay for the others' handshakes."""
 
     async def main() -> None:
@@ -240,7 +240,7 @@ def test_records_of_one_byte_arrive_too(loop: str) -> None:
     run(loop, body)
 
 
-def test_who_cannot_be_settled_is_not_heard(loop: str) -> None:
+def test_a_failure_to_identify_the_client_lets_no_data_through(loop: str) -> None:
     """Whatever goes wrong where it is found out who comes: nobody gets in by it."""
 
     async def main() -> None:

@@ -99,7 +99,7 @@ def test_apis_are_served_by_the_listeners_that_kafka_has_them_on() -> None:
         assert {kind.value for kind in api.listeners} == set(theirs[f"{api.name}Request"]["listeners"]), api.name
 
 
-def test_what_is_forwarded_reaches_controllers() -> None:
+def test_controllers_serve_every_forwarded_api() -> None:
     assert all(ListenerKind.CONTROLLER in api.listeners for api in APIS.values() if api.forwarded)
 
 

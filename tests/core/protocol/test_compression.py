@@ -89,7 +89,7 @@ def test_data_that_ends_early_is_corrupt(codec: CompressionCodec) -> None:
 
 
 @pytest.mark.parametrize("codec", [codec for codec in PACKED if codec.name != "snappy"], ids=lambda codec: codec.name)
-def test_nothing_is_not_a_stream(codec: CompressionCodec) -> None:
+def test_empty_input_is_corrupt(codec: CompressionCodec) -> None:
     with pytest.raises(CorruptData):
         decompress(codec.number, b"")
 
@@ -145,7 +145,7 @@ def test_codecs_without_levels_compress_as_usual(name: str) -> None:
     assert compress_at(name, None, TEXT) == compress(name, TEXT)
 
 
-def test_what_is_too_large_is_told_from_what_is_broken() -> None:
+def test_an_oversized_result_has_its_own_error() -> None:
     with pytest.raises(DecompressedSizeExceeded):
         decompress(4, compress("zstd", bytes(1000)), 999)
 

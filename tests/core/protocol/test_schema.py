@@ -18,7 +18,7 @@ def test_version_ranges_are_kafkas_texts(text: str, range_: tuple[int, int]) -> 
     assert parse_versions(text) == Versions(*range_)
 
 
-def test_no_version_covers_nothing() -> None:
+def test_the_empty_version_range_covers_no_version() -> None:
     assert not any(NO_VERSIONS.covers(version) for version in range(-1, 10))
 
 

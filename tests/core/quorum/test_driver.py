@@ -158,7 +158,7 @@ def test_commits_are_timed_by_entry() -> None:
     assert node.quorum.appended.per_second(now_ms) == pytest.approx(6 / 30, rel=0.01)
 
 
-def test_what_was_not_committed_is_not_timed() -> None:
+def test_a_failed_append_is_not_timed() -> None:
     node, _ = leading()
     node.log.sync()
     node.quorum.append([b"a"])

@@ -11,7 +11,7 @@ from tests.support.manual_clock import ManualClock
 from tests.support.metadata.manual_log import Deferred
 
 
-def test_a_lone_voter_waits_for_nobody(caplog: pytest.LogCaptureFixture) -> None:
+def test_the_default_environment_runs_no_timers_and_logs_failures(caplog: pytest.LogCaptureFixture) -> None:
     host = QuorumEnvironment(MemoryFiles(), ManualClock(), InlineExecutor(), Deferred())
     calls: list[int] = []
     host.after(0, lambda: calls.append(1))

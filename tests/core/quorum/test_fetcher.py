@@ -25,7 +25,7 @@ def leader_of(world: World) -> Node:
     return world.leader
 
 
-def test_what_is_committed_reaches_every_replica_soon() -> None:
+def test_committed_records_soon_reach_every_replica() -> None:
     world = cluster()
     leader_of(world).machine.append(b"a")
     world.run(100)
@@ -55,7 +55,7 @@ def test_a_leader_that_is_about_to_stop_is_replaced_at_once() -> None:
     assert first.quorum.raft.role is not RaftRole.LEADER  # it does not stand again, however long its end takes
 
 
-def test_what_a_leader_alone_had_is_cut_off() -> None:
+def test_records_that_only_a_former_leader_had_are_truncated() -> None:
     world = cluster()
     first = leader_of(world)
     for other in world.nodes:

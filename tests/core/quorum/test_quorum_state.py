@@ -14,7 +14,7 @@ def test_it_is_written_as_apache_kafka_writes_it() -> None:
     )
 
 
-def test_what_is_written_is_read() -> None:
+def test_the_election_state_round_trips() -> None:
     state = ElectionState(7, -1, 3, bytes(range(16)))
     assert decode(encode(state)) == state
 

@@ -109,7 +109,7 @@ def test_nobody_votes_for_a_shorter_log(end: LogEnd, granted: bool) -> None:
     assert raft.vote(KEYS[2], 5, end, 0, pre_vote=False) == granted
 
 
-def test_who_hears_its_leader_wants_no_election() -> None:
+def test_a_follower_that_hears_from_its_leader_denies_pre_votes() -> None:
     raft = replica()
     raft.observe_leader(2, 3, HERE, 0)
     assert raft.vote(KEYS[2], 2, LogEnd(0, 0), 0, pre_vote=True)  # it was only told of a leader
@@ -161,7 +161,7 @@ def test_a_candidate_does_not_go_on_after_a_restart() -> None:
     assert not raft.vote(KEYS[2], 4, LogEnd(9, 9), 0, pre_vote=False)
 
 
-def test_who_led_an_epoch_never_leads_it_again() -> None:
+def test_a_restarted_leader_does_not_lead_the_same_epoch_again() -> None:
     """Records may be lost that were given out with this epoch."""
     raft = replica(election=ElectionState(4, 1))
     ready = raft.take()

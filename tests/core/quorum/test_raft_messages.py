@@ -58,7 +58,7 @@ def test_answers_name_the_leader(answer: Any, versions: range, names_leader_sinc
         assert leads == QuorumLeadership(7, 3, where)
 
 
-def test_what_is_about_another_topic_is_nothing_to_a_replica() -> None:
+def test_a_response_about_another_topic_has_no_partition() -> None:
     answer = raft_messages.begin_epoch_response(ErrorCode.NONE, LEADER, "CONTROLLER", 1)
     answer.topics[0].topic_name = "t"
     assert raft_messages.partition_of(answer) is None

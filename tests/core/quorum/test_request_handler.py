@@ -149,7 +149,7 @@ def test_a_fetch_waits_for_news() -> None:
     assert late.done
 
 
-def test_what_a_fetch_commits_is_committed_at_once() -> None:
+def test_a_fetch_that_completes_a_majority_commits_at_once() -> None:
     world = cluster()
     leader, other = leader_of(world), follower(world)
     for node in world.nodes.values():
@@ -196,7 +196,7 @@ def test_a_log_of_a_newer_epoch_is_cut_before_it_gets_a_snapshot(behind: int) ->
     assert (snapshot.end_offset, snapshot.epoch) == newest
 
 
-def test_who_does_not_lead_names_the_leader() -> None:
+def test_a_follower_names_the_leader_in_its_fetch_response() -> None:
     world = cluster()
     answer = fetch(follower(world), 0, 0)
     assert isinstance(answer, FetchResponse)

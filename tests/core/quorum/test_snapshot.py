@@ -77,7 +77,7 @@ def test_the_store_keeps_older_ones_until_they_are_replaced() -> None:
     assert store.read(ID) == content()
 
 
-def test_what_a_crash_left_is_removed() -> None:
+def test_temporary_files_of_a_crash_are_removed() -> None:
     files = MemoryFiles()
     files.make_directory("/m")
     for name in (f"{ID.file}.tmp", f"{ID.file}.part", "00000000000000000000.log", "quorum-state"):

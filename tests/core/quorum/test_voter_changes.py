@@ -110,7 +110,7 @@ def test_a_voter_change_is_rejected_while_another_is_pending() -> None:
     assert "previous voter change" in message
 
 
-def test_who_does_not_follow_yet_is_not_added() -> None:
+def test_a_node_that_does_not_fetch_is_not_added_as_a_voter() -> None:
     world = cluster(3, logged=2)
     stranger = world.nodes[3]
     stranger.stop(power=False)

@@ -193,7 +193,7 @@ def test_a_line_that_never_ends_is_sent_after_a_wait(node: Node, clock: list[int
     source.stop()
 
 
-def test_what_is_held_back_is_bounded(node: Node) -> None:
+def test_partial_lines_are_held_in_bounded_memory(node: Node) -> None:
     node.settings |= {"record.max.bytes": "8192", "line.max.bytes": "8192"}
     node.write(cri("stuck", "stderr", "P"), *[cri("x" * 1000, tag="P")] * 100)
     source = node.source()

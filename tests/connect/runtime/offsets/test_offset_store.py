@@ -14,7 +14,7 @@ from moldau.core.base.errors import ConfigError
 from tests.support.apps.connect_rig import ConnectRig
 
 
-def test_what_is_written_is_read_by_its_connector_only() -> None:
+def test_an_offset_is_read_only_by_its_own_connector() -> None:
     one, other, again = SourceOffsetStore("a"), SourceOffsetStore("b"), SourceOffsetStore("a")
     record = one.record({"filename": "/x"}, {"position": 5})
     assert record == (b'["a",{"filename":"/x"}]', b'{"position":5}')
@@ -45,7 +45,7 @@ def test_a_key_that_is_there_is_written_again_as_it_is() -> None:
 @pytest.mark.parametrize(
     "record", [(None, b"{}"), (b"x", b"{}"), (b'["a"]', b"{}"), (b'["a",{}]', b"{"), (b'["a",{}]', b"1")]
 )
-def test_what_is_none_of_kafka_connects_is_passed_over(record: tuple[bytes | None, bytes]) -> None:
+def test_foreign_and_malformed_offset_records_are_skipped(record: tuple[bytes | None, bytes]) -> None:
     stored = SourceOffsetStore("a")
     stored.take(*record)
     assert list(stored.positions) == []

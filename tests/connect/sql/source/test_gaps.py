@@ -14,7 +14,7 @@ def test_gaps_are_stored_as_text(text: str) -> None:
     assert str(SequenceGaps.parse(text)) == text
 
 
-def test_what_is_skipped_is_open_until_it_comes_or_is_given_up() -> None:
+def test_a_skipped_number_stays_open_until_it_arrives_or_is_given_up() -> None:
     gaps = SequenceGaps()
     gaps.skip(None, [3, 4, 9], settled=None)
     assert gaps.ranges == [(LOWEST, 2), (5, 8)]

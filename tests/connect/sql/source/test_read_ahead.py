@@ -35,7 +35,7 @@ def test_it_asks_for_what_may_be_kept() -> None:
     assert 10 < large.limit < 100
 
 
-def test_what_is_forgotten_is_not_taken() -> None:
+def test_cleared_rows_are_not_taken() -> None:
     ahead = ReadAheadBuffer(2)
     ahead.put([(1,), (2,)])
     ahead.clear()

@@ -33,7 +33,7 @@ def test_merging_replaces_only_the_common_fields() -> None:
     assert value == before
 
 
-def test_what_the_text_does_not_say_stays() -> None:
+def test_fields_that_the_text_lacks_keep_their_values() -> None:
     value = {"timestamp": 1, "severity": "error", "message": "a=1"}
     assert applied(value) == value | {"a": "1"}
 

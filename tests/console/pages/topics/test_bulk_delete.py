@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.support.console.asgi_client import Web
 
 
-def test_what_is_chosen_is_shown_before_it_is_deleted(web: Web) -> None:
+def test_selected_topics_are_shown_before_they_are_deleted(web: Web) -> None:
     names = ["many-1", "many-2", "many-3"]
     for name in names:
         web.post("/topics", {"name": name, "partitions": "1", "cleanup": "compact" if name == "many-3" else ""})

@@ -99,7 +99,7 @@ def fetched(groups: Groups, *wanted: RequestedPartitions) -> list[FetchedTopic]:
     return list(Asked(groups.coordinator.fetch(GROUP, list(wanted), require_stable=False)).answer)
 
 
-def test_what_nobody_committed_is_minus_one() -> None:
+def test_an_uncommitted_offset_is_minus_one() -> None:
     groups = Groups()
     nothing = [FetchedTopic("t", ZERO_UUID, (FetchedOffset(0), FetchedOffset(9)))]
     assert fetched(groups, RequestedPartitions("t", ZERO_UUID, [0, 9])) == nothing
@@ -200,7 +200,7 @@ def test_compressed_logs_are_read(compression: str) -> None:
     assert offset_in(loaded(build_batch([Record(0, 1, *offset_record(5))], compression=compression))) == 5
 
 
-def test_what_cannot_be_read_is_left_out_and_reported(caplog: pytest.LogCaptureFixture) -> None:
+def test_unreadable_records_are_skipped_and_logged(caplog: pytest.LogCaptureFixture) -> None:
     shard = GroupShard(GroupConfig(), lambda: "1")
     good = batches.build([offset_record(5)], 1)
     broken = CoordinatorRecord(records.group_key(GROUP), b"\0\x09whatever")
@@ -313,7 +313,7 @@ def test_offsets_of_unknown_groups_and_subscribed_topics_cannot_be_deleted() -> 
     assert answer == [ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC]
 
 
-def test_who_waits_for_a_generation_outlives_a_commit_that_the_log_refuses() -> None:
+def test_a_waiting_join_survives_a_commit_that_the_log_rejects() -> None:
     groups = Groups()
     first, _ = groups.stable(2)
     waiting = groups.join(first, protocols=(("range", b"other"),))

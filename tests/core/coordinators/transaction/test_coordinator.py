@@ -103,7 +103,7 @@ def test_an_end_waits_for_the_markers_of_the_last(epoch: int) -> None:
     assert end.value == ProducerIdAndEpoch(me.producer_id, me.epoch + 1)
 
 
-def test_what_is_prepared_is_told_again_after_a_restart() -> None:
+def test_markers_of_a_prepared_transaction_are_sent_again_after_a_restart() -> None:
     rig, me = between_two(commit=False)
     rig.coordinator.on_partition_lost(0)
     rig.write_markers()

@@ -48,7 +48,7 @@ def test_every_partition_gets_its_marker() -> None:
     assert len(rig.markers) == 0
 
 
-def test_what_fails_is_tried_again_and_what_is_gone_is_not() -> None:
+def test_a_failed_marker_is_retried_unless_its_partition_is_gone() -> None:
     rig = Rig()
     rig.markers.send(END)
     rig.answer(ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)

@@ -286,7 +286,7 @@ def test_invariants_hold_on_random_request_sequences(seed: int) -> None:
             walk.past.append(me(walk.known))
 
 
-def test_who_was_fenced_in_the_last_epoch_goes_on_with_a_fresh_id() -> None:
+def test_a_producer_fenced_in_the_last_epoch_gets_a_fresh_id() -> None:
     open_, late = begun(TV2, LAST_EPOCH), ProducerIdAndEpoch(7, LAST_EPOCH)
     assert state_machine.needs_id(open_, NOBODY)
     assert state_machine.needs_id(open_, late)
@@ -305,7 +305,7 @@ def test_who_was_fenced_in_the_last_epoch_goes_on_with_a_fresh_id() -> None:
 BEYOND = TransactionMetadata(producer_id=7, epoch=LAST_EPOCH + 1, state=S.COMPLETE_ABORT, timeout_ms=1000)
 
 
-def test_who_was_fenced_beyond_the_last_epoch_goes_on_with_a_fresh_id() -> None:
+def test_a_producer_fenced_beyond_the_last_epoch_gets_a_fresh_id() -> None:
     late = ProducerIdAndEpoch(7, LAST_EPOCH)
     for caller in (NOBODY, late):
         assert state_machine.needs_id(BEYOND, caller)
@@ -315,7 +315,7 @@ def test_who_was_fenced_beyond_the_last_epoch_goes_on_with_a_fresh_id() -> None:
     assert initial(init(new, late)) == new, "the answer was lost"
 
 
-def test_who_aborts_beyond_the_last_epoch_goes_on_with_a_fresh_id() -> None:
+def test_an_abort_beyond_the_last_epoch_gives_a_fresh_id() -> None:
     late = ProducerIdAndEpoch(7, LAST_EPOCH)
     assert state_machine.end_needs_id(BEYOND, late, TV2)
     assert end(BEYOND, late, commit=True, version=TV2) is ErrorCode.INVALID_TXN_STATE

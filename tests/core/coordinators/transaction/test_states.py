@@ -15,13 +15,13 @@ def test_every_state_is_in_the_table() -> None:
     assert set(TRANSITIONS) == set(TransactionState)
 
 
-def test_what_is_decided_stays_decided() -> None:
+def test_a_prepared_transaction_can_only_complete() -> None:
     for prepared in PREPARED:
         assert TRANSITIONS[prepared] == {COMPLETED_BY[prepared]}
     assert TRANSITIONS[TransactionState.DEAD] == frozenset()
 
 
-def test_at_rest_nothing_can_be_committed() -> None:
+def test_an_idle_state_cannot_prepare_a_commit() -> None:
     assert all(TransactionState.PREPARE_COMMIT not in TRANSITIONS[state] for state in IDLE_STATES)
 
 

@@ -83,7 +83,7 @@ def test_nothing_of_an_earlier_try_stays() -> None:
     assert not files.exists(f"{NAME}.txnindex{CLEANED_SUFFIX}")
 
 
-def test_what_is_given_up_is_gone() -> None:
+def test_a_discarded_segment_leaves_no_file_or_handle() -> None:
     files = disk()
     segment = CleanedSegment(files, DIRECTORY, BASE, 250, 300)
     fill(segment)

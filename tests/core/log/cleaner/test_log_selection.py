@@ -55,7 +55,7 @@ def test_a_point_outside_the_log_counts_for_nothing() -> None:
     assert dirty_range(log, 0, LATER) == DirtyRange(3, 6, 2 * SIZE, 4 * SIZE, overdue=False)
 
 
-def test_what_is_not_committed_is_left_alone() -> None:
+def test_uncommitted_records_are_not_cleanable() -> None:
     rig = LogRig()
     log = log_of(rig)
     for n in range(7, 11):

@@ -15,7 +15,7 @@ def room(keys: int) -> OffsetMap:
 
 
 @given(KEYS)
-def test_what_is_not_the_newest_of_its_key_is_obsolete(keys: list[bytes | None]) -> None:
+def test_all_but_the_newest_record_of_a_key_are_obsolete(keys: list[bytes | None]) -> None:
     found = room(100)
     deltas = list(range(len(keys)))
     assert found.put(keys, deltas, 1000, 0)

@@ -59,7 +59,7 @@ def test_empty_data_has_no_records() -> None:
 
 
 @given(RECORDS, st.data())
-def test_what_is_broken_is_refused_and_never_anything_else(
+def test_damaged_records_raise_only_corrupt_data(
     rows: list[tuple[int, int, bytes | None, bytes | None, list[tuple[str, bytes | None]]]], data: st.DataObject
 ) -> None:
     records = built(rows)

@@ -126,7 +126,7 @@ def test_tombstones_go_when_their_time_has_come(batches: list[Batch]) -> None:
 
 @SOME
 @given(BATCHES, st.data())
-def test_what_was_not_looked_at_stays(batches: list[Batch], data: st.DataObject) -> None:
+def test_records_beyond_the_cleaned_range_stay(batches: list[Batch], data: st.DataObject) -> None:
     rig = rig_of(batches)
     before = rig.records()
     upto = data.draw(st.sampled_from([*rig.bases()[1:], rig.end]))
@@ -136,7 +136,7 @@ def test_what_was_not_looked_at_stays(batches: list[Batch], data: st.DataObject)
 
 @SOME
 @given(BATCHES, st.data())
-def test_the_clean_part_and_then_the_dirty_one_come_to_the_same(batches: list[Batch], data: st.DataObject) -> None:
+def test_cleaning_in_two_rounds_equals_cleaning_in_one(batches: list[Batch], data: st.DataObject) -> None:
     rig = rig_of(batches)
     before = rig.records()
     first = data.draw(st.sampled_from([*rig.bases()[1:], rig.end]))

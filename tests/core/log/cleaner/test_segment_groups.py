@@ -22,7 +22,7 @@ def test_segments_are_joined_up_to_the_size_of_one() -> None:
     assert bases(group_segments_by_size(segments, 110, 1000, 60)) == [[0, 10, 20], [30, 40], [50]]
 
 
-def test_one_that_is_too_large_stays_by_itself() -> None:
+def test_an_oversized_segment_forms_its_own_group() -> None:
     assert bases(group_segments_by_size([segment(0, 500), segment(10, 1), segment(20, 1)], 100, 1000, 30)) == [
         [0],
         [10, 20],

@@ -126,7 +126,7 @@ def test_a_swap_into_an_offline_or_deleted_log_is_rejected(end: str) -> None:
     assert "offline or deleted" in str(case.told[0])
 
 
-def test_what_is_not_closed_or_not_synced_is_left_alone() -> None:
+def test_open_or_unsynced_segments_are_not_replaced() -> None:
     case = Case()
     case.clean()
     case.replace(case.log.segments[1:])

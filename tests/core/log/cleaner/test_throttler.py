@@ -6,7 +6,7 @@ from moldau.core.log.cleaner.throttler import CleanerThrottler
 from tests.support.manual_clock import ManualClock
 
 
-def test_what_is_read_too_fast_is_slept_off() -> None:
+def test_reading_above_the_rate_sleeps() -> None:
     clock = ManualClock()
     slept: list[float] = []
 
@@ -23,7 +23,7 @@ def test_what_is_read_too_fast_is_slept_off() -> None:
     assert slept
 
 
-def test_who_is_slower_never_sleeps() -> None:
+def test_reading_below_the_rate_never_sleeps() -> None:
     clock = ManualClock()
     throttle = CleanerThrottler(1000.0, clock, lambda seconds: (_ for _ in ()).throw(AssertionError))
     for _ in range(20):

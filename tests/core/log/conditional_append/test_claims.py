@@ -33,7 +33,7 @@ def test_claims_are_read_from_any_codec(codec: str) -> None:
     assert claims_of(versioned_batch([("a", 3)])) == [VersionClaim(b"a", 3, b"")]
 
 
-def test_what_was_read_is_not_read_again() -> None:
+def test_claims_that_were_already_read_are_reused() -> None:
     claims = [VersionClaim(b"x", 9, b"")]
     assert claims_of(BatchWithClaims.of(versioned_batch([("a", 1)]), claims)) is claims
 
@@ -59,7 +59,7 @@ def test_wrong_records_are_named(key: bytes | None, headers: Headers, problem: s
 
 
 @given(st.binary(max_size=80), st.integers(0, 200), st.integers(0, 1 << 31))
-def test_what_holds_no_records_is_found_out(noise: bytes, position: int, count: int) -> None:
+def test_damaged_content_is_rejected_or_gives_the_declared_count(noise: bytes, position: int, count: int) -> None:
     data = versioned_batch([("key", 1), ("key", 2)], "id-1")[61:]
     position %= len(data)
     for content in (noise, data[:position] + noise + data[position + len(noise) :]):

@@ -59,7 +59,7 @@ def test_keys_that_an_open_transaction_wrote_to_are_held() -> None:
     assert index.check_claims([claim("a", 2)]) is None
 
 
-def test_a_new_key_belongs_to_its_partition() -> None:
+def test_a_new_key_in_the_wrong_partition_is_rejected() -> None:
     own = partition_of(b"a", 3)
     other = (own + 1) % 3
     assert VersionIndex(own, 3).check_claims([claim("a", 1)]) is None

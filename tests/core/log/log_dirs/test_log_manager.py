@@ -71,7 +71,7 @@ def test_a_new_log_goes_where_the_fewest_are() -> None:
     assert sum(1 for _ in case.directories.logs()) == 10
 
 
-def test_what_is_wanted_in_an_offline_directory_is_offline() -> None:
+def test_a_log_assigned_to_an_offline_directory_is_offline() -> None:
     case = Case()
     case.made[1].fail("over")
     assert case.create("a", wanted=case.made[1].id) is case.made[1]
@@ -156,7 +156,7 @@ def test_strays_are_set_aside(caplog: pytest.LogCaptureFixture) -> None:
     assert caplog.text.count("is not in the metadata") == 2
 
 
-def test_time_goes_on_in_all_of_them() -> None:
+def test_ticks_and_housekeeping_reach_every_directory() -> None:
     case = Case()
     own = case.open(4)
     directories = LogManager(case.made, own)
@@ -179,7 +179,7 @@ def test_cordoned_directories_get_nothing_new() -> None:
     assert case.directories.cordon([]) == ()
 
 
-def test_a_wish_counts_once() -> None:
+def test_a_preferred_directory_is_used_once() -> None:
     case = Case()
     case.directories.prefer("a", 0, case.made[2])
     assert [case.create(topic).path for topic in "ab"] == ["/d3", "/d1"]

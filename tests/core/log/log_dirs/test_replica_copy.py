@@ -49,7 +49,7 @@ def test_pieces_follow_each_other_and_replace(monkeypatch: pytest.MonkeyPatch) -
         copy_round(files, CopyRound([FileRange(file, "/b/0.log", 0, 11)], []))
 
 
-def test_names_change_when_all_is_there() -> None:
+def test_a_completed_move_survives_a_crash_under_its_final_names() -> None:
     files = disk()
     complete_move(files, arrival(files))
     files.inner.crash()

@@ -20,7 +20,7 @@ def flush_of(rig: LogRig) -> ShutdownCheckpoint:
     return ShutdownCheckpoint(ROOT, [capture_checkpoint(log)], [], None, b"points", b"starts", b"marks", 5)
 
 
-def test_the_marker_comes_last() -> None:
+def test_the_clean_shutdown_marker_is_written_last() -> None:
     rig = LogRig()
     last = flush_of(rig)
     order: list[str] = []

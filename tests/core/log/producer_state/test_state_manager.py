@@ -90,7 +90,7 @@ def test_a_failed_write_takes_states_back() -> None:
     assert admitted(states, 1, offset=1) is None
 
 
-def test_what_was_taken_back_is_told() -> None:
+def test_rolled_back_sequence_ranges_are_reported() -> None:
     states = ProducerStateManager()
     admitted(states, 0, 3)
     states.undo.clear()

@@ -46,7 +46,7 @@ def test_the_index_reloads_what_was_flushed_and_not_truncated() -> None:
 
 
 @pytest.mark.parametrize("tail", [b"\0" * ENTRY.size, encode_aborted(ENTRIES[2:])[:20], b"\0" * 50])
-def test_what_a_crash_left_behind_costs_no_entry_before(tail: bytes) -> None:
+def test_a_torn_tail_costs_no_earlier_entry(tail: bytes) -> None:
     files, index = an_index()
     files.write_file(index.path, encode_aborted(ENTRIES[:2]) + tail)
     index.load()

@@ -70,7 +70,7 @@ def test_aborted_transactions_are_noted() -> None:
 
 
 @pytest.mark.parametrize("way", ["clean", "kill", "checkpoint"])
-def test_they_are_known_after_a_restart(way: str) -> None:
+def test_open_and_aborted_transactions_are_known_after_a_restart(way: str) -> None:
     rig = LogRig()
     log = rig.log()
     a_mixture(log)
@@ -191,7 +191,7 @@ def by_the_batches(log: PartitionLog) -> tuple[list[tuple[int, int, int]], dict[
 
 @pytest.mark.slow
 @pytest.mark.parametrize("how", ["kill", "power", "torn", "torn otherwise"])
-def test_who_aborted_is_known_wherever_the_machine_stops(how: str) -> None:
+def test_aborted_transactions_are_known_after_a_crash_at_any_point(how: str) -> None:
     whole = LogRig(CONFIG)
     points = CrashTrigger(whole.files, None)
     live(whole)
@@ -211,7 +211,7 @@ def test_who_aborted_is_known_wherever_the_machine_stops(how: str) -> None:
             assert {id: each.first_offset for id, each in known if each.first_offset >= 0} == opened, at
 
 
-def test_who_aborted_is_known_after_a_cut_and_a_restart() -> None:
+def test_aborted_transactions_are_known_after_a_truncation_and_a_restart() -> None:
     """A cut has the transactions of closed segments learned again; the restart takes them from their files."""
     rig = LogRig(defaults=LogConfig(segment_bytes=500, index_interval_bytes=0))
     log = rig.log()
@@ -228,7 +228,7 @@ def test_who_aborted_is_known_after_a_cut_and_a_restart() -> None:
     assert aborted(rig.log()) == [ABORTED]
 
 
-def test_who_aborted_is_known_after_a_cut_in_the_middle_of_a_checkpoint() -> None:
+def test_aborted_transactions_are_known_after_a_truncation_during_a_checkpoint() -> None:
     """A power loss left the snapshot of the producers, but not the index that was to be written before it."""
     rig = LogRig()
     a_mixture(rig.log())
@@ -250,7 +250,7 @@ def test_who_aborted_is_known_after_a_cut_in_the_middle_of_a_checkpoint() -> Non
     assert aborted(log) == [ABORTED]
 
 
-def test_who_aborted_is_known_after_a_kill_an_orderly_end_and_a_power_loss() -> None:
+def test_the_aborted_index_survives_a_kill_a_clean_stop_and_a_power_loss() -> None:
     """The killed process had written the index, and not synced it."""
     rig = LogRig(defaults=LogConfig(durability=PAGE_CACHE))
     a_mixture(rig.log())
@@ -308,7 +308,7 @@ def random_life(seed: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, 200, 50))
-def test_who_aborted_is_known_over_random_lives(first: int) -> None:
+def test_aborted_transactions_are_known_on_random_runs(first: int) -> None:
     for seed in range(first, first + 50):
         random_life(seed)
 

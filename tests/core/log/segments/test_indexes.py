@@ -49,7 +49,7 @@ def test_a_large_file_is_halved() -> None:
     assert files.open_handles() == []
 
 
-def test_what_is_found_does_not_depend_on_where_the_halves_meet() -> None:
+def test_every_entry_of_a_large_index_is_found() -> None:
     """The entry in front of the last piece that is read is one that was seen on the way there."""
     index = offsets(1300)
     flush(index)
@@ -87,7 +87,7 @@ def test_time_entries_only_rise() -> None:
     assert times.floor(49) is None
 
 
-def test_what_is_not_written_yet_is_not_flushed() -> None:
+def test_entries_of_unwritten_batches_are_not_flushed() -> None:
     index = offsets(5)
     assert len(index.unflushed(BASE + 20)) == 2 * 8
     flush(index, BASE + 20)

@@ -73,7 +73,7 @@ def test_find_returns_the_position_of_the_batch_with_an_offset() -> None:
 
 
 @pytest.mark.parametrize("entry", [(132, 17), (132, 0), (131, 10), (132, 11), (129, 10), (120, 12)])
-def test_an_index_entry_that_does_not_fit_is_passed_over(
+def test_an_index_entry_that_does_not_match_the_log_is_skipped(
     entry: tuple[int, int], caplog: pytest.LogCaptureFixture
 ) -> None:
     segment, positions = segment_with(MemoryFiles(), 100, 20, step=3)

@@ -17,7 +17,7 @@ def files() -> FaultyFiles:
     return FaultyFiles(disk)
 
 
-def test_appends_go_into_it_and_it_goes(files: FaultyFiles) -> None:
+def test_appends_fill_the_preallocated_space_and_trim_removes_the_rest(files: FaultyFiles) -> None:
     room = Preallocation(files, "/log", 4)  # type: ignore[arg-type]
     assert files.inner.read_file("/log") == b"held" + bytes(PREALLOCATE_BYTES)
     room.write([b" and", b" more"], 4)
@@ -27,7 +27,7 @@ def test_appends_go_into_it_and_it_goes(files: FaultyFiles) -> None:
     assert files.inner.open_handles() == []
 
 
-def test_it_is_made_anew_behind_small_appends_only(files: FaultyFiles) -> None:
+def test_space_is_preallocated_again_only_after_small_appends(files: FaultyFiles) -> None:
     room = Preallocation(files, "/log", 4)  # type: ignore[arg-type]
     position = 4
     while position <= 4 + PREALLOCATE_BYTES:

@@ -53,7 +53,7 @@ def damage(rig: LogRig, position: int, bit: int = 0, path: str = FIRST) -> None:
     rig.disk._names[path].content[position] ^= 1 << bit
 
 
-def test_what_we_wrote_needs_no_proof_and_what_we_found_is_proven_once() -> None:
+def test_own_writes_need_no_verification_and_found_data_is_verified_once() -> None:
     rig = reopened()
     log = rig.log()
     piece = fetch(log, 0)

@@ -72,7 +72,7 @@ def test_a_job_recompresses_its_batch() -> None:
     assert RecordBatch(taken).codec == 4
 
 
-def test_what_unpacks_to_too_much_is_refused() -> None:
+def test_a_compression_bomb_is_rejected_as_too_large() -> None:
     bomb = build_batch([Record(0, 5, b"k", bytes(65 << 20))], compression="zstd")
     refused = run_job(ValidationJob(RecordRules(keyed=True), bomb, 6, "t-0"))
     assert isinstance(refused, Refusal)

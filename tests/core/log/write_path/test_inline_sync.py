@@ -26,7 +26,7 @@ class Client:
         return self.inline_policy.allows_inline
 
 
-def test_a_lone_client_is_believed_after_some_rounds() -> None:
+def test_a_lone_client_gets_inline_syncs_after_some_rounds() -> None:
     client = Client()
     client.rounds(ROUNDS)  # what came before the first one is not known
     assert not client.asks()
@@ -45,7 +45,7 @@ def test_a_slow_or_shared_round_restarts_the_count(took_ms: int, requests: int) 
     assert client.asks()
 
 
-def test_company_is_noticed_before_a_round_begins() -> None:
+def test_a_second_request_prevents_the_inline_sync() -> None:
     client = Client()
     client.rounds(ROUNDS + 1)
     client.asks()

@@ -33,7 +33,7 @@ def on_disk(rig: LogRig, log: PartitionLog, segment: int = -1) -> int:
     return len(rig.disk.read_file(log.segments[segment].path()))
 
 
-def test_a_busy_log_has_it_until_it_is_idle() -> None:
+def test_a_busy_log_has_preallocated_space_until_it_is_idle() -> None:
     rig = LogRig()
     log = rig.log()
     busy(rig, log, APPENDS_FIRST - 1)
@@ -47,7 +47,7 @@ def test_a_busy_log_has_it_until_it_is_idle() -> None:
     assert log.synced_offset == log.end_offset == APPENDS_FIRST + 2
 
 
-def test_a_log_that_is_written_to_now_and_then_has_none() -> None:
+def test_a_rarely_written_log_gets_no_preallocation() -> None:
     rig = LogRig()
     for _ in range(2 * APPENDS_FIRST):
         busy(rig, rig.log(), 1)
@@ -56,7 +56,7 @@ def test_a_log_that_is_written_to_now_and_then_has_none() -> None:
 
 
 @pytest.mark.parametrize(("durability", "size"), [(PAGE_CACHE, 10), ("synced", SMALL_BYTES)])
-def test_who_does_not_wait_for_small_syncs_has_none(durability: str, size: int) -> None:
+def test_page_cache_logs_and_large_appends_get_no_preallocation(durability: str, size: int) -> None:
     rig = LogRig(defaults=LogConfig(durability=durability))
     busy(rig, rig.log(), 2 * APPENDS_FIRST, size)
     assert on_disk(rig, rig.log()) == rig.log().size
@@ -100,7 +100,7 @@ def test_zeros_in_the_place_of_records_are_said(caplog: pytest.LogCaptureFixture
     assert "truncated at byte" in caplog.text
 
 
-def test_a_cut_log_gets_it_again() -> None:
+def test_a_truncated_log_gets_preallocated_space_again() -> None:
     rig = LogRig()
     log = rig.log()
     busy(rig, log, 2 * APPENDS_FIRST)
@@ -112,7 +112,7 @@ def test_a_cut_log_gets_it_again() -> None:
     assert log.end_offset == 3 + 2 * APPENDS_FIRST
 
 
-def test_a_held_log_has_none() -> None:
+def test_a_paused_log_has_no_preallocated_space() -> None:
     rig = LogRig()
     log = rig.log()
     busy(rig, log)
@@ -157,7 +157,7 @@ def test_no_more_files_are_opened_for_it_than_so_many() -> None:
     assert sum(on_disk(rig, log) > log.size for log in logs) == LOGS_MAX
 
 
-def test_who_has_no_handle_left_does_without() -> None:
+def test_preallocation_is_skipped_if_no_descriptor_is_left() -> None:
     rig = LogRig()
     busy(rig, rig.log(), APPENDS_FIRST - 1)
     rig.files.fail("open_write", OSError(errno.EMFILE, "too many"))
@@ -166,7 +166,7 @@ def test_who_has_no_handle_left_does_without() -> None:
     assert rig.log().synced_offset == APPENDS_FIRST
 
 
-def test_disks_of_somebodys_own_see_every_append() -> None:
+def test_only_the_plain_file_layer_preallocates() -> None:
     assert OsFiles().makes_room
     assert not FullDisk().makes_room
     assert not UnsyncedFiles().makes_room

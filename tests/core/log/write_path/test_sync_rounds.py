@@ -212,7 +212,7 @@ def test_a_log_that_changes_its_durability_is_in_one_round_at_a_time() -> None:
     assert rig.directory.offline
 
 
-def test_what_waited_for_the_other_round_is_synced_after_it() -> None:
+def test_a_log_that_waited_for_the_other_round_is_synced_after_it() -> None:
     rig = LogRig(ONE_BY_ONE)
     log = rig.log(config=LogConfig(durability=PAGE_CACHE, flush_messages=2))
     append(log, [b"v", b"v"])

@@ -94,7 +94,7 @@ def test_a_broker_that_is_heard_keeps_its_id_unless_its_directory_is_taken() -> 
     assert refused(image, same, heard=True) is None
 
 
-def test_a_new_start_gives_up_what_others_have_too() -> None:
+def test_a_restarted_broker_gives_up_the_partitions_that_others_have_in_sync() -> None:
     image = with_topics(NewTopic("t", assignments=[(0, [1, 2]), (1, [2, 1])]), image=with_brokers((1, 2)))
     image = with_topics(NewTopic("own", assignments=[(0, [1])]), image=image)
     new = after(image, request())

@@ -32,7 +32,7 @@ def test_a_refusal_means_that_the_process_has_ended() -> None:
 
 
 @pytest.mark.parametrize("outcome", [ApiVersionsResponse(), RequestFailure.TIMED_OUT, RequestFailure.LOGIN])
-def test_anything_else_says_nothing(outcome: object) -> None:
+def test_a_response_timeout_or_login_failure_is_no_sign_of_an_exit(outcome: object) -> None:
     evidence, links, ended = looking()
     evidence.check_address(broker())
     links.answer(outcome)
@@ -68,7 +68,7 @@ def test_an_address_that_refuses_while_its_broker_lives_counts_no_more() -> None
     ("own", "theirs", "asked"),
     [("10.0.0.1", "localhost", 0), ("10.0.0.1", "127.0.0.1", 0), ("localhost", "127.0.0.1", 1), ("::1", "10.0.0.2", 1)],
 )
-def test_another_nodes_localhost_is_not_this_one(own: str, theirs: str, asked: int) -> None:
+def test_the_localhost_of_another_machine_is_not_probed(own: str, theirs: str, asked: int) -> None:
     evidence, links, _ended = looking(own)
     evidence.check_address(broker(theirs))
     assert len(links.sent) == asked

@@ -80,7 +80,7 @@ def test_only_known_and_placeholder_directories_count_as_online() -> None:
     assert not is_directory_online((ONE,), uuid_from_text("AAAAAAAAAAAAAAAAAAAAAg"))  # Kafka's "lost"
 
 
-def test_what_was_led_in_a_lost_directory_has_no_leader_until_it_is_back() -> None:
+def test_partitions_of_a_lost_directory_have_no_leader_until_it_is_back() -> None:
     image = assigned(with_topics(NewTopic("a", 3), image=registered(ONE, TWO)), "a", ONE, TWO, TWO)
     for decision in decide_online(image, 1, (ONE,)):
         image = replayed(image, decision.records)

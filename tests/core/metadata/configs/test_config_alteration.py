@@ -71,7 +71,7 @@ def test_lists_are_appended_to_and_subtracted_from() -> None:
     assert settings(("cleanup.policy", AlterConfigOp.SUBTRACT, "compact,delete"), image=both)["cleanup.policy"] == ""
 
 
-def test_what_changes_nothing_writes_nothing_but_for_brokers() -> None:
+def test_an_unchanged_config_writes_no_record_except_for_brokers() -> None:
     assert decide_alterations(IMAGE, [topic(("retention.ms", AlterConfigOp.SET, "5"))], BROKERS).records == []
     again = ConfigAlteration(BROKER, "1", [ConfigChange("log.segment.bytes", AlterConfigOp.DELETE, None)])
     (record,) = decide_alterations(IMAGE, [again], BROKERS).records
@@ -152,7 +152,7 @@ def test_duplicate_resources_and_keys_are_rejected() -> None:
     assert problem == Refusal(ErrorCode.INVALID_REQUEST, "Error due to duplicate config keys")
 
 
-def test_what_kafka_could_not_read_back_is_refused() -> None:
+def test_strings_that_are_too_long_for_kafka_are_rejected() -> None:
     long = "x" * 32_768
     for asked in (
         topic(("a", AlterConfigOp.SET, long)),
@@ -197,7 +197,7 @@ PARTS = st.lists(st.sampled_from("abcde"), min_size=1, max_size=5).map(",".join)
         max_size=8,
     )
 )
-def test_lists_behave_as_lists(steps: list[tuple[AlterConfigOp, str]]) -> None:
+def test_list_operations_match_a_model(steps: list[tuple[AlterConfigOp, str]]) -> None:
     stored: dict[str, str] = {}
     model: list[str] | None = None
     for op, value in steps:

@@ -89,7 +89,7 @@ def test_a_broker_whose_fencing_was_not_written_is_fenced_later() -> None:
     assert partition(node).leader == 3
 
 
-def test_what_the_controllers_own_broker_loses_with_a_directory_is_led_by_others() -> None:
+def test_others_lead_the_partitions_of_a_lost_directory_of_the_controller_node() -> None:
     node = joined(started(), 2)
     wanted = [NewTopic("t", assignments=[(0, [1, 2])]), NewTopic("own", assignments=[(0, [1])])]
     answer(node, node.controller.create_topics(wanted))
@@ -143,7 +143,7 @@ def test_a_broker_that_starts_again_gives_up_first() -> None:
     assert stale.error_code == ErrorCode.STALE_BROKER_EPOCH
 
 
-def test_what_nobody_else_has_returns_with_a_higher_epoch() -> None:
+def test_a_sole_replica_leads_again_with_a_higher_epoch_after_a_restart() -> None:
     node = cluster()
     wait(node, 10_000, 1, 2)
     assert partition(node).isr == (2,)
@@ -303,7 +303,7 @@ def test_a_broker_whose_address_refuses_returns_with_its_second_heartbeat() -> N
     assert node.controller.image.brokers[2].live
 
 
-def test_who_tells_of_an_end_is_not_taken_for_the_broker() -> None:
+def test_a_crash_notice_does_not_count_as_a_heartbeat_of_the_broker() -> None:
     """Else its address would count as one that misleads."""
     node, links = watched()
     membership = node.controller.membership

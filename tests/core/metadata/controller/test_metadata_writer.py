@@ -84,7 +84,7 @@ def test_a_transaction_is_ended_once_the_disk_takes_that() -> None:
 
 
 @pytest.mark.parametrize(("voters", "resigns"), [(1, False), (2, False), (3, True)])
-def test_who_cannot_write_lets_another_voter_lead(
+def test_a_controller_that_cannot_write_resigns_if_others_can_lead(
     monkeypatch: pytest.MonkeyPatch, voters: int, *, resigns: bool
 ) -> None:
     node = started()

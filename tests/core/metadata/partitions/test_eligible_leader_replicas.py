@@ -74,7 +74,7 @@ def test_another_minimum_makes_nobody_eligible() -> None:
         assert node.controller.latest.topics_by_name["t"].partitions[0].eligible == ()
 
 
-def test_who_may_lead_what_nobody_has_in_sync_is_not_forgotten() -> None:
+def test_eligible_replicas_are_kept_if_no_replica_is_in_sync() -> None:
     """All in-sync replicas are down, and the operator lowers the minimum: they have every record that there is."""
     for kind, name in ((TOPIC, "t"), (BROKER, "")):
         node = keeping()

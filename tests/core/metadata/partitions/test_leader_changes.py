@@ -32,7 +32,7 @@ def fenced(image: MetadataImage, broker_id: int) -> MetadataImage:
     return replayed(image, [FenceBrokerRecord(id=broker_id, epoch=image.brokers[broker_id].epoch)])
 
 
-def test_others_lead_what_a_broker_gives_up() -> None:
+def test_other_replicas_lead_the_partitions_that_a_broker_gives_up() -> None:
     image = cluster([1, 2, 3], [2, 1, 3], [1, 2, 3], [3, 2, 1])
     alone = [
         PartitionChangeRecord(partition_id=2, topic_id=image.topics_by_name["t"].id, isr=[1]),
@@ -49,7 +49,7 @@ def test_others_lead_what_a_broker_gives_up() -> None:
     assert partition(new, 3) is partition(image, 3)
 
 
-def test_others_lead_what_a_hanging_broker_led_if_they_can() -> None:
+def test_leadership_leaves_a_hanging_broker_where_another_replica_is_in_sync() -> None:
     image = cluster([1, 2, 3], [1, 2, 3], [2, 1, 3])
     alone = PartitionChangeRecord(partition_id=1, topic_id=image.topics_by_name["t"].id, isr=[1])
     image = replayed(image, [alone])

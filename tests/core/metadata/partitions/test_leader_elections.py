@@ -60,7 +60,7 @@ def test_only_a_replica_that_is_there_and_in_sync_is_preferred() -> None:
     assert elected(lost, ElectionType.PREFERRED)[1] == outcome(NO_PREFERRED)
 
 
-def test_whoever_is_left_leads_what_nobody_leads() -> None:
+def test_an_unclean_election_picks_any_live_replica_of_a_leaderless_partition() -> None:
     assert elected(image(leader=2), ElectionType.UNCLEAN)[1] == outcome(NOT_NEEDED)
     behind = fenced(image(leader=-1, isr=[1]), 1)
     after, told = elected(behind, ElectionType.UNCLEAN)
@@ -81,7 +81,7 @@ def test_a_partition_without_its_directories_begins_anew() -> None:
     assert elected(fenced(fenced(lost, 1), 2), ElectionType.UNCLEAN)[1] == outcome(NO_ELIGIBLE)
 
 
-def test_who_is_in_sync_comes_first() -> None:
+def test_an_unclean_election_prefers_in_sync_replicas() -> None:
     after, _ = elected(image(leader=-1, isr=[2]), ElectionType.UNCLEAN)
     partition = after.topics_by_name["t"].partitions[0]
     assert (partition.leader, partition.isr) == (2, (2,))

@@ -60,7 +60,7 @@ def test_another_in_sync_replica_leads_when_the_leader_goes() -> None:
     assert (new.leader, new.isr, new.leader_epoch, new.partition_epoch) == (2, (2, 3), 6, 8)
 
 
-def test_who_is_not_in_sync_leads_only_where_that_is_allowed() -> None:
+def test_an_out_of_sync_replica_leads_only_in_an_unclean_election() -> None:
     alone = partition(isr=(1,))
     new = after(alone, PartitionTarget(in_sync=[]), candidates(1, 2, 3, without=1))
     assert (new.leader, new.isr) == (NO_LEADER, (1,))
@@ -107,7 +107,7 @@ def test_a_replica_whose_directory_failed_does_not_lead() -> None:
     assert after(lost, PartitionTarget(), candidates(1, 2, 3)).leader == 2
 
 
-def test_nothing_changes_without_a_reason() -> None:
+def test_an_empty_target_gives_no_change() -> None:
     assert (
         build_partition_change(
             (TopicImage("t", ID, (partition(),)), 0), PartitionTarget(), candidates(1, 2, 3), ElectionRules()
@@ -227,7 +227,7 @@ def comparable(record: dict[str, Any] | None, given: dict[str, Any]) -> dict[str
 
 
 @pytest.mark.peer
-def test_every_change_is_apache_kafkas() -> None:
+def test_partition_changes_equal_those_of_apache_kafka() -> None:
     requirements.need_peer()
     requirements.need("javac")
     seed = random.Random(5)

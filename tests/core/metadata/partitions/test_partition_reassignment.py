@@ -48,7 +48,7 @@ def reassigned(image: MetadataImage, replicas: list[int] | None) -> PartitionIma
     return partition(replayed(image, decision.records))
 
 
-def test_what_needs_no_copy_is_complete_at_once() -> None:
+def test_a_reassignment_without_new_replicas_completes_at_once() -> None:
     image = cluster()
     one = reassigned(image, [1])
     assert (one.replicas, one.isr, one.leader, len(one.directories)) == ((1,), (1,), 1, 1)
@@ -135,7 +135,7 @@ def test_a_forgotten_broker_leads_nothing() -> None:
     assert (partition(after).isr, partition(after).leader) == ((1, 3), 1)
 
 
-def test_the_last_that_was_in_sync_stays_so() -> None:
+def test_the_last_in_sync_replica_stays_in_the_isr_when_it_is_unregistered() -> None:
     image = cluster(isr=[2])
     after = replayed(image, decide_unregistration(image, 2, own_id=1).records)
     assert (partition(after).isr, partition(after).leader) == ((2,), -1)

@@ -52,12 +52,12 @@ def test_quotas_are_set_changed_and_removed() -> None:
     assert altered(image, QuotaAlteration(ALICE, {PRODUCE: None})).quotas == {}
 
 
-def test_what_changes_nothing_is_not_written() -> None:
+def test_an_unchanged_quota_writes_no_record() -> None:
     image = altered(EMPTY, QuotaAlteration(ALICE, {PRODUCE: 1024.0}))
     assert decide_quotas(image, [QuotaAlteration(ALICE, {PRODUCE: 1024.0, "nope": None})]).records == []
 
 
-def test_one_with_a_problem_leaves_the_others_alone() -> None:
+def test_an_invalid_alteration_does_not_affect_the_others() -> None:
     decision = decide_quotas(
         EMPTY, [QuotaAlteration(ALICE, {PRODUCE: 1.0, "nope": 1.0}), QuotaAlteration([("user", None)], {FETCH: 1.0})]
     )

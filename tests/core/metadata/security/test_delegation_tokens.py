@@ -95,7 +95,7 @@ def test_an_expired_token_can_be_removed_at_once() -> None:
     )
 
 
-def test_what_is_over_goes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_expired_token_is_not_found_and_is_removed(monkeypatch: pytest.MonkeyPatch) -> None:
     image, token = made()
     assert delegation_tokens.find(image, token.token_id, 300) == token
     assert delegation_tokens.find(image, token.token_id, 301) is None

@@ -44,7 +44,7 @@ def test_invalid_credential_changes_get_their_error_codes() -> None:
     assert codes([], [upsertion()._replace(salted_password=b"")]) == {"alice": ErrorCode.UNACCEPTABLE_CREDENTIAL}
 
 
-def test_who_stands_twice_is_not_altered_and_others_are() -> None:
+def test_a_user_named_twice_is_rejected_and_others_are_altered() -> None:
     decision = scram.decide_alteration(EMPTY, [], [upsertion(), upsertion(mechanism=2), upsertion("bob")])
     assert [record.name for record in decision.records] == ["bob"]
     assert codes([], [upsertion(), upsertion(mechanism=2)]) == {"alice": ErrorCode.DUPLICATE_RESOURCE}

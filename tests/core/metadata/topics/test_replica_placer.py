@@ -95,7 +95,7 @@ def test_a_broker_that_is_about_to_stop_gets_nothing() -> None:
     assert all(3 not in replicas for replicas in placed)
 
 
-def test_what_a_client_chose_is_checked() -> None:
+def test_a_manual_assignment_is_validated() -> None:
     image = with_brokers((1, 2))
     image = replayed(image, [FenceBrokerRecord(id=2, epoch=image.brokers[2].epoch)])
     assert assignment_problem(image, 0, [2, 1], 2) is None

@@ -70,7 +70,7 @@ def test_only_what_nobody_will_cut_is_shared(tmp_path: Path) -> None:
     assert shared == names[:2]
 
 
-def test_who_cannot_be_asked_is_refused(tmp_path: Path) -> None:
+def test_a_directory_that_cannot_be_backed_up_safely_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(StorageError, match="no data directory"):
         back_up([f"{tmp_path}/none"], FolderTarget(f"{tmp_path}/backup"))
     with pytest.raises(StorageError, match=r"no meta\.properties"):

@@ -116,7 +116,7 @@ def test_a_killed_restore_is_nobodys_data_and_is_repeated(
         pass
 
 
-def test_what_fails_leaves_nothing(tmp_path: Path, data: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_restore_leaves_nothing(tmp_path: Path, data: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
     targets = [f"{tmp_path}/x", f"{tmp_path}/y"]
     archive = io.BytesIO()
     back_up(data, TarTarget(archive))

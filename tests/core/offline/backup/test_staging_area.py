@@ -54,7 +54,7 @@ def test_files_are_found_under_the_names_they_have_by_now(tmp_path: Path) -> Non
     assert [path.name for path in tmp_path.iterdir()] == ["orders-0"]
 
 
-def test_what_is_missing_is_named(tmp_path: Path) -> None:
+def test_a_partition_with_missing_files_is_named(tmp_path: Path) -> None:
     partition(tmp_path)
     staging = StagingArea(str(tmp_path))
     empty, full = SegmentSnapshot(10, 0, "", False), SegmentSnapshot(0, 8, "", True)
@@ -87,7 +87,7 @@ def test_snapshots_of_the_metadata_that_are_newer_are_left_out(tmp_path: Path) -
     staging.close()
 
 
-def test_what_a_killed_backup_left_goes_with_the_next(tmp_path: Path) -> None:
+def test_the_staging_area_of_a_killed_backup_is_removed(tmp_path: Path) -> None:
     staging = StagingArea(str(tmp_path))
     left = tmp_path / staging.path.rpartition("/")[2].replace("-0.", "-0.", 1)
     assert is_deleted_directory(left.name)

@@ -90,7 +90,7 @@ def test_archives_do_not_lead_out(name: str) -> None:
         list(tar_files(stream))
 
 
-def test_what_is_no_archive_is_said() -> None:
+def test_a_file_that_is_not_an_archive_is_rejected() -> None:
     with pytest.raises(StorageError, match="Not a complete tar archive"):
         list(tar_files(io.BytesIO(b"no archive" * 100)))
 

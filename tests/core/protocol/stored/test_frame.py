@@ -55,7 +55,7 @@ def test_bytes_behind_a_metadata_record_are_corrupt() -> None:
         frame.decode_metadata(frame.encode_metadata(TOPIC, 0) + b"\0")
 
 
-def test_unknown_types_are_none() -> None:
+def test_an_unknown_record_type_decodes_to_none() -> None:
     assert frame.decode_metadata(b"\x01\x63\x00abc") is None
 
 

@@ -49,7 +49,7 @@ def test_the_index_is_a_function_of_the_log_after_every_step() -> None:
 
 
 @pytest.mark.parametrize("variant", WRONG)
-def test_what_is_wrong_is_caught(variant: type[VersionIndex]) -> None:
+def test_planted_bugs_are_caught(variant: type[VersionIndex]) -> None:
     def is_caught(seed: int) -> bool:
         try:
             Life(seed, variant).run(STEPS)

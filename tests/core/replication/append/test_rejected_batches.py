@@ -47,7 +47,7 @@ def known_at(sequence: int) -> ProducerStateManager:
 @pytest.mark.parametrize(
     ("first", "later"), [(0, 1), (5, 9), (SEQUENCE_MASK, 0)], ids=["begins", "was forgotten", "begins again"]
 )
-def test_what_follows_a_refused_batch_waits_for_it(first: int, later: int) -> None:
+def test_batches_after_a_rejected_one_are_rejected_until_it_is_resent(first: int, later: int) -> None:
     batches = refused(first, later)
     assert verdict(batches, batch(later)) == REFUSED
     assert verdict(batches, batch(first)) is NONE
@@ -66,7 +66,7 @@ def test_the_log_decides_on_producers_that_it_knows() -> None:
 
 
 @pytest.mark.parametrize("missing", [5, SEQUENCE_MASK], ids=["in between", "before sequences begin again"])
-def test_what_the_log_finds_out_of_order_gets_the_error_of_the_batch_that_is_missing(missing: int) -> None:
+def test_an_out_of_order_batch_gets_the_error_of_the_missing_one(missing: int) -> None:
     known = known_at(missing - 1)
     second, third, fourth = ((missing + n) & SEQUENCE_MASK for n in (1, 2, 3))
     batches = refused(missing, second, known=known)

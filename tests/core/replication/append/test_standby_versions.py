@@ -47,7 +47,7 @@ def _small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(index_store, "SLICE_BYTES", 1)
 
 
-def test_who_followed_takes_records_at_once() -> None:
+def test_a_former_follower_accepts_appends_without_a_replay() -> None:
     copied, follows = Copied(), versioned_batch([("a", 10)])
     for _ in range(2):
         copied.follow(9)

@@ -35,7 +35,7 @@ class Loop:
         call()
 
 
-def test_what_finds_no_time_waits_in_its_order() -> None:
+def test_work_beyond_the_budget_waits_in_order() -> None:
     loop = Loop()
     loop.ask(1, 2, 3, 4, 5)
     assert loop.done == [1, 2]
@@ -48,7 +48,7 @@ def test_what_finds_no_time_waits_in_its_order() -> None:
     assert (loop.done, loop.due) == ([1, 2, 3, 4, 5, 6], [])
 
 
-def test_one_that_fails_keeps_nobody_from_a_turn() -> None:
+def test_a_failing_task_does_not_stop_the_others() -> None:
     loop = Loop()
     loop.ask(1, 2, -1, 3)
     with pytest.raises(ValueError, match="-1"):

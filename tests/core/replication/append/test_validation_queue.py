@@ -74,7 +74,7 @@ def test_small_batches_pass_at_once_large_ones_elsewhere() -> None:
     assert (case.passed, case.gate.waiting, case.validation_queues.bytes_held) == ([1, 2], False, 0)
 
 
-def test_what_is_small_only_when_packed_goes_elsewhere() -> None:
+def test_a_batch_that_is_expensive_to_check_goes_to_the_pool() -> None:
     case = Case()
     batch = build_batch([Record(0, NOW, b"k", bytes(100_000))], compression="zstd")
     assert case.gate.take(batch, case._note, 1000) is None
@@ -108,7 +108,7 @@ def test_the_order_is_kept(steps: list[str], random: Any) -> None:
     assert case.validation_queues.bytes_held == 0
 
 
-def test_what_is_refused_holds_up_nobody() -> None:
+def test_a_rejected_batch_does_not_hold_up_later_ones() -> None:
     case = Case(RecordRules("gzip", keyed=True))
     assert case.take(1, large=True, key=None) is None
     assert case.take(2) is None
@@ -128,7 +128,7 @@ def test_too_much_is_not_held_back() -> None:
     assert case.take(3, large=True) is None
 
 
-def test_whose_time_is_up_is_answered_and_not_appended() -> None:
+def test_a_batch_past_its_deadline_times_out_and_is_not_appended() -> None:
     case = Case()
     case.take(1, large=True, deadline_ms=10)
     case.take(2, large=True, deadline_ms=20)
@@ -159,7 +159,7 @@ def test_without_rules_the_last_batches_still_pass_in_order() -> None:
     assert RecordBatch(case.take(3)).codec == 0
 
 
-def test_one_that_fails_does_not_hold_up_the_others() -> None:
+def test_a_failing_callback_does_not_hold_up_the_others() -> None:
     case = Case()
 
     def broken(_outcome: ValidationResult) -> None:
@@ -222,7 +222,7 @@ def test_a_partition_waits_for_its_gate_and_ends_it() -> None:
     assert not partition.waiting
 
 
-def test_plain_batches_with_versions_pass_at_a_glance() -> None:
+def test_plain_versioned_batches_take_the_fast_path() -> None:
     case = Case(VERSIONS_ONLY)
     batch = versioned_batch([("a", 1)], "x")
     claimed = case.gate.peek(batch)

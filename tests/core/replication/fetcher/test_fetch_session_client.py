@@ -27,7 +27,7 @@ def named(asked: FetchSessionClient) -> tuple[int, int, list[Key], list[Key]]:
     return request.session_id, request.session_epoch, wanted, gone
 
 
-def test_only_news_are_named() -> None:
+def test_an_incremental_request_names_only_changed_partitions() -> None:
     asked = FetchSessionClient()
     asked.want((ORDERS, 0))
     asked.want((PAYMENTS, 3))

@@ -87,7 +87,7 @@ def test_the_log_begins_where_the_leaders_does_once_its_records_are_written() ->
     assert copy.follower.log.start_offset == 4
 
 
-def test_what_the_leader_does_not_have_is_cut_off() -> None:
+def test_records_that_the_leader_lacks_are_truncated() -> None:
     copy = Copy()
     copy.follower.take(data(b"".join(batches(3)), committed=2))
     copy.rig.settle()

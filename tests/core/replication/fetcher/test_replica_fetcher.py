@@ -336,7 +336,7 @@ def test_others_are_copied_while_a_long_log_is_cut(monkeypatch: pytest.MonkeyPat
     assert copies.sent.pop()[0].topics[0].partitions[0].fetch_offset == 1
 
 
-def test_who_leads_after_a_long_cut_began_leads_a_whole_log(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_closing_a_follower_finishes_its_pending_truncation(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(async_truncation, "LONG_BYTES", -1)
     copies = Copies()
     for _ in range(3):

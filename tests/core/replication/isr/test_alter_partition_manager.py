@@ -96,7 +96,7 @@ def test_changes_are_counted_once_they_took_effect() -> None:
     assert (world.changes.expansions, world.changes.shrinks) == (1, 0)
 
 
-def test_what_comes_meanwhile_waits_for_the_next_request() -> None:
+def test_a_change_during_a_request_goes_with_the_next_one() -> None:
     world = World()
     world.join(0)
     world.join(1)

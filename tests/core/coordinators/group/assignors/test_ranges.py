@@ -20,7 +20,7 @@ topics = st.dictionaries(st.sampled_from(TOPICS), st.integers(1, 12))
 
 
 @given(members, topics)
-def test_every_partition_that_is_read_has_one_reader(
+def test_every_subscribed_partition_has_one_owner(
     subscribers: dict[str, AssignorMember], counts: dict[bytes, int]
 ) -> None:
     assigned = RangeAssignor().assign(subscribers, counts)

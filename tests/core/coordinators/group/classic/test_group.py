@@ -106,7 +106,7 @@ def test_the_protocol_most_members_prefer_wins_among_the_common_ones() -> None:
 # The first rebalance
 
 
-def test_an_empty_group_waits_for_company_and_longer_if_some_comes() -> None:
+def test_the_initial_rebalance_delay_is_extended_when_a_member_joins() -> None:
     groups = Groups(initial_rebalance_delay_ms=3000)
     _, first = groups.enter()
     groups.wait(2999)
@@ -232,7 +232,7 @@ def test_asking_twice_lets_the_first_request_go() -> None:
     assert len(second.join.members) == 2
 
 
-def test_who_hangs_up_while_waiting_stays_a_member_until_its_session_ends() -> None:
+def test_a_member_that_disconnects_during_a_join_stays_until_its_session_ends() -> None:
     groups = Groups()
     leader, follower = groups.stable(2)
     hung_up = groups.join(leader)
@@ -401,7 +401,7 @@ def test_an_id_that_was_only_handed_out_does_not_keep_a_group_from_being_empty()
     assert groups.join(pending).join.leader == pending
 
 
-def test_who_waits_is_refused_when_it_is_made_to_leave() -> None:
+def test_a_waiting_sync_gets_unknown_member_when_its_member_leaves() -> None:
     groups = Groups()
     leader, follower = groups.stable(2)
     groups.join(leader)

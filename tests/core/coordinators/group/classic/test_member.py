@@ -29,7 +29,7 @@ def test_metadata_is_that_of_the_protocol() -> None:
     assert (member().metadata("b"), member().metadata("x"), member().metadata(None)) == (b"2", b"", b"")
 
 
-def test_only_who_waits_may_be_silent_and_only_once_it_was_answered() -> None:
+def test_only_a_waiting_member_that_is_not_new_keeps_its_session() -> None:
     assert not member().keeps_session
     assert member(waiting_join=Pending()).keeps_session
     assert member(waiting_sync=Pending()).keeps_session

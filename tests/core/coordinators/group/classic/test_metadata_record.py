@@ -67,7 +67,7 @@ def test_a_record_that_disagrees_wins() -> None:
     assert members.leader == "m1"
 
 
-def test_who_is_not_in_the_record_is_gone() -> None:
+def test_members_that_the_record_lacks_are_removed() -> None:
     members = made()
     assert metadata_record.restore(members, metadata_record.empty("consumer", 8, 124)) == ["m0", "m1"]
     assert (len(members), members.leader, members.instances) == (0, None, {})

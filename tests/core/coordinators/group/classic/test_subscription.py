@@ -31,7 +31,7 @@ def test_subscribed_topics_are_collected_from_members_of_any_version() -> None:
 
 
 @pytest.mark.parametrize("broken", [b"", b"\0", b"\0\0\0\0\0\5", b"\xff\xff\0\0\0\0"])
-def test_what_cannot_be_read_leaves_it_open(broken: bytes) -> None:
+def test_an_unreadable_subscription_makes_the_topics_unknown(broken: bytes) -> None:
     assert topics_of(metadata(0, "a"), broken) is None
 
 
@@ -39,7 +39,7 @@ def test_other_protocol_types_have_no_subscribed_topics() -> None:
     assert topics_of(metadata(0, "a"), kind="connect") is None
 
 
-def test_what_counts_is_the_last_generation() -> None:
+def test_subscribed_topics_are_those_of_the_last_generation() -> None:
     groups = Groups()
     member, _ = groups.enter(protocols=(("range", metadata(0, "a")),))
     group = groups.shard().groups[GROUP]

@@ -54,7 +54,7 @@ def test_a_classic_heartbeat_needs_a_classic_member_and_its_generation() -> None
     assert consumers.beat("new", 2) is ErrorCode.UNKNOWN_MEMBER_ID
 
 
-def test_who_is_told_to_join_and_does_not_is_out() -> None:
+def test_a_classic_member_that_does_not_rejoin_is_removed() -> None:
     consumers = Consumers()
     new = Member(consumers, "new")
     new.beat()
@@ -70,7 +70,7 @@ def test_who_is_told_to_join_and_does_not_is_out() -> None:
     assert old.beat() is ErrorCode.UNKNOWN_MEMBER_ID
 
 
-def test_who_was_thought_dead_hears_it_before_it_joins_again() -> None:
+def test_an_expired_classic_member_drops_its_partitions_before_it_rejoins() -> None:
     consumers = Consumers()
     new = Member(consumers, "new")
     new.beat()

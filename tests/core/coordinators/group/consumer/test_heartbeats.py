@@ -25,7 +25,7 @@ def test_epochs_that_are_not_the_members_fence_it() -> None:
     assert "has a smaller member epoch (1)" in older.message
 
 
-def test_who_missed_an_answer_comes_with_the_epoch_before_and_hears_it_again() -> None:
+def test_a_member_that_missed_a_response_gets_it_again_with_its_previous_epoch() -> None:
     consumers = Consumers()
     one, two = Member(consumers, "one"), Member(consumers, "two")
     one.beat()
@@ -98,7 +98,7 @@ def test_a_group_has_so_many_patterns_and_no_more(monkeypatch: pytest.MonkeyPatc
 
 
 @pytest.mark.parametrize("field", ["topics", "regex", "rack_id", "assignor", "instance_id"])
-def test_what_is_not_said_has_not_changed(field: str) -> None:
+def test_omitted_heartbeat_fields_keep_their_values(field: str) -> None:
     value = frozenset({"t"}) if field == "topics" else "x"
     before = MemberSubscription(**{field: value}, rebalance_timeout_ms=5)
     ask = ConsumerHeartbeatParams(group_id="g", member_id="one", epoch=1)

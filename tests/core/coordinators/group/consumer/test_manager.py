@@ -45,7 +45,7 @@ def test_a_heartbeat_that_brings_nothing_new_writes_nothing() -> None:
     assert (answer.epoch, answer.assignment, consumers.log.end_offset) == (2, None, written)
 
 
-def test_who_leaves_or_is_silent_gives_room() -> None:
+def test_partitions_of_a_leaving_or_silent_member_are_reassigned() -> None:
     consumers = Consumers()
     one, two, three = (Member(consumers, name) for name in ("one", "two", "three"))
     consumers.settle(one, two, three)
@@ -60,7 +60,7 @@ def test_who_leaves_or_is_silent_gives_room() -> None:
     assert three.beat().error is ErrorCode.UNKNOWN_MEMBER_ID
 
 
-def test_who_does_not_give_up_in_time_is_out() -> None:
+def test_a_member_that_does_not_revoke_in_time_is_removed() -> None:
     consumers = Consumers()
     one, two = Member(consumers, "one", rebalance_timeout_ms=30_000), Member(consumers, "two")
     one.beat()

@@ -24,7 +24,7 @@ def test_held_partitions_are_compared_by_containment_and_overlap() -> None:
     assert not overlaps(held, {T: frozenset({2}), U: frozenset({0})})
 
 
-def test_who_is_away_keeps_what_it_did_not_have_to_give_up() -> None:
+def test_a_static_member_that_leaves_keeps_its_unrevoked_partitions() -> None:
     standing = CurrentAssignment(
         epoch=4, state=MemberState.UNREVOKED_PARTITIONS, assigned={T: {0: 1}}, revoking={U: {0: 1}}
     )

@@ -35,7 +35,7 @@ def test_a_group_migrates_to_the_consumer_protocol_and_back_with_its_offsets() -
     assert consumers.committed() == {("t", 0): 7}
 
 
-def test_who_waits_in_a_classic_group_joins_again() -> None:
+def test_a_member_that_waits_in_a_classic_join_rejoins_after_the_upgrade() -> None:
     consumers = Consumers()
     one, two = ClassicConsumer(consumers), ClassicConsumer(consumers)
     one.live()
@@ -51,7 +51,7 @@ def test_who_waits_in_a_classic_group_joins_again() -> None:
     assert sorted(len(member.partitions) for member in (one, two, new)) == [1, 1, 2]
 
 
-def test_who_dies_while_it_waits_in_a_classic_group_is_missed() -> None:
+def test_a_member_that_dies_in_a_classic_join_is_removed_after_the_upgrade() -> None:
     consumers = Consumers()
     one = ClassicConsumer(consumers)
     one.live()
@@ -66,7 +66,7 @@ def test_who_dies_while_it_waits_in_a_classic_group_is_missed() -> None:
     assert dead not in [member.member_id for member in consumers.described().members]
 
 
-def test_who_reads_on_while_its_classic_group_rebalances_is_not_overlooked() -> None:
+def test_an_upgrade_during_a_cooperative_rebalance_assigns_no_partition_twice() -> None:
     consumers = Consumers()
     one = ClassicConsumer(consumers, is_cooperative=True)
     one.live()

@@ -29,7 +29,7 @@ def test_old_requests_know_no_member_epochs() -> None:
     assert consumers.commit(1, member="one", generation=2, version=8).error is ErrorCode.UNSUPPORTED_VERSION
 
 
-def test_who_says_to_be_a_member_is_held_to_it() -> None:
+def test_an_offset_fetch_with_a_member_id_is_validated() -> None:
     consumers = Consumers()
     Member(consumers, "one").beat()
 

@@ -38,7 +38,7 @@ def test_a_member_waits_until_others_release_its_partitions() -> None:
     assert there == CurrentAssignment(epoch=2, previous_epoch=2, assigned={T: {0: 2, 1: 2}})
 
 
-def test_what_is_not_read_any_more_goes_before_there_is_a_new_target() -> None:
+def test_unsubscribed_partitions_are_revoked_before_there_is_a_new_target() -> None:
     standing = CurrentAssignment(epoch=2, assigned={T: {0: 2}, U: {0: 2}})
     goal = MemberTarget(2, {T: frozenset({0}), U: frozenset({0})}, frozenset({T}))
     less = reconcile(standing, goal, {T: frozenset({0}), U: frozenset({0})}, nobody_has, changed=True)

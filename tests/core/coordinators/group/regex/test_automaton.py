@@ -45,7 +45,7 @@ def test_the_automaton_matches_the_same_names_as_python_re(pattern: str, names: 
         "x" * 9_000,
     ],
 )
-def test_what_would_take_too_much_is_refused(pattern: str) -> None:
+def test_a_pattern_that_is_too_expensive_is_rejected(pattern: str) -> None:
     with pytest.raises(BadPattern, match=r"too many steps|more than"):
         Dfa(parse(pattern))
 
