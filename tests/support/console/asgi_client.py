@@ -5,9 +5,10 @@ from __future__ import annotations
 import html
 import re
 from collections.abc import Mapping, Sequence
-from types import TracebackType
+from types import CodeType, TracebackType
 from typing import Any, Self
 
+from jinja2.bccache import Bucket, BytecodeCache
 from starlette.testclient import TestClient
 
 from moldau.client.config import Connection
@@ -18,6 +19,22 @@ from moldau.console.site import ConsoleOptions, Site
 
 _CSRF = re.compile(r'name="csrf" value="([^"]+)"|data-csrf="([^"]+)"')
 _JSON_TOKEN = re.compile(r'<span class="json-[^>]*>([^<]*)</span>')  # colours add no spaces
+
+
+class CompiledTemplates(BytecodeCache):
+    """Each test has a console of its own, and compiling the templates takes longer than rendering them."""
+
+    def __init__(self) -> None:
+        self._code: dict[str, CodeType | None] = {}
+
+    def load_bytecode(self, bucket: Bucket) -> None:
+        bucket.code = self._code.get(bucket.key)
+
+    def dump_bytecode(self, bucket: Bucket) -> None:
+        self._code[bucket.key] = bucket.code
+
+
+_COMPILED = CompiledTemplates()
 
 
 class Answer:
@@ -43,6 +60,7 @@ class Web:
             name: Connection.build(each, each) if isinstance(each, str) else each for name, each in clusters.items()
         }
         self.site = Site([ConsoleCluster(name, each) for name, each in connections.items()], options)
+        self.site._templates.bytecode_cache = _COMPILED
         self.cluster = next(iter(clusters))
         self.client = TestClient(
             build(self.site, PAGES), base_url="http://127.0.0.1:8080", raise_server_exceptions=True
