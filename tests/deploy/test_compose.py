@@ -39,7 +39,7 @@ def project(name: str) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("name", [*FILES, "platform.yaml"])
-def test_a_file_is_whole(name: str) -> None:
+def test_each_compose_file_refers_only_to_volumes_and_files_that_exist(name: str) -> None:
     found = project(name)
     for service in found["services"].values():
         for mount in service.get("volumes", []):

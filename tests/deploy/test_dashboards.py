@@ -50,7 +50,7 @@ app.stream("views", value=View).group_by("page").aggregate("pages", n=count())
 
 
 @pytest.mark.parametrize("name", sorted(BOARDS))
-def test_a_dashboard_is_whole(name: str) -> None:
+def test_each_dashboard_has_unique_panels_and_declares_its_variables(name: str) -> None:
     board = BOARDS[name]
     assert board["uid"] == name.removesuffix(".json")
     assert len({panel["id"] for panel in board["panels"]}) == len(board["panels"])

@@ -34,7 +34,7 @@ def test_it_runs_as_nobody_in_particular_and_stops_by_sigterm() -> None:
     assert ("STOPSIGNAL", "SIGTERM") in stage
 
 
-def test_what_it_copies_is_there_and_nothing_hides_it() -> None:
+def test_files_that_the_dockerfile_copies_exist_and_are_not_ignored() -> None:
     kept = [line.removeprefix("!") for line in (ROOT / ".dockerignore").read_text().splitlines() if line[:1] == "!"]
     for each in dockerfile():
         if each.word == "COPY" and not each.rest.startswith("--from"):

@@ -94,7 +94,7 @@ def test_it_runs_as_nobody_in_particular_and_hides_its_secrets(unit: Path) -> No
     assert "/opt/moldau/bin/moldau" in found["ExecStart"]
 
 
-def test_the_broker_has_what_it_needs() -> None:
+def test_the_broker_unit_has_notify_a_file_limit_and_a_state_directory() -> None:
     found = service(BROKER)
     assert found["Type"] == ["notify"]
     assert int(found["LimitNOFILE"][0]) >= 1 << 20

@@ -270,7 +270,7 @@ def test_a_log_takes_no_version_twice(run: Run) -> None:
     run(case)
 
 
-def test_what_cannot_be_is_said_at_once() -> None:
+def test_invalid_calls_are_rejected_at_once() -> None:
     async def case() -> None:
         store = store_on(MemoryLog())
         with pytest.raises(RuntimeError, match="async with"):

@@ -53,7 +53,7 @@ def test_a_decider_scenario_checks_events_states_and_rejections() -> None:
     given(ACCOUNTS).when(Deposit(5)).then_raises(Refused, "no such").when(Deposit(1)).then_raises(Refused)
 
 
-def test_what_decide_changes_is_not_the_state() -> None:
+def test_a_mutation_in_decide_does_not_change_the_state() -> None:
     def decide(_: None, names: list[str]) -> list[Opened]:
         return [Opened(names.pop())]
 

@@ -14,7 +14,7 @@ from moldau.serialization.registry_client import RegistryClient
 from tests.support.security.certificates import Site, authority
 
 
-def test_what_was_registered_is_there_after_a_restart(connection: Connection) -> None:
+def test_schemas_survive_a_restart(connection: Connection) -> None:
     settings = RegistrySettings(port=0, topic="kept", group="kept")
     for expected in (1, 2):
         registry = RegistryServer(connection, settings)

@@ -43,7 +43,7 @@ QUESTIONS = st.tuples(
 
 
 @given(st.lists(BINDINGS, max_size=8), st.lists(QUESTIONS, max_size=8), st.booleans())
-def test_it_decides_as_the_model(
+def test_decisions_equal_those_of_a_model(
     acls: list[AclBinding], questions: list[tuple[str, str, int, int, str]], open_without: bool
 ) -> None:
     authorizer = Authorizer(acls, allow_without_acl=open_without)
@@ -59,7 +59,7 @@ def test_it_decides_as_the_model(
 
 
 @given(st.lists(BINDINGS, max_size=6), QUESTIONS)
-def test_a_super_user_may_all(acls: list[AclBinding], question: tuple[str, str, int, int, str]) -> None:
+def test_a_super_user_is_allowed_everything(acls: list[AclBinding], question: tuple[str, str, int, int, str]) -> None:
     assert Authorizer(acls, super_users=frozenset({question[0]})).allows(*question)
 
 
@@ -111,7 +111,7 @@ def test_authorized_operations_are_a_bit_field() -> None:
     assert authorizer.operations("User:root", "h", AclResourceType.CLUSTER, "kafka-cluster") == 8096
 
 
-def test_memory_has_an_end(monkeypatch: object) -> None:
+def test_the_decision_cache_is_bounded(monkeypatch: object) -> None:
     from moldau.security import acl
 
     monkeypatch.setattr(acl, "CACHE_MAX", 3)  # type: ignore[attr-defined]

@@ -39,7 +39,7 @@ def acls(draw: st.DrawFn) -> AclBinding:
 
 
 @given(st.lists(acls(), max_size=5, unique=True))
-def test_what_is_written_is_read(some: list[AclBinding]) -> None:
+def test_acls_round_trip_through_text(some: list[AclBinding]) -> None:
     written = text(some)
     assert len(written.splitlines()) == len(some)
     assert sorted(parse(written)) == sorted(some)

@@ -30,7 +30,7 @@ PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
         "api_key: 'hunter2'",
     ],
 )
-def test_what_looks_like_a_secret_goes(text: str) -> None:
+def test_text_that_looks_like_a_secret_is_hidden(text: str) -> None:
     shown = Redactor(())(text)
     assert "hunter2" not in shown
     assert HIDDEN in shown

@@ -39,7 +39,7 @@ def test_an_ephemeral_one_leaves_nothing(tmp_path: Path, monkeypatch: pytest.Mon
     assert not threads.alive()
 
 
-def test_what_cannot_start_says_why_and_may_be_tried_again(tmp_path: Path) -> None:
+def test_a_failed_start_gives_its_reason_and_can_be_repeated(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"unknown setting no\.such"):
         ThreadedBroker(config={"no.such": 1}).start()
     with socket.create_server(("127.0.0.1", 0)) as taken:
@@ -50,7 +50,7 @@ def test_what_cannot_start_says_why_and_may_be_tried_again(tmp_path: Path) -> No
         assert broker.port
 
 
-def test_what_needs_a_running_broker_says_so() -> None:
+def test_a_stopped_broker_rejects_calls_that_need_it_running() -> None:
     broker = ThreadedBroker()
     for ask in (lambda: broker.port, lambda: broker.bootstrap_servers, lambda: broker.faults):
         with pytest.raises(RuntimeError, match="not running"):
@@ -78,7 +78,7 @@ def test_topics_are_created_and_deleted_with_kafka_errors(broker: ThreadedBroker
     assert gone.value.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
 
-def test_what_is_offered_is_there_and_what_type_checkers_see() -> None:
+def test_exported_names_exist_and_match_the_type_stubs() -> None:
     for package in (moldau, moldau.testing):
         assert package.__file__ is not None
         stub = Path(package.__file__ + "i").read_text()

@@ -39,7 +39,7 @@ def test_one_trace_is_the_parent_and_several_become_links() -> None:
     assert second.status.description == "no"
 
 
-def test_it_is_off_until_somebody_asks(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tracing_is_off_unless_it_is_configured(monkeypatch: pytest.MonkeyPatch) -> None:
     assert tracer_from_environment("app", {}) is None
     assert (
         tracer_from_environment(

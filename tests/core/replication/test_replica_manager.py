@@ -130,7 +130,7 @@ def test_internal_topics_are_known_as_such(node: Node) -> None:
     assert node.partition("__consumer_offsets").internal
 
 
-def test_partitions_that_others_lead_are_gaps(node: Node) -> None:
+def test_partitions_that_other_brokers_lead_have_no_entry(node: Node) -> None:
     image = with_topics(NewTopic("orders", 2))
     first, second = image.topics_by_name["orders"].partitions
     node.apply(changed(image, "orders", first, second._replace(leader=2), first))
@@ -138,7 +138,7 @@ def test_partitions_that_others_lead_are_gaps(node: Node) -> None:
     assert len(node.replicas.all()) == 2
 
 
-def test_what_did_not_change_is_left_alone(node: Node) -> None:
+def test_an_unchanged_partition_keeps_its_object(node: Node) -> None:
     image = with_topics(NewTopic("orders", 2))
     node.apply(image)
     before = node.partition("orders")
@@ -192,7 +192,7 @@ def test_a_directory_that_cannot_be_deleted_is_lost_and_the_other_topics_are_tol
     assert node.log("other").offline
 
 
-def test_a_topic_made_again_is_another(node: Node) -> None:
+def test_a_recreated_topic_starts_with_empty_logs(node: Node) -> None:
     image = with_topics(NewTopic("orders", 1))
     node.apply(image)
     append(node.log("orders"), [b"old"])
@@ -255,7 +255,7 @@ def test_a_topics_settings_reach_its_log(node: Node) -> None:
     assert node.partition("orders").high_watermark == 1
 
 
-def test_time_is_up_for_those_who_wait(node: Node) -> None:
+def test_a_tick_times_out_expired_waiters(node: Node) -> None:
     node.apply(with_topics(NewTopic("orders", 2)))
     waiter = Waiter()
     assert not node.replicas.waiting
@@ -269,7 +269,7 @@ def test_time_is_up_for_those_who_wait(node: Node) -> None:
     assert not node.replicas.waiting
 
 
-def test_an_end_tells_everyone(node: Node) -> None:
+def test_closing_fails_all_waiters(node: Node) -> None:
     node.apply(with_topics(NewTopic("orders", 2)))
     waiters = [Waiter(), Waiter()]
     for index, waiter in enumerate(waiters):
@@ -336,7 +336,7 @@ def test_a_log_belongs_here_only_with_a_current_topic_id_and_partition(node: Nod
     assert not belongs("bills", 0, bytes(16))
 
 
-def test_what_moved_away_before_a_crash_is_deleted_after_it(node: Node) -> None:
+def test_a_replica_that_moved_away_before_a_crash_is_deleted_after_it(node: Node) -> None:
     image = with_topics(NewTopic("orders", 1))
     id = image.topics_by_name["orders"].id
     moved = image.topics_by_name["orders"].partitions[0]._replace(leader=9, replicas=(9,), isr=(9,))

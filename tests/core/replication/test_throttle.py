@@ -23,7 +23,7 @@ def test_the_replica_list_decides_what_is_throttled(
     assert is_throttled(listed, index, broker) is throttled
 
 
-def test_what_was_copied_is_waited_for() -> None:
+def test_copied_bytes_count_against_the_rate() -> None:
     throttle = ReplicationThrottle()
     throttle.record(1 << 40, 0)
     assert not throttle.exceeded(0), "without a rate there is no limit"

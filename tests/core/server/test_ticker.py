@@ -51,7 +51,7 @@ def test_everyone_is_called_once_an_interval() -> None:
     assert seen == [INTERVAL_MS, 2 * INTERVAL_MS, 3 * INTERVAL_MS]
 
 
-def test_what_is_due_sooner_is_not_kept_waiting() -> None:
+def test_an_earlier_deadline_gets_its_own_tick() -> None:
     """Somebody whose session is over is gone when the session is, not up to an interval later."""
     seen: list[int] = []
     clock, loop, _ = ticking(seen.append, due_ms=INTERVAL_MS + 30)
@@ -73,7 +73,7 @@ def test_a_late_tick_lets_the_sockets_be_read_before_anyone_expires() -> None:
     assert seen == [clock.monotonic_ms()]
 
 
-def test_one_that_fails_stops_neither_the_others_nor_the_next_tick() -> None:
+def test_a_failing_callback_stops_neither_the_others_nor_the_next_tick() -> None:
     seen: list[int] = []
 
     def broken(_now_ms: int) -> None:

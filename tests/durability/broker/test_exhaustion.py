@@ -215,7 +215,7 @@ READERS = 40
 CONFIGS = {"moldau.receive.budget.bytes": str(32 * MIB), "moldau.send.budget.bytes": str(32 * MIB)}
 
 
-def test_who_takes_his_time_takes_it_from_nobody_else(tmp_path: Path, result: Result) -> None:
+def test_slow_clients_take_bounded_memory_and_do_not_starve_others(tmp_path: Path, result: Result) -> None:
     """Clients that sent the beginning of a large request, and clients that ask for much and read nothing."""
     with MoldauBroker(tmp_path, CONFIGS) as broker:
         make_topic(broker.bootstrap, "neighbour")

@@ -66,7 +66,7 @@ def test_nothing_acknowledged_is_lost_by_power_loss(tmp_path: Path, result: Resu
             assert [producer.refused for producer in idempotent] == [[], []]
 
 
-def test_what_is_not_synced_is_really_gone(tmp_path: Path) -> None:
+def test_the_simulated_power_cut_loses_unsynced_records(tmp_path: Path) -> None:
     """The check of the check: a page-cache topic, flushed by nobody, loses what it acknowledged."""
     with PowerCutDisk(tmp_path) as disk:
         broker = MoldauBroker(tmp_path)

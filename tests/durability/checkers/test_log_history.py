@@ -78,7 +78,7 @@ def test_producers_are_ordered_each_for_itself() -> None:
     assert problems(sends, stored(2, 1, 3)) == []
 
 
-def test_what_a_consumer_saw_must_still_stand_there() -> None:
+def test_a_consumed_record_that_is_missing_from_the_log_is_reported() -> None:
     assert kinds(problems(THREE, stored(1, 2, 3), [(0, 2, b"gone")])) == ["unstable"]
     assert kinds(problems(THREE, stored(1, 2, 3), [(0, 3, b"beyond the end")])) == ["unstable"]
 

@@ -57,7 +57,7 @@ def test_invalid_event_types_and_upcasters_are_rejected(
         EventCodec(events, upcast)
 
 
-def test_what_does_not_decode_is_named_with_its_place() -> None:
+def test_an_undecodable_event_is_reported_with_its_place() -> None:
     codec = EventCodec(EVENTS, {"old": lambda fields: Deposited(**fields)})
     assert codec.decode(stored("old", b'{"type":"old","amount":3}')) == Deposited(3)
     where = r"stream 'acc', version 3 \(partition 1, offset 7\)"

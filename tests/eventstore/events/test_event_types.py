@@ -144,7 +144,7 @@ def test_events_are_stored_in_their_known_json_form(event: Any, data: bytes) -> 
         (Paid.model_construct(type=1), r"valid string - at `\$\.type"),
     ],
 )
-def test_what_would_change_is_rejected(event: Any, problem: str) -> None:
+def test_an_event_that_would_read_back_differently_is_rejected(event: Any, problem: str) -> None:
     with pytest.raises(InvalidEvent, match=problem):
         EventCodec(TYPES, {}).encode(event)
 

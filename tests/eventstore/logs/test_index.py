@@ -33,7 +33,7 @@ def test_streams_are_read_from_it() -> None:
     index.close()
 
 
-def test_what_the_log_no_longer_has_goes() -> None:
+def test_events_that_the_log_deleted_leave_the_index() -> None:
     index = StreamIndex("", "one")
     index.add(0, EventPage(EVENTS, 4, 4))
     index.add(0, EventPage([event(4, "a", 1)], 5, 5, start_offset=4))  # the stream began again

@@ -99,7 +99,7 @@ def test_opening_without_a_broker_raises_unreachable() -> None:
     asyncio.run(case())
 
 
-def test_what_is_left_of_shortened_streams_is_read(broker: InProcessBroker) -> None:
+def test_the_remaining_events_of_truncated_streams_are_read(broker: InProcessBroker) -> None:
     """By a store that was open, by a new one, and by readers of all events."""
     connection = connection_to(broker.port)
 

@@ -55,7 +55,7 @@ def test_a_view_is_brought_up_to_date(tmp_path: Path, partitions: int) -> None:
     run(case, partitions)
 
 
-def test_what_a_handler_raises_counts_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failing_handler_rolls_back_its_transaction(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     url = f"sqlite:///{tmp_path}/view.db"
     monkeypatch.setattr(runner, "EVENTS_PER_TRANSACTION", 4)
 

@@ -56,7 +56,7 @@ def test_a_rebuild_that_crashed_while_recreating_tables_starts_empty(tmp_path: P
     view.close()
 
 
-def test_who_is_late_changes_nothing(tmp_path: Path) -> None:
+def test_a_stale_checkpoint_is_rejected(tmp_path: Path) -> None:
     view = balances_view(f"sqlite:///{tmp_path}/view.db")
     view.open("one", 1, rebuild=False)
     view.advance(Position((0,)), Position((5,)), [])

@@ -50,7 +50,7 @@ def test_mutable_and_large_values_are_not_cacheable(value: Any) -> None:
         assert not is_cacheable(each)
 
 
-def test_those_used_last_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_least_recently_used_state_is_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(state_cache, "MAX_STATES", 2)
     states = StateCache()
     for stream in ("a", "b", "a", "c"):

@@ -239,6 +239,6 @@ def plain(text: str) -> str:
 
 
 @pytest.mark.parametrize("step", STEPS, ids=str)
-def test_a_tool_prints_the_same(step: Step, printed: tuple[list[str], list[str]]) -> None:
+def test_each_kafka_tool_prints_the_same_for_both_clusters(step: Step, printed: tuple[list[str], list[str]]) -> None:
     theirs, ours = (side[step.number] for side in printed)
     assert ours == theirs

@@ -125,7 +125,7 @@ class Nodes:
 @pytest.mark.parametrize(
     "to_moldau", [True, pytest.param(False, marks=pytest.mark.prove)], ids=["to-moldau", "to-apache-kafka"]
 )
-def test_a_cluster_in_use_goes_over(tmp_path: Path, to_moldau: bool) -> None:
+def test_a_cluster_migrates_under_load(tmp_path: Path, to_moldau: bool) -> None:
     requirements.need_peer()
     nodes = Nodes(tmp_path, to_moldau=to_moldau)
     old = nodes.by_id[OLD]

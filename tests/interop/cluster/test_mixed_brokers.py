@@ -223,7 +223,9 @@ class Traffic:
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("controlled_by_moldau", [True, *only_in_prove(False)], ids=["one-of-kafka", "two-of-kafka"])
-def test_leadership_goes_over_and_back(tmp_path: Path, controlled_by_moldau: bool) -> None:
+def test_partition_leadership_moves_between_kafka_and_moldau_brokers(
+    tmp_path: Path, controlled_by_moldau: bool
+) -> None:
     with Mixed(tmp_path, controlled_by_moldau=controlled_by_moldau) as cluster:
         cluster.wait_for_brokers()
         other = cluster.nodes[OTHER]

@@ -135,7 +135,7 @@ class Quorum:
             node.kill()
 
 
-def test_leadership_goes_back_and_forth(tmp_path: Path) -> None:
+def test_quorum_leadership_moves_between_kafka_and_moldau_without_loss(tmp_path: Path) -> None:
     """Whoever leads, the others copy its log and nothing that was committed is lost. Static voters become logged."""
     with Quorum(tmp_path, static=True) as quorum:
         nodes = [quorum.moldau, *quorum.kafkas]

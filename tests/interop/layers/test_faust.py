@@ -90,7 +90,7 @@ def test_a_faust_app_runs_with_our_settings_and_its_tables_are_ours_too(tmp_path
         assert project.stop() == 0, project.output
 
 
-def test_what_faust_cannot_do_is_rejected(tmp_path):
+def test_a_faust_app_rejects_settings_other_than_security(tmp_path):
     (tmp_path / "shop.py").write_text(FAUST_APP)
     command = [sys.executable, "-m", "moldau", "streams", "run", "shop:app", "-b", "127.0.0.1:1", "-X", "linger.ms=5"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)

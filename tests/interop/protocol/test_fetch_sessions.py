@@ -87,7 +87,7 @@ def test_java_reads_many_partitions(broker: BrokerProcess, new_topic: Any) -> No
     assert sorted(Java(broker.bootstrap).consume(topic, len(values))) == sorted(values)
 
 
-def test_a_session_is_what_they_use(tmp_path: Path) -> None:
+def test_a_real_client_uses_one_fetch_session(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as ours:
         bootstrap = f"{ours.host}:{ours.port}"
         admin: Any = kafka.KafkaAdminClient(bootstrap_servers=bootstrap)

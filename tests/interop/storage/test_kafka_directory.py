@@ -243,7 +243,7 @@ class Pair:
 
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("end", [pytest.param("stop", marks=pytest.mark.prove), "kill"])
-def test_a_directory_goes_to_and_fro(tmp_path: Path, end: str) -> None:
+def test_a_data_directory_moves_between_kafka_and_moldau(tmp_path: Path, end: str) -> None:
     requirements.need_peer()
     pair = Pair(tmp_path, end)
     kafka, moldau = pair.kafka, pair.moldau

@@ -22,5 +22,5 @@ def test_reasons_are_formatted_as_messages_and_read_back() -> None:
     ]
 
 
-def test_words_in_another_form_stay() -> None:
+def test_messages_in_another_form_are_unchanged() -> None:
     assert plain_lines(["Incompatible schema"]) == ["Incompatible schema"]

@@ -49,7 +49,7 @@ def test_a_setting_is_written_under_the_key_that_is_there(topic: MemoryTopic) ->
     assert [each.key for each in decision.records] == [old, SchemasKey(KeyType.CONFIG).encode()]
 
 
-def test_what_a_subject_leaves_open_is_that_of_all(topic: MemoryTopic) -> None:
+def test_a_subject_inherits_the_settings_that_it_does_not_set(topic: MemoryTopic) -> None:
     done(topic, config_changes.set_level(topic.state, None, {"compatibility": "FULL", "normalize": True}))
     answer = done(topic, config_changes.set_level(topic.state, "s", {"normalize": False}))
     assert answer == {"normalize": False}

@@ -27,7 +27,7 @@ def test_a_registry_that_does_not_lead_sends_writes_on(api: Api) -> None:
         follower.close()
 
 
-def test_what_is_there_needs_no_leader(api: Api) -> None:
+def test_registering_a_known_schema_needs_no_leader(api: Api) -> None:
     api.register("s", '"int"')
     alone = Api(api.topic, MemoryLeader(api.topic, "http://127.0.0.1:0"))
     assert alone.register("s", '"int"') == 1

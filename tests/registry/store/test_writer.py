@@ -11,7 +11,7 @@ from moldau.registry.store.topic import ensure_topic
 from moldau.registry.store.writer import SchemasWriter, WriteOutcomeUnknown
 
 
-def test_who_comes_later_fences_the_one_before(connection: Connection) -> None:
+def test_a_later_writer_fences_the_earlier_one(connection: Connection) -> None:
     ensure_topic(connection, "fenced")
     first = SchemasWriter(connection, "fenced", "writes")
     assert first.write([SchemasRecord(b"a", b"1"), SchemasRecord(b"b", None)]) == 1

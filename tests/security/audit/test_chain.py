@@ -24,7 +24,7 @@ def test_a_line_is_json_and_is_read_as_it_was_sealed() -> None:
 
 
 @given(st.data())
-def test_any_byte_that_changes_shows(data: st.DataObject) -> None:
+def test_any_changed_byte_breaks_the_chain(data: st.DataObject) -> None:
     line, _ = chain_event(EVENT, 7, GENESIS_HASH)
     at = data.draw(st.integers(0, len(line) - 2))
     byte = data.draw(st.integers(0, 255).filter(lambda value: value != line[at]))

@@ -9,7 +9,7 @@ from moldau.core.base.options import parse
 from moldau.security.audit.config import AuditConfig
 
 
-def test_there_is_none_unless_it_is_told_where() -> None:
+def test_auditing_is_off_without_a_topic_or_a_directory() -> None:
     assert not AuditConfig().enabled
     assert parse(AuditConfig, {"moldau.audit.topic": "audit"}).enabled
     assert parse(AuditConfig, {"moldau.audit.dir": "/a"}).enabled

@@ -25,7 +25,7 @@ def verdict(disk: MemoryFiles) -> AuditVerification:
     return verify((name, disk.read_file(f"/audit/{name}").splitlines(keepends=True)) for name in names)
 
 
-def test_what_was_written_is_safe_and_the_next_run_goes_on() -> None:
+def test_written_events_survive_a_crash_and_the_chain_continues() -> None:
     disk = MemoryFiles()
     for run in range(3):
         files = AuditFiles(disk, "/audit", 1 << 30)

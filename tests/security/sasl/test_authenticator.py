@@ -103,7 +103,7 @@ def test_an_asynchronous_check_completes_or_fails_the_login() -> None:
 
 
 @given(st.lists(st.sampled_from([None, "X", "PLAIN", GOOD, OTHER, BAD]), max_size=12))
-def test_nobody_is_in_without_a_proof_and_never_after_a_failure(moves: list[str | bytes | None]) -> None:
+def test_no_sequence_of_steps_logs_in_without_a_password_or_after_a_failure(moves: list[str | bytes | None]) -> None:
     one = dialogue()
     failed = False
     for move in moves:

@@ -40,7 +40,7 @@ def test_a_wrong_or_malformed_token_is_rejected_with_a_reason(token: bytes, word
 
 
 @given(st.binary(max_size=40))
-def test_nothing_else_gets_in(token: bytes) -> None:
+def test_only_a_correct_password_logs_in(token: bytes) -> None:
     exchange = PlainSaslServer(USERS)
     try:
         exchange.step(token)

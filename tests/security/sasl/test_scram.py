@@ -73,7 +73,7 @@ def test_only_the_right_password_gets_in(mechanism: ScramMechanism, name: str, p
 
 
 @pytest.mark.parametrize("salt", [b"\x01\xff" * 10, b"0123456789abcdefghijklmnop", b"x" * 64])
-def test_who_is_not_there_looks_like_who_is(salt: bytes) -> None:
+def test_an_unknown_user_gets_a_plausible_salt_and_iteration_count(salt: bytes) -> None:
     """A salt of another form, or other iterations, would tell one from the other."""
     alice = made(SHA256, "pencil", salt, 8192)
     server = ScramSaslServer(SHA256, lambda _name, _by_token: ScramLookupResult(None, like=alice), "server", SECRET)
@@ -83,7 +83,7 @@ def test_who_is_not_there_looks_like_who_is(salt: bytes) -> None:
     assert shown != salt
 
 
-def test_who_is_not_there_fails_like_a_wrong_password() -> None:
+def test_an_unknown_user_fails_like_a_wrong_password() -> None:
     said = [exchange({}).step(b"n,,n=nobody,r=client") for _ in range(2)]
     assert said[0] == said[1]
     assert said[0].endswith(b",i=4096")
@@ -126,7 +126,7 @@ def test_a_delegation_token_speaks_for_its_owner() -> None:
     assert (other.user, other.by_token) == ("user", False)
 
 
-def test_what_is_known_may_come_later() -> None:
+def test_credentials_may_be_looked_up_asynchronously() -> None:
     pending: Pending[ScramLookupResult] = Pending()
     server = ScramSaslServer(SHA256, lambda _name, _by_token: pending, "server", SECRET)
     answers: list[object] = []

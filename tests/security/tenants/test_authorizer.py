@@ -62,7 +62,7 @@ def test_only_a_tenants_own_acls_decide_for_it_and_for_nobody_else() -> None:
         assert not any(judge.allows("User:red/x", "h", AclOperation.DESCRIBE, *each) for each in outside)
 
 
-def test_what_is_open_to_others_is_not_open_to_a_tenant() -> None:
+def test_wildcard_acls_and_open_access_do_not_apply_to_tenants() -> None:
     judge = authorizer("allow User:* all on topic *; allow User:red/x write on topic blue.a", open_to_all=True)
     assert not any(decisions(judge, "User:red/x") + decisions(judge, "User:red/root"))
     assert all(decisions(judge, "User:root"))

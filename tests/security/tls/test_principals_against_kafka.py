@@ -83,7 +83,7 @@ def user(text: str, name: str) -> str | None:
         return None
 
 
-def test_names_and_users_come_out_the_same() -> None:
+def test_subject_names_and_users_equal_those_of_kafka() -> None:
     requirements.need_peer()
     requirements.need("javac")
     dice = random.Random(7)

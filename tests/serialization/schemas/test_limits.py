@@ -6,7 +6,7 @@ from moldau.serialization.schemas import limits, parse
 from moldau.serialization.schemas.errors import SchemaError
 
 
-def test_limits_count_at_once(monkeypatch) -> None:
+def test_a_changed_limit_applies_at_once(monkeypatch) -> None:
     text = '{"type":"array","items":{"type":"array","items":"int"}}'
     assert parse("AVRO", text).text == text
     monkeypatch.setattr(limits, "MAX_DEPTH", 2)

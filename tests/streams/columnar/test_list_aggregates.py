@@ -9,7 +9,7 @@ from moldau.streams import App, TestDriver, col
 
 
 @pytest.mark.parametrize("kind", [int, float, Decimal])
-def test_they_ignore_nulls_and_a_sum_never_wraps(kind):
+def test_list_aggregates_ignore_nulls_and_a_sum_never_wraps(kind):
     app = App("lists")
     items = col("items").list
     value = msgspec.defstruct("Items", [("items", list[kind | None] | None)])

@@ -111,7 +111,7 @@ def changed(line: bytes, place: int, octet: int) -> bytes:
 @example([GOOD.replace(b"}", b',"at":2}')])
 @example([GOOD[:-1]])
 @example([GOOD.replace(b'"a"', b'"\xff"')])
-def test_what_is_taken_is_what_msgspec_decodes(lines: list[bytes]) -> None:
+def test_projected_columns_equal_the_values_that_msgspec_decodes(lines: list[bytes]) -> None:
     lines = [line for line in lines if b"\n" not in line]
     PROJECTION._paused = 0
     columns = PROJECTION.read(spans(*lines))

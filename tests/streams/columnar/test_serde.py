@@ -21,7 +21,7 @@ TEXTS = st.sampled_from([b'{"a":1}', b'{"a":\n2}', b' {"a":3}\n', b'{"a":4}\n{"a
 
 
 @given(st.lists(TEXTS, min_size=1, max_size=6))
-def test_a_batch_is_what_its_values_are(values: list[bytes]) -> None:
+def test_a_batch_decodes_like_its_single_values(values: list[bytes]) -> None:
     expected: list[Row] = []
     for index, value in enumerate(values):
         try:

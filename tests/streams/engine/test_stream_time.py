@@ -10,18 +10,18 @@ from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, EngineClock, Stre
 SOURCE = SourceNode("in", None, "stop", ahead_ms=100)
 
 
-def test_it_never_goes_back() -> None:
+def test_stream_time_never_goes_back() -> None:
     time = StreamTime(SOURCE, EngineClock(), "5")
     assert time.observe(np.array([3, 9, 7])).tolist() == [5, 9, 9]
     assert time.observe(np.array([1])).tolist() == [9]
 
 
-def test_no_record_moves_it_beyond_the_clock() -> None:
+def test_no_record_moves_stream_time_beyond_the_clock() -> None:
     time = StreamTime(SOURCE, EngineClock(now_ms=50))
     assert time.observe(np.array([151, 10, 150, 20])).tolist() == [FUTURE, 10, 50, 50]
 
 
-def test_the_clock_closes_windows_but_shows_nothing() -> None:
+def test_idleness_advances_the_closing_time_until_the_next_record() -> None:
     time = StreamTime(SOURCE, EngineClock())
     time.observe(np.array([100]))
     time.wait(9000)

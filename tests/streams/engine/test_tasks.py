@@ -66,7 +66,7 @@ def test_windows_wait_for_a_partition_that_was_not_read_yet() -> None:
     assert heard.progress().closing == 9000
 
 
-def test_what_the_cluster_refuses_is_no_fault_of_the_program() -> None:
+def test_a_rejected_write_is_not_treated_as_a_program_error() -> None:
     def refuse(*_: object) -> None:
         raise WriteFailed("fenced")
 

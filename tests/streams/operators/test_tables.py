@@ -151,7 +151,7 @@ def test_lookups_of_a_stream_store_no_table():
         ),
     ],
 )
-def test_what_tables_cannot_do_is_rejected(build, message):
+def test_unsupported_table_operations_are_rejected(build, message):
     app = App("app")
     with pytest.raises(ValueError, match=message):
         build(app.table("users", value=User), app.table("cities", value=City))

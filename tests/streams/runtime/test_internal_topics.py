@@ -70,7 +70,7 @@ def joining(*, stream_stays: bool, table_stays: bool) -> ExecutionPlan:
     return app.plan()
 
 
-def test_who_moves_in_a_join_goes_to_as_many_partitions_as_the_other_side_has(tmp_path: Path) -> None:
+def test_a_repartitioned_join_side_gets_the_partition_count_of_the_other(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         cluster = Admin(Connection.build(address, ""))

@@ -18,7 +18,7 @@ from tests.support.brokers.in_process import InProcessBroker
 from tests.support.wire.topic_admin import make_topic
 
 
-def test_what_is_below_the_committed_position_is_deleted(tmp_path: Path) -> None:
+def test_records_below_the_committed_offset_are_purged(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         producer = Producer({"bootstrap.servers": address})

@@ -39,7 +39,7 @@ def summed(frames: Sequence[pl.DataFrame]) -> pl.DataFrame:
     st.lists(st.tuples(st.booleans(), st.dictionaries(st.integers(0, 9), st.integers(0, 99), min_size=1)), max_size=12),
     st.sampled_from([0, layered_frame._INDEX_THRESHOLD]),
 )
-def test_layers_are_a_dictionary(changes: list[tuple[bool, dict[int, int]]], looked_up: int) -> None:
+def test_layered_frames_behave_like_a_dict(changes: list[tuple[bool, dict[int, int]]], looked_up: int) -> None:
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr(layered_frame, "_INDEX_THRESHOLD", looked_up)
         patched.setattr(layered_frame, "_MIN_LAYER_ROWS", 3)

@@ -44,7 +44,7 @@ class Rig:
             self.snapshots._writing.join()
 
 
-def test_it_is_found_again_with_its_rows() -> None:
+def test_a_snapshot_is_found_again_with_its_rows() -> None:
     rig = Rig()
     rig.take(last=True)
     found = rig.started().find(PLACE, FITS, "n by page")
@@ -88,7 +88,7 @@ def test_only_changes_are_saved_and_not_too_often() -> None:
         (FITS, "n by page", 13 * HOUR_MS, "46800 s old, and delete.retention.ms of app-t-changelog is 86400000"),
     ],
 )
-def test_what_does_not_fit_is_not_used(
+def test_a_snapshot_that_does_not_match_the_changelog_is_not_used(
     extent: ChangelogExtent, shape: str, after_ms: int, said: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     rig = Rig()
@@ -100,7 +100,7 @@ def test_what_does_not_fit_is_not_used(
     assert "the whole changelog is read instead" in caplog.text
 
 
-def test_a_damaged_one_is_not_used(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_damaged_snapshot_is_not_used(caplog: pytest.LogCaptureFixture) -> None:
     rig = Rig()
     rig.take(last=True)
     path = "/state/app/app-t-changelog-3.snapshot"

@@ -18,7 +18,7 @@ def files_with(*names: str) -> MemoryFiles:
     return files
 
 
-def test_others_may_not_read_it(tmp_path: Path) -> None:
+def test_the_state_directory_is_private(tmp_path: Path) -> None:
     for _ in range(2):
         make(str(tmp_path / "state" / "app"))
     assert (tmp_path / "state" / "app").stat().st_mode & 0o777 == 0o700

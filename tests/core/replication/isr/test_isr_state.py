@@ -43,7 +43,7 @@ def test_the_smallest_end_is_committed() -> None:
     assert replicas.committed(4, 0, PATIENCE) == 4  # our own disk is behind
 
 
-def test_who_is_not_in_sync_is_not_waited_for() -> None:
+def test_an_out_of_sync_follower_does_not_hold_back_the_watermark_for_long() -> None:
     replicas = in_sync(STATE._replace(isr=(1, 2)))
     fetched(replicas, 2, 9, 9)
     fetched(replicas, 3, 1, 9, 5000)
@@ -85,7 +85,7 @@ def test_laggards_go_after_a_while_and_count_until_the_controller_agrees() -> No
     assert (replicas.isr, replicas.partition_epoch, replicas.pending) == ((1, 2), 8, None)
 
 
-def test_who_does_not_fetch_while_others_wait_goes_soon_if_enough_are_left() -> None:
+def test_a_silent_follower_leaves_the_isr_early_if_enough_replicas_remain() -> None:
     replicas = in_sync()
     for id in (2, 3):
         fetched(replicas, id, 9, 9, 100)
@@ -98,7 +98,7 @@ def test_who_does_not_fetch_while_others_wait_goes_soon_if_enough_are_left() -> 
     assert replicas.without_silent(12, 551, 400, 2) is None, "one change at a time"
 
 
-def test_who_has_everything_stays_however_long_nothing_is_written() -> None:
+def test_a_caught_up_follower_stays_in_sync_while_nothing_is_written() -> None:
     replicas = in_sync()
     for id in (2, 3):
         fetched(replicas, id, 9, 9, 10)
@@ -159,7 +159,7 @@ def test_newer_metadata_settles_everything_and_older_nothing() -> None:
     isr=st.sampled_from([(1,), (1, 2), (1, 3), (1, 2, 3)]),
     own=st.integers(0, 20),
 )
-def test_what_is_committed_is_on_all_replicas_in_sync(ends: list[int], isr: tuple[int, ...], own: int) -> None:
+def test_committed_records_are_on_all_in_sync_replicas(ends: list[int], isr: tuple[int, ...], own: int) -> None:
     replicas = in_sync(STATE._replace(isr=isr))
     for id, end in zip((2, 3), ends, strict=True):
         fetched(replicas, id, end, 20)

@@ -56,7 +56,7 @@ def has_denials(directory: Path, count: int) -> bool:
     return kinds(events(directory)).count("authorization") == count
 
 
-def test_what_is_changed_and_denied_is_written_down(tmp_path: Path) -> None:
+def test_changes_and_denials_are_audited(tmp_path: Path) -> None:
     audit = tmp_path / "audit"
     settings = {**SETTINGS, "moldau.audit.dir": str(audit), "moldau.audit.topic": "audit"}
     for run in range(2):

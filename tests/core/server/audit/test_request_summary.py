@@ -69,7 +69,7 @@ def test_users_are_named_and_their_passwords_are_not() -> None:
     assert told == {"upsertions": [{"name": "alice", "mechanism": 1, "iterations": 4096}]}
 
 
-def test_an_event_has_an_end() -> None:
+def test_a_request_summary_has_a_bounded_size() -> None:
     """Also where JSON writes each character as six."""
     topics = CreateTopicsRequest([CreatableTopic("t" * 30_000, 1, 1) for _ in range(5000)])
     for request in (topics, DeleteGroupsRequest(["\x01" * 30_000] * 5000)):

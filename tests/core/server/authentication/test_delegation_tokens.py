@@ -43,7 +43,7 @@ def test_a_token_logs_in_as_its_owner_until_it_is_expired(tmp_path: Path, mechan
             assert by_token(wire, made.token_id, bytes(made.hmac), mechanism).error_code == 58
 
 
-def test_what_is_over_lets_nobody_in_and_is_removed(tmp_path: Path) -> None:
+def test_an_expired_token_is_rejected_and_removed(tmp_path: Path) -> None:
     clock = ManualClock()
     with InProcessBroker(tmp_path, SETTINGS, clock=clock) as broker:
         with broker.connect() as wire:
@@ -56,7 +56,7 @@ def test_what_is_over_lets_nobody_in_and_is_removed(tmp_path: Path) -> None:
         wait_until("it is removed", lambda: not list(delegation_tokens.tokens(broker.broker.controller.image)))
 
 
-def test_it_speaks_for_no_user_of_the_same_name(tmp_path: Path) -> None:
+def test_a_token_of_a_group_does_not_log_in_as_the_user_of_that_name(tmp_path: Path) -> None:
     """Who may make tokens for a group called alice may not come as the user alice."""
     with InProcessBroker(tmp_path, SETTINGS) as broker:
         with broker.connect() as wire:

@@ -57,7 +57,7 @@ class Rig:
         return self.one.check(token(claims(self.clock.wall_ms() // 1000), header))
 
 
-def test_who_comes_before_the_keys_waits_for_them(tmp_path: Path) -> None:
+def test_a_token_that_arrives_before_the_keys_waits_for_them(tmp_path: Path) -> None:
     rig = Rig(tmp_path)
     rig.one.tick(0)
     early = rig.check()

@@ -68,7 +68,7 @@ class Rig:
         return outcome
 
 
-def test_the_gate_opens_for_good() -> None:
+def test_a_login_without_a_session_limit_sets_no_timer() -> None:
     rig = Rig()
     assert rig.prove() == (b"", 0)
     assert (rig.gate, rig.ctx.principal, rig.timers) == (["open"], "User:alice", [])
@@ -161,7 +161,7 @@ def test_an_address_with_too_many_failures_is_rejected_unchecked() -> None:
         rig.one.handshake("PLAIN", 1)
 
 
-def test_who_was_refused_is_not_looked_at_again() -> None:
+def test_no_token_is_checked_after_a_failure() -> None:
     """Without headers (SaslHandshake v0) the gate does not hold back what comes behind a refusal."""
     rig = Rig(failures_max=1)
     rig.one._logins.failed.failed("10.0.0.1", 0)
@@ -180,7 +180,7 @@ def test_a_proof_that_ended_while_it_was_checked_proves_nothing() -> None:
     assert (rig.gate, rig.ctx.principal) == ([], ANONYMOUS)
 
 
-def test_who_left_while_it_was_checked_begins_no_session() -> None:
+def test_a_connection_closed_during_validation_starts_no_session() -> None:
     rig = Rig()
     rig.tokens["a.b.c"] = Pending()
     rig.one.handshake("OAUTHBEARER", 0)

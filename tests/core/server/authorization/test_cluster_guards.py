@@ -13,7 +13,7 @@ from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest
 from tests.support.wire.connection import Wire
 
 
-def test_entries_are_kept_by_who_may(me: Wire, stranger: Wire) -> None:
+def test_only_an_authorized_user_can_list_and_create_acls(me: Wire, stranger: Wire) -> None:
     listing = describe_acls.DescribeAclsRequest(1, None, 1, None, None, 1, 1)
     assert me.call(listing, describe_acls.DescribeAclsResponse, 3).resources
     refused = stranger.call(listing, describe_acls.DescribeAclsResponse, 3)

@@ -34,7 +34,7 @@ def test_every_api_has_a_guard() -> None:
 
 
 @pytest.mark.parametrize("key", [1, 52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 73, 82], ids=lambda key: APIS[key].name)
-def test_what_nodes_ask_of_controllers_needs_cluster_action(key: int) -> None:
+def test_requests_between_nodes_need_cluster_action(key: int) -> None:
     """No other right on the cluster will do."""
     table, asked = DispatchTable(ListenerKind.CONTROLLER), []
     table.set_handler(key, lambda ctx, _request, _version: asked.append(ctx.principal) or APIS[key].response())
@@ -57,7 +57,7 @@ def test_what_nodes_ask_of_controllers_needs_cluster_action(key: int) -> None:
     assert asked == ["User:node"]
 
 
-def test_what_has_no_guard_is_not_served(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_api_without_a_guard_is_not_served(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delitem(GUARDS, 3)
     table = DispatchTable()
     served = set(table.apis)
@@ -90,7 +90,7 @@ def test_controllers_are_named_to_administrators_only() -> None:
     assert table.handler(60)(ctx, request, 1).error_code == ErrorCode.NONE
 
 
-def test_none_is_made_where_none_is_asked_for() -> None:
+def test_no_authorizer_is_created_by_default() -> None:
     assert create_authorizer(BrokerConfig(), MetadataImage()) is None
 
 

@@ -44,7 +44,7 @@ def test_a_fetch_session_follows_changes_of_access(me: Wire, stranger: Wire, ver
 
 
 @pytest.mark.parametrize("version", [12, 18])
-def test_who_may_read_a_topic_is_no_follower_by_that(me: Wire, stranger: Wire, version: int) -> None:
+def test_read_access_does_not_allow_fetching_as_a_follower(me: Wire, stranger: Wire, version: int) -> None:
     """A follower gets records that are not committed, and its position moves the high watermark."""
     rows = [FetchTopic("open", topic_id(me, "open"), [FetchPartition(0, partition_max_bytes=1000)])]
     request = FetchRequest(max_wait_ms=0, topics=rows)

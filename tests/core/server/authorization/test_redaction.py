@@ -184,7 +184,7 @@ def test_no_answer_names_what_its_reader_may_not_see(broker: InProcessBroker) ->
 
 
 @pytest.mark.parametrize("name", ["ListGroups", "CreateTopics"])
-def test_what_a_guard_forgets_is_redacted(broker: InProcessBroker, name: str) -> None:
+def test_names_that_a_guard_misses_are_redacted(broker: InProcessBroker, name: str) -> None:
     """The check itself: a listing without its guard, and the text of a refusal, which no guard looks at."""
     table = broker.broker.handling.table
     (api,) = (api for api in APIS.values() if api.name == name)
@@ -203,7 +203,7 @@ def test_what_a_guard_forgets_is_redacted(broker: InProcessBroker, name: str) ->
         broker.on_loop(lambda: table.set_handler(api.key, whole))
 
 
-def test_what_members_say_is_left_out_for_strangers_to_their_topics(broker: InProcessBroker) -> None:
+def test_member_metadata_is_hidden_without_access_to_its_topics(broker: InProcessBroker) -> None:
     def described(source: str) -> tuple[bytes, bytes]:
         with Wire(broker.host, broker.port, source=source) as wire:
             (group,) = wire.call(DescribeGroupsRequest([GROUP]), DescribeGroupsResponse, 5).groups

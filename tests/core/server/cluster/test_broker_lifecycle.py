@@ -216,7 +216,7 @@ def test_a_broker_that_is_alone_leaves_at_once() -> None:
     assert not rig.asked
 
 
-def test_the_epoch_is_told() -> None:
+def test_the_broker_epoch_is_passed_to_its_listener() -> None:
     rig = Rig()
     epochs: list[int] = []
     rig.lifecycle.on_epoch = epochs.append

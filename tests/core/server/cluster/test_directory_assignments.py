@@ -34,7 +34,7 @@ class Told:
         self.placements.tick(self.now_ms)
 
 
-def test_what_a_controller_did_not_commit_is_told_to_the_next_one() -> None:
+def test_an_uncommitted_assignment_is_sent_again() -> None:
     told = Told()
     told.placements.report({ONE: HERE})
     assert told.answer(LOST) == {ONE: HERE}
@@ -56,7 +56,7 @@ def test_the_newest_directory_counts() -> None:
     assert told.answer(True) == {ONE: THERE, TWO: HERE}
 
 
-def test_what_comes_while_a_request_is_out_goes_with_the_next() -> None:
+def test_an_assignment_during_a_request_goes_with_the_next_one() -> None:
     told = Told()
     told.placements.report({ONE: HERE})
     told.placements.report({TWO: HERE})

@@ -57,7 +57,7 @@ def test_a_full_broker_asks_to_be_fenced_only_if_that_helps(seen: MetadataImage,
     assert wants(broker(), seen) is wanted
 
 
-def test_it_stays_away_until_there_is_room() -> None:
+def test_a_full_broker_stays_fenced_until_there_is_room() -> None:
     aside = broker()
     assert wants(aside, image(t=replicated(1, *ALL), u=ONLY_HERE))
     assert wants(aside, image(t=replicated(2, 2, 3), u=ONLY_HERE._replace(leader=NO_LEADER)))
@@ -67,7 +67,7 @@ def test_it_stays_away_until_there_is_room() -> None:
 
 
 @pytest.mark.parametrize("orphan", [replicated(NO_LEADER, 1), replicated(NO_LEADER, eligible=(1,))])
-def test_it_returns_to_lead_what_nobody_else_can(orphan: PartitionImage) -> None:
+def test_a_full_broker_returns_to_lead_a_partition_that_no_other_can(orphan: PartitionImage) -> None:
     aside = broker()
     assert wants(aside, image(t=replicated(1, *ALL)))
     assert not wants(aside, image(t=orphan))

@@ -39,7 +39,7 @@ def broker(controller_port: int, tmp_path_factory: pytest.TempPathFactory) -> It
         assert started.errors == []
 
 
-def test_this_node_asks_itself(broker: InProcessBroker) -> None:
+def test_a_node_sends_controller_requests_to_itself(broker: InProcessBroker) -> None:
     answers: list[Any] = []
     member = broker.broker.member
     request = AllocateProducerIdsRequest(1, member.lifecycle.epoch)

@@ -39,7 +39,7 @@ def test_metadata_is_read_from_the_snapshot_and_the_log_after_it(tmp_path: Path)
     assert names(tmp_path) == {"kept", "new"}
 
 
-def test_what_is_not_whole_is_left_out(tmp_path: Path) -> None:
+def test_a_torn_tail_is_ignored(tmp_path: Path) -> None:
     segment = store_metadata(tmp_path, [TopicRecord("whole", bytes([1] * 16))])
     whole = segment.read_bytes()
     for rest in (whole[:50], bytes(4096)):

@@ -32,7 +32,7 @@ def test_listeners_become_endpoints() -> None:
 @pytest.mark.parametrize(
     "listeners", ["localhost:9092", "A://host", "A://host:port", "A://host:65536", "A://h:1,A://h:2", "://h:1", ""]
 )
-def test_what_is_no_listener_is_refused(listeners: str) -> None:
+def test_a_malformed_listener_is_rejected(listeners: str) -> None:
     with pytest.raises(ConfigError):
         broker(listeners=listeners).endpoints()
 

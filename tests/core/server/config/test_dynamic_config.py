@@ -106,12 +106,12 @@ def test_invalid_dynamic_changes_get_their_error_code_and_message(
     assert (found.code, found.message) == (code, text)
 
 
-def test_what_is_stored_and_no_longer_allowed_stops_nothing() -> None:
+def test_a_stored_setting_that_is_no_longer_dynamic_blocks_no_other_change() -> None:
     image = with_settings(("1", "num.partitions", "2"))
     assert alteration_problem(image, alteration(("max.connections", AlterConfigOp.SET, "5")), OPTIONS, 1) is None
 
 
-def test_what_is_kept_without_an_effect_is_said() -> None:
+def test_settings_without_an_effect_cause_warnings() -> None:
     asked = alteration(
         ("max.connections", AlterConfigOp.SET, "5"),
         ("num.io.threads", AlterConfigOp.SET, "5"),
@@ -167,7 +167,7 @@ def test_settings_that_cannot_be_together_are_not_taken_over(monkeypatch: pytest
     assert live.current is static
 
 
-def test_codes_are_those_of_kafka() -> None:
+def test_config_error_codes_have_their_kafka_numbers() -> None:
     assert (ErrorCode.INVALID_CONFIG, ErrorCode.INVALID_REQUEST) == (40, 42)
 
 

@@ -83,7 +83,7 @@ def test_our_values_are_taken_as_they_stand() -> None:
 
 
 @pytest.mark.parametrize("service", ["", "_METRICS", "_1"])
-def test_services_of_our_name_set_nothing(service: str) -> None:
+def test_kubernetes_service_variables_set_nothing(service: str) -> None:
     """What a pod of Kubernetes has for each Service of its namespace."""
     port = "PORT_9092_TCP"
     url = "tcp://10.0.0.7:9092"
@@ -93,7 +93,7 @@ def test_services_of_our_name_set_nothing(service: str) -> None:
     assert kafkas(**{f"KAFKA{service}_{name}": text for name, text in variables.items()}) == {}
 
 
-def test_what_resembles_a_service_is_still_a_mistake() -> None:
+def test_a_variable_that_only_resembles_a_service_is_reported() -> None:
     for name in ("MOLDAU_PORT", "MOLDAU_SERVICE", "MOLDAU_PORT_NUMBER", "MOLDAU_TRACEBAK", "MOLDAU_NODE_IDS"):
         assert len(from_moldau(KNOWN, {name: "9092"})) == 1
 

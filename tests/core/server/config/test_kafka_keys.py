@@ -51,7 +51,7 @@ def test_a_key_without_an_effect_has_a_reason(key: str, why: str) -> None:
     assert kafka_keys.no_effect_reason(key).startswith(why) or why in kafka_keys.no_effect_reason(key)
 
 
-def test_what_may_change_while_a_broker_runs_is_known_or_dynamic_only() -> None:
+def test_dynamic_and_security_keys_are_classified() -> None:
     assert kafka_keys.DYNAMIC <= kafka_keys.NAMES | _DYNAMIC_ONLY
     assert kafka_keys.is_security("ssl.client.auth")
     assert kafka_keys.is_security("listener.name.x.sasl.jaas.config")

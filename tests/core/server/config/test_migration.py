@@ -53,7 +53,7 @@ def test_the_keys_own_name_goes_before_another_spelling() -> None:
     assert [(row.key, row.verdict) for row in rows] == [("log.dir", LEFT_OUT), ("log.dirs", ACTED_ON)]
 
 
-def test_both_forms_say_the_same(tmp_path: Path) -> None:
+def test_toml_and_properties_output_have_the_same_settings(tmp_path: Path) -> None:
     given = {**SERVER, "broker.rack": ' a "quoted"\\ \u00e9 ', "no.such.key": "1\n2"}
     rows = migration.verdicts(given)
     toml, properties = tmp_path / "new.toml", tmp_path / "new.properties"

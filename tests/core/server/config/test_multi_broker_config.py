@@ -39,7 +39,7 @@ def test_each_has_its_own_port_and_directory() -> None:
     assert len({each["broker.rack"] for each in found}) == 1
 
 
-def test_all_of_them_can_start() -> None:
+def test_each_generated_node_config_is_valid() -> None:
     configs = [parse_node_config(each) for each in made()]
     assert [each.broker.process_roles for each in configs] == [("broker", "controller"), ("broker",), ("broker",)]
     assert configs[1].broker.quorum_bootstrap_servers == ("127.0.0.1:9093",)
@@ -47,7 +47,7 @@ def test_all_of_them_can_start() -> None:
     assert all(each.broker.shared_endpoints() for each in configs)
 
 
-def test_what_is_set_stays_and_moves_along() -> None:
+def test_given_settings_are_kept_and_ports_count_up_per_broker() -> None:
     first, second = made(
         2,
         node_id="5",

@@ -34,7 +34,7 @@ def test_no_limit_stays_no_limit_in_every_unit() -> None:
         ({"log.dirs": "/a", "listeners": "nonsense"}, "listeners"),
     ],
 )
-def test_what_cannot_be_stops_the_start(settings: dict[str, str], says: str) -> None:
+def test_invalid_settings_stop_the_start(settings: dict[str, str], says: str) -> None:
     with pytest.raises(ConfigError, match=says):
         parse_node_config(settings)
 

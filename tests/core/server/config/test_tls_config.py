@@ -12,7 +12,7 @@ GIVEN = {"ssl.keystore.type": "PEM", "ssl.keystore.location": "/k.pem"}
 SECRET = "-----BEGIN PRIVATE KEY-----\nhidden\n-----END PRIVATE KEY-----"
 
 
-def test_what_is_closer_to_the_listener_counts() -> None:
+def test_listener_specific_tls_settings_override_general_ones() -> None:
     given = {
         **GIVEN,
         "ssl.client.auth": "required",
@@ -24,7 +24,7 @@ def test_what_is_closer_to_the_listener_counts() -> None:
     assert (outside.own, outside.versions) == ("/k.pem", ("TLSv1.2", "TLSv1.3"))
 
 
-def test_who_logs_in_by_sasl_needs_a_certificate_only_where_the_listener_says_so() -> None:
+def test_a_sasl_listener_asks_for_certificates_only_by_its_own_setting() -> None:
     given = {**GIVEN, "ssl.client.auth": "required"}
     assert tls_settings(given, "S", sasl=True).client_auth == "none"
     assert tls_settings({**given, "listener.name.s.ssl.client.auth": "requested"}, "S", sasl=True).client_auth == (

@@ -93,7 +93,7 @@ def test_other_requests_stay_where_they_came() -> None:
     assert changed == {key for key, api in APIS.items() if api.forwarded and key in table.apis} - PARTLY_FORWARDED
 
 
-def test_who_asked_first_needs_the_right() -> None:
+def test_a_forwarded_request_is_authorized_as_its_original_client() -> None:
     active = started()
     there = context(active)
     there.services.authorizer = Authorizer([], super_users=frozenset({"User:alice"}))

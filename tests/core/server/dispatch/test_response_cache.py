@@ -29,7 +29,7 @@ def test_an_answer_holds_while_topics_and_brokers_do() -> None:
     assert cache.get(replace(changed, brokers=dict(changed.brokers)), None, "q") is None
 
 
-def test_strangers_do_not_fill_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unpopular_responses_cannot_fill_the_cache(monkeypatch: pytest.MonkeyPatch) -> None:
     cache = ResponseCache()
     cache.get(IMAGE, None, 0)
     monkeypatch.setattr(response_cache, "ENTRIES_MAX", 3)

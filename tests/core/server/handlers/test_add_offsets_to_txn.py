@@ -11,7 +11,7 @@ from tests.support.wire.transactional_producer import Producer
 
 
 @pytest.mark.parametrize("version", range(5))
-def test_a_groups_partition_comes_in(wire: Wire, version: int) -> None:
+def test_the_offsets_partition_of_the_group_joins_the_transaction(wire: Wire, version: int) -> None:
     me = Producer(wire.call, new_name())
     me.begin()
     assert me.add_group("readers", version=version).error_code == 0

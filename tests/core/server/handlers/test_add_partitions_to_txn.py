@@ -28,7 +28,7 @@ def test_partitions_come_into_a_transaction(wire: Wire, version: int) -> None:
     assert errors(me.add(topic.name, version=version)) == [fenced]
 
 
-def test_one_that_is_not_there_keeps_the_others_out(wire: Wire) -> None:
+def test_an_unknown_partition_keeps_the_others_out(wire: Wire) -> None:
     topic, me = new_topic(wire), Producer(wire.call, new_name())
     me.begin()
     assert errors(me.add(topic.name, 0, 7)) == [

@@ -31,7 +31,7 @@ def test_each_entity_is_answered_for_itself(wire: Wire) -> None:
     assert alter(wire, good, good, validate_only=True) == [twice]
 
 
-def test_who_goes_beyond_is_answered_and_then_held_back(wire: Wire) -> None:
+def test_a_client_over_its_quota_is_answered_and_then_muted(wire: Wire) -> None:
     assert alter(wire, AlterEntryData(USER, [OpData("request_percentage", 0.0001)])) == [(0, "")]
     for _ in range(1000):  # the first one may still be free, and Kafka takes a moment to know the quota
         began = time.monotonic()

@@ -33,7 +33,7 @@ def altered(node: Node, *resources: AlterConfigsResource, validate_only: bool = 
     return response
 
 
-def test_what_is_not_named_goes_back(node: Node) -> None:
+def test_configs_that_are_not_named_return_to_their_defaults(node: Node) -> None:
     response = altered(node, AlterConfigsResource(TOPIC, "t", [AlterableConfig("retention.ms", "7")]))
     assert [(each.error_code, each.error_message) for each in response.responses] == [(0, None)]
     assert node.controller.image.config(TOPIC, "t") == {"retention.ms": "7"}

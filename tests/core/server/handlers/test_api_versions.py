@@ -83,5 +83,5 @@ def test_valid_client_software_names_are_accepted(wire: Wire, name: str) -> None
     assert ask(wire, 3, name=name, software=name).error_code == 0
 
 
-def test_a_second_question_on_one_connection_is_fine(wire: Wire) -> None:
+def test_api_versions_can_be_repeated_on_one_connection(wire: Wire) -> None:
     assert [ask(wire, version).error_code for version in (0, 4, 3)] == [0, 0, 0]

@@ -13,7 +13,7 @@ from moldau.core.server.handlers.assign_replicas_to_dirs import assign_replicas_
 from tests.support.metadata.handler_context import answer, context, started
 
 
-def test_a_replica_has_its_directory() -> None:
+def test_a_replica_is_assigned_to_its_directory() -> None:
     node = started()
     answer(node, node.controller.create_topics([NewTopic("t", 1, 1)]))
     topic, home = node.controller.image.topics_by_name["t"].id, node.identity.directory_ids[0]

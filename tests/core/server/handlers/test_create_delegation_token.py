@@ -41,7 +41,7 @@ def test_an_anonymous_client_cannot_create_a_token(wire: Wire) -> None:
     assert new_token(wire).error_code == 64
 
 
-def test_there_are_none_without_a_secret_key(tmp_path: Path) -> None:
+def test_tokens_are_disabled_without_a_secret_key(tmp_path: Path) -> None:
     settings = {key: text for key, text in SETTINGS.items() if key != "delegation.token.secret.key"}
     with InProcessBroker(tmp_path, settings) as broker, broker.connect() as wire:
         by_password(wire, "alice", "secret")

@@ -56,7 +56,7 @@ def filled(wire: Wire, count: int = 10) -> Topic:
 
 
 @pytest.mark.parametrize("version", range(3))
-def test_records_go_from_the_beginning(wire: Wire, version: int) -> None:
+def test_deleting_records_moves_the_log_start_offset(wire: Wire, version: int) -> None:
     topic = filled(wire)
     assert delete(wire, topic, 3, version=version) == (3, 0)
     assert delete(wire, topic, 1, version=version) == (3, 0)  # they are gone already
@@ -103,7 +103,7 @@ def test_a_topic_that_is_compacted_and_aged_may_lose_its_beginning(wire: Wire) -
     assert delete(wire, topic, HIGH_WATERMARK) == (0, 0)
 
 
-def test_what_was_deleted_stays_away_after_a_crash(tmp_path: Path) -> None:
+def test_deleted_records_stay_deleted_after_a_crash(tmp_path: Path) -> None:
     """The answer came, so the disk knows: nothing but the files of that moment is needed."""
     with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         topic = filled(wire, 4)
@@ -141,7 +141,7 @@ def test_a_disk_that_hangs_costs_the_requests_time_and_no_more(held: Held, monke
 
 
 @pytest.mark.parametrize("offset", [HIGH_WATERMARK, 3])
-def test_what_acks_1_confirmed_can_be_deleted(held: Held, offset: int) -> None:
+def test_records_acknowledged_with_acks_1_can_be_deleted(held: Held, offset: int) -> None:
     topic = filled(held.wire, 2)
     held.files.hold()
     assert produce(held.wire, topic, make_batch([b"v"]), acks=1).base_offset == 2
@@ -155,7 +155,7 @@ def test_what_acks_1_confirmed_can_be_deleted(held: Held, offset: int) -> None:
     assert (part.low_watermark, part.error_code) == (3, 0)
 
 
-def test_what_is_not_committed_in_time_stays(held: Held, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_records_that_are_not_committed_in_time_are_not_deleted(held: Held, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = filled(held.wire, 2)
     monkeypatch.setattr(handler, "SHORTEST_MS", 1)
     held.files.hold()

@@ -20,7 +20,7 @@ from tests.support.brokers.in_process import InProcessBroker
 from tests.support.wire.connection import Wire
 
 
-def test_the_order_is_kafkas(tmp_path: Path) -> None:
+def test_quotas_are_listed_in_the_order_of_kafka(tmp_path: Path) -> None:
     """What Apache Kafka 4.3.1 answers when these were set in this order."""
     users = ("alice", "bob", "carol", "dave", None, "Zoë", "orders-team")
     keys = ("consumer_byte_rate", "request_percentage", "controller_mutation_rate")
@@ -38,7 +38,7 @@ def test_the_order_is_kafkas(tmp_path: Path) -> None:
     ]
 
 
-def test_what_was_set_is_told(wire: Wire) -> None:
+def test_quotas_that_were_set_are_described(wire: Wire) -> None:
     entity = [AlterEntityData("user", "shown"), AlterEntityData("client-id", None)]
     ops = [OpData("producer_byte_rate", 7.0), OpData("consumer_byte_rate", 8.0)]
     wire.call(AlterClientQuotasRequest([AlterEntryData(entity, ops)]), AlterClientQuotasResponse, 1)

@@ -32,7 +32,7 @@ def test_the_description_agrees_with_metadata(shared: Reachable, wire: Wire, ver
 
 
 @pytest.mark.parametrize("version", [1, 2])
-def test_only_brokers_are_here(wire: Wire, version: int) -> None:
+def test_other_endpoint_types_than_broker_are_rejected(wire: Wire, version: int) -> None:
     for kind, code, text in (
         (2, 114, "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type CONTROLLER"),
         (3, 115, "Unsupported endpoint type 3"),

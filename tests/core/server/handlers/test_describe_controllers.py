@@ -36,5 +36,5 @@ def test_the_oldest_version_has_no_kinds_of_endpoints() -> None:
 @pytest.mark.parametrize(
     ("kind", "code"), [(BROKERS, ErrorCode.MISMATCHED_ENDPOINT_TYPE), (7, ErrorCode.UNSUPPORTED_ENDPOINT_TYPE)]
 )
-def test_brokers_are_not_here(kind: int, code: ErrorCode) -> None:
+def test_other_endpoint_types_than_controller_are_rejected(kind: int, code: ErrorCode) -> None:
     assert describe_controllers(context(started()), DescribeClusterRequest(endpoint_type=kind), 2).error_code == code

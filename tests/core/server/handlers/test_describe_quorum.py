@@ -63,7 +63,9 @@ def test_its_offsets_move_with_the_metadata(wire: Wire) -> None:
         [],
     ],
 )
-def test_whoever_asks_for_anything_else_gets_nothing(wire: Wire, asked: list[tuple[str, list[int]]]) -> None:
+def test_other_partitions_than_the_metadata_log_get_empty_results(
+    wire: Wire, asked: list[tuple[str, list[int]]]
+) -> None:
     answer = ask(wire, *asked)
     told = [(topic.topic_name, [part.partition_index for part in topic.partitions]) for topic in answer.topics]
     assert told == asked

@@ -145,7 +145,7 @@ def test_an_answer_waits_for_min_bytes_of_all_its_partitions(wire: Wire, second_
     assert (len(first.records), len(second.records)) == (2 * len(SMALL), len(SMALL))
 
 
-def test_what_is_there_leaves_when_time_is_up(wire: Wire, topic: Topic) -> None:
+def test_available_records_are_returned_when_the_wait_ends(wire: Wire, topic: Topic) -> None:
     part = fetch_one(wire, topic, 2, min_bytes=1 << 20, max_wait_ms=SHORT_MS)
     assert seen(part) == Seen(0, 0, 3, 0, None, len(SMALL))
     assert seen(fetch_one(wire, topic, 3, max_wait_ms=SHORT_MS)) == Seen(0, 0, 3, 0, None, 0)
@@ -166,7 +166,9 @@ def test_a_fetch_without_wait_time_responds_at_once(wire: Wire, topic: Topic) ->
 
 @pytest.mark.parametrize("session", [False, True])
 @pytest.mark.parametrize("hurry", [{"max_wait_ms": 0}, {"max_wait_ms": LONG_MS, "min_bytes": 0}])
-def test_who_has_no_time_waits_for_what_acks_1_confirmed(held: Held, hurry: dict[str, int], *, session: bool) -> None:
+def test_a_fetch_without_wait_time_still_gets_records_acknowledged_with_acks_1(
+    held: Held, hurry: dict[str, int], *, session: bool
+) -> None:
     topic = new_topic(held.wire)
     with held.broker.connect() as other:
         request = fetch_request(topic, **hurry)
@@ -219,7 +221,7 @@ def test_a_topic_that_is_deleted_ends_the_wait(wire: Wire, second_wire: Wire, to
     assert part.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
 
-def test_who_is_gone_waits_no_more(held: Held) -> None:
+def test_a_closed_connection_ends_its_wait_and_releases_its_slices(held: Held) -> None:
     topic = new_topic(held.wire)
     partition = held.broker.broker.replicas.by_name[topic.name][0]
     assert partition is not None
@@ -327,7 +329,7 @@ def test_a_negative_limit_fails_only_a_partition_with_records_to_read(wire: Wire
     assert seen(fetch_one(wire, topic, 3, max_bytes=-1)) == Seen(0, 0, 3, 0, None, 0)
 
 
-def test_who_comes_behind_the_limit_is_still_told_what_is_wrong(wire: Wire, topic: Topic) -> None:
+def test_a_partition_beyond_the_byte_limit_still_reports_its_error(wire: Wire, topic: Topic) -> None:
     asked = [fetch_partition(1, 0), fetch_partition(0, 9), fetch_partition(2, 0)]
     assert [seen(part) for part in fetch(wire, topic, *asked, max_bytes=1)] == [
         Seen(1, 0, 1, 0, None, len(LARGE)),

@@ -62,7 +62,7 @@ def test_a_second_producer_fences_the_first(wire: Wire) -> None:
         assert (answer.error_code, answer.producer_id, answer.producer_epoch) == (error, -1, -1)
 
 
-def test_what_was_under_way_is_aborted_first(wire: Wire) -> None:
+def test_init_aborts_the_ongoing_transaction_first(wire: Wire) -> None:
     topic = new_topic(wire)
     first, second = (Producer(wire.call, new_name()) for _ in range(2))
     second.name = first.name

@@ -198,7 +198,7 @@ def test_an_unknown_isolation_level_is_an_error(wire: Wire, topic: Topic, isolat
     assert offset_at(wire, topic, EARLIEST, isolation=isolation) == refused(ErrorCode.UNKNOWN_SERVER_ERROR)
 
 
-def test_nobody_asks_who_a_replica_is(wire: Wire, topic: Topic) -> None:
+def test_the_replica_id_is_ignored(wire: Wire, topic: Topic) -> None:
     asked = ListOffsetsTopic(topic.name, [ListOffsetsPartition(0, -1, LATEST)])
     for replica in (5, -2):
         assert ask(wire, asked, replica=replica)[topic.name][0] == Seen(7, -1, 0)
@@ -212,7 +212,9 @@ def test_nobody_asks_who_a_replica_is(wire: Wire, topic: Topic) -> None:
     ("timestamp", "found"),
     [(LATEST, Seen(3, -1, 0)), (MAX_TIMESTAMP, Seen(2, 2000, 0)), (1500, Seen(2, 2000, 0)), (2001, NOTHING)],
 )
-def test_what_acks_1_confirmed_is_waited_for(held: Held, timestamp: int, found: Seen, isolation: int) -> None:
+def test_a_lookup_waits_for_records_acknowledged_with_acks_1(
+    held: Held, timestamp: int, found: Seen, isolation: int
+) -> None:
     topic = new_topic(held.wire)
     assert produce(held.wire, topic, make_batch([b"a", b"b"], timestamp=1000)).error_code == 0
     held.files.hold()
@@ -229,7 +231,7 @@ def test_what_acks_1_confirmed_is_waited_for(held: Held, timestamp: int, found: 
 
 
 @pytest.mark.parametrize("timestamp", [LATEST, MAX_TIMESTAMP, 0])
-def test_nothing_is_waited_for_without_end(held: Held, timestamp: int) -> None:
+def test_a_lookup_that_waits_too_long_times_out(held: Held, timestamp: int) -> None:
     topic = new_topic(held.wire)
     held.files.hold()
     held.wire.send(produce_request(topic, make_batch(), acks=0), 9)

@@ -148,7 +148,7 @@ def test_topics_are_looked_up_by_id(wire: Wire, topic: Topic, version: int) -> N
     assert ask(wire, [by_id(unknown, topic.name)], version) == [Seen(ErrorCode.UNKNOWN_TOPIC_ID, None, unknown)]
 
 
-def test_one_id_drops_all_names(wire: Wire, topic: Topic) -> None:
+def test_names_are_ignored_if_any_topic_is_given_by_id(wire: Wire, topic: Topic) -> None:
     other = new_topic(wire)
     assert ask(wire, [*named(other.name, "absent"), by_id(topic.id)]) == [Seen(0, topic.name, topic.id, 2)]
 
@@ -159,7 +159,7 @@ def assert_refused_as_a_whole(answer: MetadataResponse, code: int) -> None:
 
 
 @pytest.mark.parametrize("version", [10, 11])
-def test_ids_are_no_question_before_version_12(wire: Wire, topic: Topic, version: int) -> None:
+def test_topic_ids_are_an_invalid_request_before_version_12(wire: Wire, topic: Topic, version: int) -> None:
     for asked in ([by_id(topic.id)], [by_id(bytes(16))], [by_id(topic.id, "named"), *named(topic.name)]):
         answer = whole(wire, asked, version)
         assert_refused_as_a_whole(answer, ErrorCode.INVALID_REQUEST)
@@ -294,7 +294,7 @@ def test_questions_are_answered_from_the_cache_until_topics_change(held: Held) -
     assert len(cache) == 2
 
 
-def test_long_questions_are_nobody_elses(held: Held) -> None:
+def test_requests_for_many_topics_are_not_cached(held: Held) -> None:
     cache = held.broker.on_loop(lambda: held.broker.broker.listeners.clients.services.answer_cache)
     cache.clear()
     ask(held.wire, named(*(f"absent-{number}" for number in range(handler.CACHED_TOPICS_MAX + 1))))

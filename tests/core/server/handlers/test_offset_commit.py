@@ -71,7 +71,7 @@ def test_a_refused_group_refuses_what_was_left_to_refuse(version: int, error: in
     assert errors(broker.ask(offset_commit, ask, version))[0][1] == [(0, error), (2, 3)]
 
 
-def test_null_metadata_is_none() -> None:
+def test_null_metadata_is_stored_as_empty_text() -> None:
     broker = Broker()
     ask = request(broker, 8, [("t", [0])])
     ask.topics[0].partitions[0].committed_metadata = None

@@ -95,7 +95,7 @@ def test_offsets_of_a_group_without_members_are_deleted(story: Story) -> None:
     assert story.committed(group) == {(u, 0): 7}
 
 
-def test_what_a_consumer_group_reads_stays(story: Story) -> None:
+def test_offsets_of_subscribed_topics_cannot_be_deleted(story: Story) -> None:
     teller, group, t, u = story.teller, new_group(), story.t, story.u
     member = teller.enter(5, group, protocols=story.subscription(t)).member_id
     assert story.delete(group, (t, [0]), (u, [0])) == (0, [(t, [(0, READ)]), (u, [(0, 0)])])

@@ -123,7 +123,7 @@ def test_each_group_has_its_own_error() -> None:
     assert (group.group_id, group.error_code, group.topics) == ("g", ErrorCode.NOT_COORDINATOR, [])
 
 
-def test_positions_in_a_topic_that_was_made_again_are_none() -> None:
+def test_offsets_of_a_recreated_topic_are_not_returned() -> None:
     broker = Broker()
     broker.groups.commit(5, topic_id=b"!" * 16)
     assert parts(broker.ask(offset_fetch, one("g", ("t", [0])), 7).topics) == [("t", [(0, -1, "", 0)])]

@@ -99,7 +99,7 @@ def test_a_leaderless_partition_gets_not_leader(held: Held) -> None:
     assert ask(held.wire, topic, 0) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, -1, -1)
 
 
-def test_what_acks_1_confirmed_belongs_to_the_epoch(held: Held) -> None:
+def test_the_epoch_end_includes_records_acknowledged_with_acks_1(held: Held) -> None:
     topic = new_topic(held.wire)
     held.files.hold()
     assert produce(held.wire, topic, make_batch([b"a", b"b"]), acks=1).error_code == 0

@@ -149,7 +149,7 @@ def test_a_batch_that_is_too_large_after_recompression_is_rejected(wire: Wire, v
     assert seen(produce(wire, topic, batch(value, codec="gzip"))) == (ErrorCode.MESSAGE_TOO_LARGE, -1, -1)
 
 
-def test_acks_0_passes_too(wire: Wire) -> None:
+def test_a_batch_with_acks_0_is_appended_after_recompression(wire: Wire) -> None:
     topic = new_topic(wire, compression_type="gzip")
     wire.send(produce_request(topic, batch(LARGE), acks=0), 9)
     assert seen(produce(wire, topic, batch(b"v"))) == (0, 1, 0)

@@ -30,6 +30,6 @@ def test_controllers_serve_all_quorum_apis() -> None:
     assert served[1] is APIS[1]
 
 
-def test_the_last_voter_stays(wire: Wire) -> None:
+def test_removing_the_only_voter_is_rejected(wire: Wire) -> None:
     answer = wire.call(RemoveRaftVoterRequest(None, 1, b"x" * 16), RemoveRaftVoterResponse, 0)
     assert answer.error_code in (ErrorCode.VOTER_NOT_FOUND, ErrorCode.UNSUPPORTED_VERSION)

@@ -54,7 +54,7 @@ def topic_numbers(page: Samples, name: str) -> dict[str, tuple[float, float]]:
     return {each: (page.get(f"{TOPIC}{each}_total", topic=name), page.get(f"{TOPIC}{each}_total")) for each in counted}
 
 
-def test_what_is_appended_and_read_is_counted(broker: InProcessBroker) -> None:
+def test_produce_and_fetch_traffic_is_counted(broker: InProcessBroker) -> None:
     with broker.connect() as wire:
         topic = new_topic(wire)
         for _ in range(3):

@@ -52,7 +52,7 @@ def ages_of(ages: LagSecondsMetrics, positions: list[GroupOffset]) -> dict[int, 
     return {int(dict(labels)["partition"]): value for (_, labels), value in page.values.items()}
 
 
-def test_who_stands_still_is_looked_up_once_and_who_has_caught_up_never(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_stalled_position_is_looked_up_once_and_one_without_lag_never(monkeypatch: pytest.MonkeyPatch) -> None:
     lookups, ages = Lookups(monkeypatch), LagSecondsMetrics(NoLeaders())
     positions = [position(0, 5, 1), position(1, 7, 0), position(2, 7, None), position(3, 0, 1)]
     assert ages_of(ages, positions) == {0: 9995, 1: 0}
@@ -83,7 +83,7 @@ def test_a_group_that_goes_back_does_not_keep_its_younger_record(monkeypatch: py
     assert ages_of(ages, [position(0, 3, 7)]) == {}
 
 
-def test_what_is_not_here_is_asked_of_its_leader() -> None:
+def test_the_time_of_a_remote_partition_is_requested_from_its_leader() -> None:
     asked: list[object] = []
     answer: Pending[dict[object, int]] = Pending()
 

@@ -110,7 +110,7 @@ def test_times_come_one_after_the_other() -> None:
     assert asked.value == {(place(1), 5): 1000}
 
 
-def test_who_does_not_answer_is_not_asked_again_and_time_and_bytes_end(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_leader_is_skipped_and_lookups_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = Cluster()
     asked = cluster.leaders.times([(place(1), 5), (place(1), 6), (place(2), 7), (place(3), 8)])
     cluster.answer(RequestFailure.LOST)

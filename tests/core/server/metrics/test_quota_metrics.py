@@ -51,7 +51,7 @@ def test_rates_and_throttle_times_are_exported_per_client() -> None:
     assert len(page.labels_of(RATE)) == len(page.labels_of(THROTTLE)) == 2
 
 
-def test_time_has_no_bytes() -> None:
+def test_a_request_quota_exports_throttle_time_and_no_byte_rate() -> None:
     quotas = with_quotas({frozenset({("client-id", "app")}): {REQUEST: 1.0}})
     assert client(quotas, "alice", "app").record_request_time(0, 2_000_000_000) > 0
     page, _ = page_of(quotas, 0)
@@ -59,7 +59,7 @@ def test_time_has_no_bytes() -> None:
     assert page.get(THROTTLE, resource="Request", user="", clientId="app") == 1000
 
 
-def test_who_did_nothing_lately_is_not_shown() -> None:
+def test_an_idle_client_is_not_exported() -> None:
     clock = ManualClock()
     quotas = with_quotas({frozenset({("user", None)}): {PRODUCE: 10.0}})
     held_ms(client(quotas, "alice", "app", clock), 1)
@@ -68,7 +68,7 @@ def test_who_did_nothing_lately_is_not_shown() -> None:
     assert page_of(None, 0)[0].kinds == {RATE: "gauge", THROTTLE: "gauge"}
 
 
-def test_more_than_the_page_has_room_for_are_left_out() -> None:
+def test_series_beyond_the_limit_are_left_out() -> None:
     quotas = with_quotas({frozenset({("client-id", None)}): {PRODUCE: 10.0}})
     for number in range(130):
         held_ms(client(quotas, "alice", str(number)), 1)

@@ -37,7 +37,7 @@ def test_a_cut_holds_files_until_it_is_released_or_its_owner_went(tmp_path: Path
     assert not (tmp_path / "data" / CONTROL_FILE).exists()
 
 
-def test_who_asks_for_something_else_is_told(tmp_path: Path) -> None:
+def test_an_unknown_control_request_is_rejected(tmp_path: Path) -> None:
     with controlled(tmp_path) as (_, control), BrokerControlClient(str(tmp_path)) as asking:
         for request in ("release", "changed", "rm -rf", "\x00\xff"):
             with pytest.raises(StorageError, match="unexpected request"):
@@ -48,7 +48,7 @@ def test_who_asks_for_something_else_is_told(tmp_path: Path) -> None:
         assert control.hold_s > 0
 
 
-def test_there_is_room_for_a_few(tmp_path: Path) -> None:
+def test_control_connections_are_limited(tmp_path: Path) -> None:
     with controlled(tmp_path):
         talking = [BrokerControlClient(str(tmp_path)) for _ in range(CONNECTIONS_MAX)]
         for each in talking:

@@ -61,7 +61,7 @@ def test_metrics_and_health_pages_are_served_until_the_stop(tmp_path: Path, loop
         ask(endpoint.host, endpoint.port, "/livez")
 
 
-def test_who_cannot_serve_says_why(tmp_path: Path) -> None:
+def test_a_broker_that_is_not_ready_says_why(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path, LISTENER) as broker:
         broker.on_loop(lambda: broker.broker.directories.metadata.fail("a test"))
         ready = get(broker, "/readyz")
@@ -73,7 +73,7 @@ def test_who_cannot_serve_says_why(tmp_path: Path) -> None:
         assert get(broker, "/livez").status == 200
 
 
-def test_who_is_behind_is_not_ready_for_the_next_restart(tmp_path: Path) -> None:
+def test_an_out_of_sync_broker_is_not_ready_for_the_next_restart(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path, LISTENER) as broker, broker.connect() as wire:
         new_topic(wire)
         writer = broker.broker.handling.services.controller.writer
@@ -162,7 +162,7 @@ def test_the_broker_works_on_while_ten_thousand_partitions_are_written_down(tmp_
         assert broker.errors == []
 
 
-def test_it_is_off_unless_asked_for(tmp_path: Path) -> None:
+def test_the_endpoint_is_off_by_default(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker:
         assert broker.broker.listeners.monitoring.endpoint is None
 

@@ -135,7 +135,7 @@ def test_a_page_waits_for_what_it_needs(running: Running) -> None:
     assert running.get("/waiting") == (200, "\n".join(said) + "\n")
 
 
-def test_who_leaves_does_not_leave_a_page_that_waits(running: Running) -> None:
+def test_a_client_that_disconnects_frees_its_waiting_page(running: Running) -> None:
     with socket.create_connection(("127.0.0.1", running.port), timeout=20) as connection:
         connection.sendall(b"GET /silent HTTP/1.1\r\n\r\n")
         assert connection.recv(100)
@@ -227,7 +227,7 @@ def until_free(running: Running) -> None:
     assert running.on_loop(free()) == 0
 
 
-def test_who_is_silent_for_too_long_is_ended(running: Running, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_silent_client_is_disconnected(running: Running, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_server, "TIME_LIMIT_S", 0.05)
     with socket.create_connection(("127.0.0.1", running.port), timeout=20) as connection:
         connection.sendall(b"GET ")

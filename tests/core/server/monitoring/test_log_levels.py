@@ -21,7 +21,7 @@ def logger() -> Iterator[logging.Logger]:
     logger.setLevel(logging.NOTSET)
 
 
-def test_ours_and_the_root_are_listed(logger: logging.Logger) -> None:
+def test_only_our_loggers_and_the_root_are_listed(logger: logging.Logger) -> None:
     logging.getLogger("somebody.else")
     logger.setLevel(logging.WARNING)
     found = log_levels.levels()
@@ -39,7 +39,7 @@ def test_levels_are_set_and_taken_back(logger: logging.Logger) -> None:
     assert logger.level == logging.NOTSET
 
 
-def test_one_that_cannot_be_stops_all_and_validation_changes_nothing(logger: logging.Logger) -> None:
+def test_one_invalid_change_rejects_all_and_validate_only_changes_nothing(logger: logging.Logger) -> None:
     assert (
         log_levels.alter(
             [ConfigChange(NAME, AlterConfigOp.SET, "DEBUG"), ConfigChange("no.such", AlterConfigOp.SET, "DEBUG")]

@@ -67,7 +67,7 @@ def test_a_child_killed_by_a_signal_gives_128_plus_its_number() -> None:
     assert process.returncode == 128 + signal.SIGKILL
 
 
-def test_only_number_one_is_first(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_process_id_1_is_the_init_process(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("os.getpid", lambda: 1)
     assert is_pid_1()
     monkeypatch.setattr("os.getpid", lambda: 2)

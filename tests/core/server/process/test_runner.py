@@ -110,7 +110,7 @@ def test_a_second_one_on_the_same_directory_is_refused(tmp_path: Path, processes
         assert first.end(signal.SIGTERM) == 0
 
 
-def test_a_service_manager_hears_of_it_all(
+def test_the_service_manager_is_notified_from_start_to_stop(
     tmp_path: Path, processes: list[Process], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:

@@ -73,7 +73,7 @@ def pids(path: Path) -> list[int]:
     return [int(line) for line in path.read_text().splitlines()] if path.exists() else []
 
 
-def test_who_dies_is_started_again_and_all_end_together(tmp_path: Path, started: list[Supervised]) -> None:
+def test_a_dead_broker_is_restarted_and_all_stop_together(tmp_path: Path, started: list[Supervised]) -> None:
     first, second = tmp_path / "a", tmp_path / "b"
     supervised = Supervised(**{str(first): 0, str(second): 0})
     started.append(supervised)
@@ -101,7 +101,7 @@ def test_a_terminal_that_closes_ends_all(tmp_path: Path, started: list[Supervise
     assert supervised.end() == 0
 
 
-def test_one_that_cannot_start_ends_the_others(tmp_path: Path, started: list[Supervised]) -> None:
+def test_a_broker_that_cannot_start_stops_the_others(tmp_path: Path, started: list[Supervised]) -> None:
     first, second = tmp_path / "a", tmp_path / "b"
     supervised = Supervised(**{str(first): 0, str(second): 3})
     started.append(supervised)

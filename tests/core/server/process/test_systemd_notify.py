@@ -45,7 +45,7 @@ def test_an_abstract_notify_socket_is_supported() -> None:
         notifier.close()
 
 
-def test_the_watchdog_hears_of_it_as_long_as_the_loop_turns(manager: socket.socket) -> None:
+def test_the_watchdog_is_notified_while_the_loop_runs(manager: socket.socket) -> None:
     async def main() -> list[bytes]:
         notifier = SystemdNotifier(manager.getsockname(), 0.001)
         notifier.keep_alive(asyncio.get_running_loop())

@@ -84,7 +84,7 @@ def test_most_requests_are_done_with_once_they_are_counted() -> None:
     assert held_ms(alice, 51) == 100, "and they did count"
 
 
-def test_who_comes_near_the_limit_is_held_back_by_the_clock() -> None:
+def test_a_client_near_the_limit_is_throttled_by_the_current_time() -> None:
     clock = ManualClock()
     alice = client(with_quotas({frozenset({("user", None)}): {PRODUCE: 10.0}}), *WHO, clock)
     assert held_ms(alice, 50) == 0

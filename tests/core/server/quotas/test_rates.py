@@ -16,7 +16,7 @@ def test_a_first_burst_is_spread_over_ten_windows() -> None:
     assert rate.wait_ms(1000, 0) == 10_000
 
 
-def test_what_is_old_is_forgotten() -> None:
+def test_usage_older_than_the_window_is_forgotten() -> None:
     rate = WindowedRate(11, 1000)
     rate.record(50_000, 0)
     assert rate.wait_ms(1000, 5000) > 0
@@ -26,7 +26,7 @@ def test_what_is_old_is_forgotten() -> None:
 
 
 @given(st.lists(st.tuples(st.integers(1, 5000), st.integers(0, 3000)), min_size=1, max_size=50))
-def test_who_waits_as_told_stays_near_the_limit(uses: list[tuple[int, int]]) -> None:
+def test_a_client_that_obeys_the_waits_stays_near_the_limit(uses: list[tuple[int, int]]) -> None:
     rate, now, used = WindowedRate(11, 1000), 0, 0
     for amount, pause in uses:
         rate.record(amount, now)
@@ -47,7 +47,9 @@ def test_a_bucket_may_be_overdrawn_and_fills_again() -> None:
 @given(
     st.lists(st.tuples(st.integers(0, 3000), st.floats(0, 100)), max_size=30), st.integers(1, 11), st.floats(0.5, 100)
 )
-def test_what_is_spared_is_counted_too(steps: list[tuple[int, float]], samples: int, limit: float) -> None:
+def test_the_fast_path_gives_the_same_waits_as_the_plain_one(
+    steps: list[tuple[int, float]], samples: int, limit: float
+) -> None:
     quick, plain = WindowedRate(samples, 1000), WindowedRate(samples, 1000)
     now_ms = 0
     for passed_ms, amount in steps:

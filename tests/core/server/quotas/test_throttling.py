@@ -75,7 +75,7 @@ def test_an_answer_that_waits_says_so_when_it_comes() -> None:
     assert answer.value.throttle_time_ms == 90_000
 
 
-def test_what_is_read_counts_and_the_next_fetch_gets_nothing() -> None:
+def test_fetched_bytes_count_and_the_next_fetch_is_empty() -> None:
     asking = Asking()
 
     def fetched() -> Any:
@@ -114,21 +114,21 @@ def sessions_with_one() -> tuple[FetchSessionCache, FetchSession]:
     return sessions, session
 
 
-def test_records_are_let_go() -> None:
+def test_a_throttled_response_releases_its_records() -> None:
     answer, records = answered()
     assert bytes_read(answer) == 150
     assert throttled_fetch_response(answer, FetchSessionCache(0, 0, bytes)) == FetchResponse()
     assert records.released == 1
 
 
-def test_a_session_that_would_begin_does_not() -> None:
+def test_a_throttled_first_fetch_creates_no_session() -> None:
     sessions, session = sessions_with_one()
     answer, _ = answered(session.id)
     assert throttled_fetch_response(answer, sessions) == FetchResponse()
     assert len(sessions) == 0
 
 
-def test_a_session_tells_it_again() -> None:
+def test_a_session_repeats_the_partitions_of_a_throttled_response() -> None:
     sessions, session = sessions_with_one()
     session.epoch = 2
     first, second = session.partitions.values()
@@ -140,6 +140,6 @@ def test_a_session_tells_it_again() -> None:
     assert list(session.due) == [first, second]
 
 
-def test_an_error_stays_what_it_is() -> None:
+def test_an_error_response_is_not_changed_by_throttling() -> None:
     answer = FetchResponse(error_code=70, session_id=5)
     assert throttled_fetch_response(answer, FetchSessionCache(0, 0, bytes)) is answer

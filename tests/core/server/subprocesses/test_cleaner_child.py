@@ -39,7 +39,7 @@ def test_jobs_are_done_one_after_the_other(tmp_path: Path) -> None:
     assert rest == [first, done]
 
 
-def test_what_goes_wrong_is_said_and_the_next_job_is_done(tmp_path: Path) -> None:
+def test_a_failed_job_is_reported_and_the_next_one_runs(tmp_path: Path) -> None:
     rig = rig_of(tmp_path)
     good = encode_job(rig.job())
     content = bytearray(rig.read(0))

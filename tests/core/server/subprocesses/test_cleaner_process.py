@@ -94,7 +94,7 @@ def test_the_end_of_the_process_is_heard_and_the_next_job_has_another(kind: str,
     run(kind, main)
 
 
-def test_who_was_stopped_hears_nothing_more(kind: str, tmp_path: Path) -> None:
+def test_a_stopped_cleaner_sends_no_more_reports(kind: str, tmp_path: Path) -> None:
     rig = rig_of(tmp_path)
 
     async def main() -> None:

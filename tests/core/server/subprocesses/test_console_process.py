@@ -51,7 +51,7 @@ def test_it_is_started_only_with_a_listener(monkeypatch: pytest.MonkeyPatch, lis
 
 
 @pytest.mark.parametrize(("status", "starts"), [(2, 1), (7, 3)])
-def test_one_that_dies_is_started_again(
+def test_a_dead_console_is_restarted_unless_its_settings_are_wrong(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, status: int, starts: int
 ) -> None:
     config = parse_node_config({"log.dirs": "/x", "moldau.console.listener": "127.0.0.1:1"}).broker

@@ -23,6 +23,6 @@ def test_jobs_are_done_in_order_until_the_input_ends() -> None:
     assert ValidationResultReader().feed(outcomes.getvalue()) == [run_job(job) for job in jobs]
 
 
-def test_what_is_no_job_ends_it() -> None:
+def test_a_malformed_job_ends_the_child() -> None:
     with pytest.raises(CorruptData):
         serve(io.BytesIO(b"what is this?"), io.BytesIO())

@@ -73,7 +73,7 @@ def test_jobs_are_done_elsewhere_and_no_process_lives_before_there_are_any() -> 
     on_loop(test)
 
 
-def test_what_a_dead_process_had_is_done_by_another() -> None:
+def test_the_jobs_of_a_dead_process_are_done_by_another() -> None:
     async def test() -> None:
         pool = made(1)
         await asked(pool)

@@ -34,7 +34,7 @@ def scope() -> TenantScope:
 
 
 @pytest.mark.parametrize("plain", [None, "host"], ids=["undeclared API", "undeclared field"])
-def test_what_is_not_declared_is_rejected(monkeypatch: pytest.MonkeyPatch, plain: str | None) -> None:
+def test_undeclared_apis_and_fields_are_rejected(monkeypatch: pytest.MonkeyPatch, plain: str | None) -> None:
     declared = declarations.declared()
     assert isinstance(declared, dict)
     monkeypatch.setitem(declared, DESCRIBE_CLUSTER.key, declared[DESCRIBE_CLUSTER.key])  # restores it afterwards

@@ -100,7 +100,7 @@ def test_another_broker_is_asked_by_a_request(verify: bool) -> None:
         (AddPartitionsToTxnResponse(error_code=31), ErrorCode.CLUSTER_AUTHORIZATION_FAILED),
     ],
 )
-def test_who_gets_no_answer_may_try_again(outcome: Any, code: ErrorCode) -> None:
+def test_a_failed_verification_request_maps_to_its_error_code(outcome: Any, code: ErrorCode) -> None:
     cluster = Cluster()
     answer: Any = cluster.asked.verify("nobody's", CALLER, frozenset({WHERE}))
     broker, _, then = cluster.sent.pop()

@@ -45,7 +45,7 @@ def test_a_marker_is_committed_or_refused(tmp_path: Path) -> None:
     assert broker.errors == []
 
 
-def test_what_was_decided_before_a_stop_is_marked_after_it(tmp_path: Path) -> None:
+def test_a_transaction_decided_before_a_stop_gets_its_markers_after_it(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         topic, me = new_topic(wire), Producer(wire.call, "pay")
         me.begin()
@@ -64,7 +64,7 @@ def test_what_was_decided_before_a_stop_is_marked_after_it(tmp_path: Path) -> No
         assert me.produce(topic, b"b", version=12).error_code == 0
 
 
-def test_what_has_ended_is_forgotten_where_nobody_reads(tmp_path: Path) -> None:
+def test_housekeeping_forgets_ended_transactions_of_unread_partitions(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         broker.on_loop(lambda: setattr(broker.broker, "_housekeeping_due_ms", 1 << 62))  # only the test runs it
         topic, me = new_topic(wire), Producer(wire.call, "pay")

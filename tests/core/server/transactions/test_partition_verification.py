@@ -69,7 +69,7 @@ def test_a_batch_that_was_not_attempted_gets_a_retriable_error(version: int) -> 
 
 
 @pytest.mark.parametrize("compacted", [False, True])
-def test_what_is_sent_ahead_is_appended_in_order(wire: Wire, *, compacted: bool) -> None:
+def test_pipelined_transactional_batches_are_appended_in_order(wire: Wire, *, compacted: bool) -> None:
     policy = {"compression_type": "gzip"} if compacted else {}  # its batches pass a gate first
     topic, me = new_topic(wire, **policy), Producer(wire.call, new_name())
     me.begin()

@@ -119,7 +119,7 @@ def test_the_rule_that_surprises_is_explained() -> None:
     assert '"additionalProperties": false (leaving it out means true)' in reason
 
 
-def test_what_is_accepted_takes_every_old_value() -> None:
+def test_an_accepted_schema_validates_every_old_value() -> None:
     random = Random(7)
     accepted = tried = 0
     for _ in range(PAIRS):

@@ -53,7 +53,7 @@ def test_a_reference_that_leads_nowhere_is_refused(ref: str) -> None:
         ('{"type":"text"}', "#/type must be one or some of null, boolean"),
     ],
 )
-def test_what_is_no_schema_is_refused(text: str, message: str) -> None:
+def test_an_invalid_json_schema_is_rejected_with_a_reason(text: str, message: str) -> None:
     with pytest.raises(SchemaError, match=message):
         parse("JSON", text)
 

@@ -44,6 +44,6 @@ def test_mistakes_are_refused_as_by_the_draft(schema: object) -> None:
 
 
 @pytest.mark.parametrize("schema", RIGHT)
-def test_what_the_draft_allows_is_taken(schema: object) -> None:
+def test_valid_draft_7_schemas_are_accepted(schema: object) -> None:
     jsonschema.Draft7Validator.check_schema(schema)
     check(schema)

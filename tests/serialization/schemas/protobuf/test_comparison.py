@@ -83,7 +83,7 @@ def test_a_package_change_is_incompatible_and_imported_messages_count() -> None:
     assert "at #/Line/1" in reason
 
 
-def test_what_is_accepted_reads_every_old_value() -> None:
+def test_an_accepted_schema_reads_every_old_value() -> None:
     random = Random(5)
     accepted = 0
     for _ in range(PAIRS):

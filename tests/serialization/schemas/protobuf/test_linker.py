@@ -19,7 +19,7 @@ HEAD = 'syntax = "proto3"; '
         ('import "broken.proto";', "in the reference broken.proto: couldn't resolve name 'X'"),
     ],
 )
-def test_what_cannot_be_resolved_is_named(text: str, message: str) -> None:
+def test_an_unresolvable_name_or_import_is_reported(text: str, message: str) -> None:
     files = [
         ReferencedText("a.proto", HEAD + 'import "b.proto";'),
         ReferencedText("b.proto", HEAD + 'import "a.proto";'),
@@ -50,6 +50,6 @@ def test_a_broken_reference_is_named() -> None:
 
 
 @pytest.mark.parametrize("text", ["", " \n", "hello", "AAAA"])
-def test_what_is_neither_source_nor_descriptor_is_refused(text: str) -> None:
+def test_text_that_is_neither_source_nor_descriptor_is_rejected(text: str) -> None:
     with pytest.raises(SchemaError, match=r"the schema is empty|neither a .proto text nor a serialized descriptor"):
         parse("PROTOBUF", text)

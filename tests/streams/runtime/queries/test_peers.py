@@ -59,7 +59,7 @@ def test_only_who_has_a_partition_is_asked(process: Process) -> None:
     assert process.groups == 1  # a burst of queries asks the cluster once
 
 
-def test_who_cannot_be_asked_is_named(process: Process) -> None:
+def test_an_unreachable_peer_gives_503_with_a_reason(process: Process) -> None:
     def refused(own: str = "a") -> str:
         with pytest.raises(RestError) as caught:
             QueryPeers(process.members, lambda: own).shares(TOPIC, [0, 1], local_query_path("t", {}))

@@ -100,7 +100,7 @@ def topic(wire: Wire) -> Topic:
 
 
 @pytest.mark.parametrize("version", range(7, 19))
-def test_what_has_not_changed_is_left_out(wire: Wire, topic: Topic, version: int) -> None:
+def test_unchanged_partitions_are_omitted_from_the_response(wire: Wire, topic: Topic, version: int) -> None:
     reader = Reader(wire, topic, 0, 0, 0, version=version)
     assert reader.first.parts == [(0, 0, 1, len(SMALL)), (1, 0, 1, len(SMALL)), (2, 0, 0, 0)]
     assert reader.ask(fetch_partition(0, 1), fetch_partition(1, 1)) == []
@@ -295,7 +295,7 @@ def test_a_wait_without_news_ends_with_an_empty_response(wire: Wire, topic: Topi
         assert reader.ask(max_wait_ms=wait_ms) == []
 
 
-def test_what_is_there_leaves_when_time_is_up(wire: Wire, topic: Topic) -> None:
+def test_available_records_are_returned_when_the_wait_ends(wire: Wire, topic: Topic) -> None:
     reader = Reader(wire, topic, 1, 0, 0)
     assert reader.ask(max_wait_ms=SHORT_MS, min_bytes=1 << 20) == [(1, 0, 1, len(SMALL))]
 
@@ -324,7 +324,7 @@ def waiter_of(held: Held, session_id: int) -> Any:
     return held.broker.on_loop(lambda: getattr(services.fetch_sessions.get(session_id), "waiter", None))
 
 
-def test_who_is_gone_waits_no_more(held: Held) -> None:
+def test_a_closed_connection_ends_its_wait_and_keeps_the_session(held: Held) -> None:
     topic = new_topic(held.wire)
     with held.broker.connect() as connection:
         reader = Reader(connection, topic)
