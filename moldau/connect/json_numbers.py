@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import re
 from decimal import Decimal, InvalidOperation
+from typing import Any
 
 import msgspec
 
@@ -41,6 +42,15 @@ def number_as_written(text: str) -> float | msgspec.Raw:
     """A number whose digits a float would change stays as it was written. Converters write a Decimal as bytes."""
     number = exact_number(text)
     return number if isinstance(number, float) else msgspec.Raw(text.encode())
+
+
+def with_non_finite_as_text(value: Any) -> Any:
+    """A copy in which NaN and the infinities are strings. msgspec would write them as null."""
+    if isinstance(value, dict):
+        return {name: with_non_finite_as_text(item) for name, item in value.items()}
+    if isinstance(value, list | tuple):
+        return list(map(with_non_finite_as_text, value))
+    return non_finite_text(value) if isinstance(value, float) and not math.isfinite(value) else value
 
 
 def non_finite_text(value: float) -> str:

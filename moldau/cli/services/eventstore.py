@@ -55,15 +55,7 @@ def _with_log(
     """Open the topic, which is created only if `partitions` is given, and run `work`."""
     from moldau.eventstore.logs.topic_log import TopicLog
 
-    async def main() -> T:
-        log = TopicLog(connection, topic, partitions, replication_factor=replication_factor)
-        try:
-            await log.open()
-            return await work(log)
-        finally:
-            await log.close()
-
-    return _run(main())
+    return _run(TopicLog(connection, topic, partitions, replication_factor=replication_factor).run(work))
 
 
 @eventstore.command()

@@ -10,11 +10,11 @@ from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import message
 from moldau.cli.services.listener_options import certificate_option
+from moldau.client.admin.propagation import retry_while
+from moldau.client.errors import NotListening
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
-
-RETRY_S = 0.5
 
 
 @click.command()
@@ -98,7 +98,7 @@ def registry(
     if listener.startswith("https") and not certificate:
         raise CliError("https needs a key and a certificate", code=Exit.USAGE, hint="pass them with --certificate PATH")
     stopping = ShutdownFlag()
-    _wait_for_broker(connection)
+    retry_while(NotListening, connection.check, connection.timeout_s, 0.5)  # the broker may still be starting
     limits = TenantSchemaLimits(tenant_max_bytes, tenant_max_contexts)
     settings = RegistrySettings(
         host, port, advertise.rstrip("/"), topic, group, names, certificate, max_json_depth, limits
@@ -124,22 +124,6 @@ def registry(
         finally:
             running.close()
     return Exit.OK
-
-
-def _wait_for_broker(connection: Connection) -> None:
-    """The broker may still be starting. Raises NotListening after the timeout."""
-    import time
-
-    from moldau.client.errors import NotListening
-
-    ends_s = time.monotonic() + connection.timeout_s
-    while True:
-        try:
-            return connection.check()
-        except NotListening:
-            if time.monotonic() + RETRY_S > ends_s:
-                raise
-        time.sleep(RETRY_S)
 
 
 def _log() -> None:

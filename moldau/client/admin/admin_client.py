@@ -29,6 +29,7 @@ from confluent_kafka.admin import (
     ResourceType,
 )
 
+from moldau.client.admin.propagation import retry_while
 from moldau.client.admin.replication_factor import BROKER_DEFAULT, FACTOR_REJECTED, PREFERRED, factors_to_try
 from moldau.client.admin.topic_bounds import within_bound
 from moldau.client.config import Connection
@@ -115,14 +116,7 @@ class Admin:
 
     def new_topics(self, names: Sequence[str]) -> list[TopicDescription]:
         """Wait for topics that were just created: brokers learn of them after the controller has responded."""
-        deadline = time.monotonic() + self._timeout_s
-        while True:
-            try:
-                return self.topics(names)
-            except NotFound:
-                if time.monotonic() > deadline:
-                    raise
-            time.sleep(_RETRY_S)
+        return retry_while(NotFound, lambda: self.topics(names), self._timeout_s)
 
     def create_topic(
         self,

@@ -1,4 +1,4 @@
-"""Waiting for a broker to apply a metadata change. The controller responds before the brokers have fetched it."""
+"""Waiting for a broker to start, or to apply a metadata change: the controller responds before brokers have it."""
 
 from __future__ import annotations
 
@@ -9,6 +9,18 @@ from typing import TypeVar
 T = TypeVar("T")
 
 POLL_S = 0.05
+
+
+def retry_while(kind: type[Exception], attempt: Callable[[], T], timeout_s: float, pause_s: float = POLL_S) -> T:
+    """Repeat `attempt` while it raises `kind`. The error is raised when the time is over."""
+    deadline = time.monotonic() + timeout_s
+    while True:
+        try:
+            return attempt()
+        except kind:
+            if time.monotonic() > deadline:
+                raise
+        time.sleep(pause_s)
 
 
 def read_until(read: Callable[[], T], is_current: Callable[[T], bool], timeout_s: float) -> T:

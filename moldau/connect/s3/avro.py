@@ -19,6 +19,7 @@ from moldau.connect.log_records import may_hold_line
 from moldau.connect.records import Schema
 from moldau.connect.s3.formats import Chunk, FileFormat, Mixed
 from moldau.connect.s3.settings import S3Settings
+from moldau.core.protocol.primitives import uvarint
 from moldau.serialization.schemas.avro import AvroSchema
 
 _BLOCK_BYTES = 1 << 20
@@ -110,8 +111,4 @@ def _sized(content: bytes) -> bytes:
 
 def _long(number: int) -> bytes:
     """Avro's form of a number that is not negative."""
-    rest, content = number << 1, bytearray()
-    while rest > 0x7F:
-        content.append(rest & 0x7F | 0x80)
-        rest >>= 7
-    return bytes([*content, rest])
+    return uvarint(number << 1)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import gzip
-import math
 import re
 from collections.abc import Sequence
 from typing import Any, NamedTuple, Protocol
@@ -11,7 +10,7 @@ from typing import Any, NamedTuple, Protocol
 import msgspec
 
 from moldau.connect.converters.json_payloads import to_json
-from moldau.connect.json_numbers import non_finite_text
+from moldau.connect.json_numbers import with_non_finite_as_text
 from moldau.connect.records import Schema
 from moldau.connect.s3.settings import S3Settings
 
@@ -55,15 +54,7 @@ class FileFormat(Protocol):
 def plain_json(value: Any) -> bytes:
     """The JSON of a value without a schema. Decimals are numbers, times are ISO 8601, and bytes are base64."""
     content = _ENCODER.encode(value)
-    return _ENCODER.encode(_finite(value)) if b"null" in content else content  # msgspec writes null for NaN
-
-
-def _finite(value: Any) -> Any:
-    if isinstance(value, dict):
-        return {name: _finite(each) for name, each in value.items()}
-    if isinstance(value, list | tuple):
-        return list(map(_finite, value))
-    return non_finite_text(value) if isinstance(value, float) and not math.isfinite(value) else value
+    return _ENCODER.encode(with_non_finite_as_text(value)) if b"null" in content else content
 
 
 class _Concatenated(FileFormat):
@@ -87,7 +78,7 @@ class JsonLines(_Concatenated):
         if schema is not None:
             return Chunk(None, b"".join(to_json(each, self._numeric, schema) + b"\n" for each in values))
         content = _ENCODER.encode_lines(values)
-        return Chunk(None, _ENCODER.encode_lines(_finite(values)) if b"null" in content else content)
+        return Chunk(None, _ENCODER.encode_lines(with_non_finite_as_text(values)) if b"null" in content else content)
 
 
 class Bytes(_Concatenated):

@@ -126,6 +126,7 @@ class Database(ABC):
     statement_errors: ClassVar[tuple[type[Exception], ...]]  # and for a statement that the user may not run
 
     has_schemas: ClassVar[bool] = True
+    has_time_types: ClassVar[bool] = True
     inserts_asynchronously: ClassVar[bool] = False  # whether it ingests rows while this process does other work
 
     def __init__(self, engine: sa.Engine) -> None:
@@ -392,7 +393,9 @@ class Database(ABC):
 
     def time_column(self, table: SqlTable, names: Sequence[str]) -> Column:
         """The first of these columns that is not NULL. Raises ValueError if they have no times."""
-        del table
+        for name in names:
+            if self.has_time_types and table.kinds[name] not in (ColumnKind.TIMESTAMP, ColumnKind.LOCAL_TIMESTAMP):
+                raise ValueError(f"the column {name} of {table.name} is not a timestamp")
         columns = [self.column(name) for name in names]
         return columns[0] if len(columns) == 1 else sa.func.coalesce(*columns)
 

@@ -120,9 +120,6 @@ class GenericDatabase(Database):
         return unseen_writers() if counting else frozenset()
 
     def time_column(self, table: SqlTable, names: Sequence[str]) -> Column:
-        for name in names:
-            if table.kinds[name] not in (ColumnKind.TIMESTAMP, ColumnKind.LOCAL_TIMESTAMP):
-                raise ValueError(f"the column {name} of {table.name} is not a timestamp")
         return sa.type_coerce(super().time_column(table, names), table.columns[names[0]])
 
     def now(self, table: SqlTable, time: Column, column: TypeEngine[Any], delay_ms: int) -> datetime:

@@ -28,6 +28,7 @@ _EXACT_DIGITS = 15  # of a number in a column for numbers
 class SQLite(Database):
     data_errors = (ValueError, sqlite3.IntegrityError, sqlite3.DataError, OverflowError)
     statement_errors = (sqlite3.OperationalError,)
+    has_time_types = False  # any column may hold times, as text or as numbers
 
     def __init__(self, address: SQLiteAddress, *, writes: bool) -> None:
         def connect() -> sqlite3.Connection:

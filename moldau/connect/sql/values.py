@@ -19,7 +19,7 @@ import msgspec
 import sqlalchemy as sa
 from sqlalchemy.types import TypeEngine
 
-from moldau.connect.json_numbers import NON_FINITE, non_finite_text
+from moldau.connect.json_numbers import NON_FINITE, non_finite_text, with_non_finite_as_text
 from moldau.connect.records import Schema
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -204,15 +204,7 @@ def text_of(value: Any) -> str:
 def _json_text(value: Any) -> str:
     text = _JSON.encode(value)
     # msgspec writes null for NaN and the infinities.
-    return (_JSON.encode(_finite(value)) if b"null" in text else text).decode()
-
-
-def _finite(value: Any) -> Any:
-    if isinstance(value, dict):
-        return {name: _finite(each) for name, each in value.items()}
-    if isinstance(value, list):
-        return [_finite(each) for each in value]
-    return non_finite_text(value) if isinstance(value, float) and not math.isfinite(value) else value
+    return (_JSON.encode(with_non_finite_as_text(value)) if b"null" in text else text).decode()
 
 
 def _bytes(value: Any) -> bytes:

@@ -74,6 +74,14 @@ class TopicLog:
         self._kafka: KafkaStreams | None = None
         self._watch: VersionWatch | None = None
 
+    async def run(self, use: Callable[[TopicLog], Awaitable[T]]) -> T:
+        """Open the log, await `use`, and close the log. For tools, which have no store."""
+        try:
+            await self.open()
+            return await use(self)
+        finally:
+            await self.close()
+
     async def open(self) -> None:
         topic = self._topic
         operations = "describe-configs,create" if self.partitions else "describe-configs"

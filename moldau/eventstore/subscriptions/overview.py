@@ -102,12 +102,4 @@ def _describe(connection: Connection, name: str, topic: str) -> tuple[int, Mappi
 
 
 def _with_log(connection: Connection, topic: str, use: Callable[[EventLog], Awaitable[T]]) -> T:
-    async def work() -> T:
-        log = TopicLog(connection, topic, partitions=0)
-        try:
-            await log.open()
-            return await use(log)
-        finally:
-            await log.close()
-
-    return asyncio.run(work())
+    return asyncio.run(TopicLog(connection, topic, partitions=0).run(use))

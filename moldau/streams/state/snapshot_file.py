@@ -28,7 +28,7 @@ import google_crc32c
 import msgspec
 import polars as pl
 
-from moldau.core.base.files import Buffer, Files
+from moldau.core.base.files import Buffer, Files, write_all
 from moldau.streams.state.disk_store import DiskStore
 from moldau.streams.state.state_dir import TEMPORARY
 
@@ -87,11 +87,11 @@ def save(files: Files, path: str, header: SnapshotFileHeader, frames: Iterable[p
     try:
         try:
             files.truncate(handle, 0)
-            position = _write(files, handle, _SPILLED_MAGIC if header.spilled else _MAGIC, 0)
+            position = write_all(files, handle, _SPILLED_MAGIC if header.spilled else _MAGIC, 0)
             position = _write_block(files, handle, msgspec.msgpack.encode(header), position)
             for frame in pieces(frames):
                 position = _write_block(files, handle, frame.write_ipc(None, compression="lz4").getbuffer(), position)
-            _write(files, handle, _BLOCK.pack(0, 0), position)
+            write_all(files, handle, _BLOCK.pack(0, 0), position)
             files.sync_data(handle)
         finally:
             files.close(handle)
@@ -137,17 +137,8 @@ def pieces(frames: Iterable[pl.DataFrame]) -> Iterator[pl.DataFrame]:
 
 
 def _write_block(files: Files, handle: int, data: Buffer, position: int) -> int:
-    position = _write(files, handle, _BLOCK.pack(len(data), google_crc32c.value(bytes(data))), position)
-    return _write(files, handle, data, position)
-
-
-def _write(files: Files, handle: int, data: Buffer, position: int) -> int:
-    """Returns the position after the data."""
-    left = memoryview(data)
-    while left:
-        written = files.pwrite(handle, left, position)
-        left, position = left[written:], position + written
-    return position
+    position = write_all(files, handle, _BLOCK.pack(len(data), google_crc32c.value(bytes(data))), position)
+    return write_all(files, handle, data, position)
 
 
 def _blocks(files: Files, path: str) -> Iterator[bytes]:

@@ -20,7 +20,6 @@ from moldau.connect.sql.mysql import columns
 from moldau.connect.sql.mysql.address import MySQLAddress
 from moldau.connect.sql.mysql.transactions import ServerWriters
 from moldau.connect.sql.mysql.writing import MySQLWrites
-from moldau.connect.sql.values import ColumnKind
 
 logger = logging.getLogger("moldau.connect")
 
@@ -188,12 +187,6 @@ class MySQL(MySQLWrites):
                     *(user, user, host, "incrementing.gap.ms" if counting else "timestamp.delay.interval.ms"),
                 )
         return unseen_writers() if counting else frozenset()
-
-    def time_column(self, table: SqlTable, names: Sequence[str]) -> Column:
-        for name in names:
-            if table.kinds[name] not in (ColumnKind.TIMESTAMP, ColumnKind.LOCAL_TIMESTAMP):
-                raise ValueError(f"the column {name} of {table.name} is not a timestamp")
-        return super().time_column(table, names)
 
     def now(self, table: SqlTable, time: Column, column: TypeEngine[Any], delay_ms: int) -> datetime:
         [(now, offset)] = self.query(_CLOCK)

@@ -276,12 +276,6 @@ class PostgreSQL(Database):
             )
         return frozenset(filter(None, found))
 
-    def time_column(self, table: SqlTable, names: Sequence[str]) -> Column:
-        for name in names:
-            if table.kinds[name] not in (ColumnKind.TIMESTAMP, ColumnKind.LOCAL_TIMESTAMP):
-                raise ValueError(f"the column {name} of {table.name} is not a timestamp")
-        return super().time_column(table, names)
-
     def now(self, table: SqlTable, time: Column, column: TypeEngine[Any], delay_ms: int) -> datetime:
         [(now, offset, latest)] = self.driver.execute(
             f"SELECT ({_CLOCK}) AT TIME ZONE 'UTC', extract(timezone FROM now())::int,"

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
-import struct
 from collections.abc import Callable
 from typing import Any
 
 import msgspec
+
+from moldau.core.base.java_order import java_order, string_hash
 
 _QUOTED = rb'"((?:[^"\\]|\\.)*)"'
 _ELEMENT = re.compile(_QUOTED + rb"|([^,{}]+)", re.DOTALL)
@@ -43,17 +44,7 @@ def hstore(text: bytes) -> dict[str, str | None]:
 def hstore_json(text: bytes) -> str:
     """With the keys in the order of Java's HashMap, so that the text is Debezium's."""
     pairs = hstore(text)
-    buckets = 16
-    while len(pairs) > buckets * 3 // 4:
-        buckets *= 2
-    return msgspec.json.encode(dict(sorted(pairs.items(), key=lambda pair: _java_hash(pair[0]) % buckets))).decode()
-
-
-def _java_hash(text: str) -> int:
-    found = 0
-    for (unit,) in struct.iter_unpack(">H", text.encode("utf-16-be")):
-        found = (31 * found + unit) & 0xFFFFFFFF
-    return found ^ found >> 16
+    return msgspec.json.encode({key: pairs[key] for key in java_order(pairs, string_hash, 16)}).decode()
 
 
 def bits(text: bytes) -> bytes:
