@@ -200,7 +200,7 @@ class Frozen:
 
         For internal use.
         """
-        self._partition.log.listener = self
+        self._partition.log.listen(self)
         self._frozen = True
 
     # The log's listener interface, in place of the partition.
@@ -248,7 +248,7 @@ class Frozen:
         For internal use.
         """
         if self._frozen and not self._partition.closed:
-            self._partition.log.listener = self._partition
+            self._partition.log.listen(self._partition)
             self._partition.on_written()
             self._partition.on_synced()
         self._frozen = False

@@ -60,7 +60,7 @@ class AsyncTruncation:
         self._log = log
         self._offset = offset
         self._around = around
-        self._generation = log.generation
+        self._generation = log.fencing.generation
         self._over = False
         self._sizes: dict[LogSegment, int] = {}  # the new sizes of the segments that shrink
         self._lock = Lock()  # held while the worker shortens a file
@@ -68,7 +68,7 @@ class AsyncTruncation:
     def begin(self) -> None:
         """Start. `log.truncation` is set until it is finished."""
         self._log.trim_preallocation()
-        self._log.truncation = self
+        self._log.track_truncation(self)
         self._scan_step(self._rebuild_producer_state())
 
     def finish(self) -> None:
@@ -78,10 +78,10 @@ class AsyncTruncation:
         if over:
             return
         log = self._log
-        log.truncation = None
+        log.track_truncation(None)
         if not self._sizes or log.offline:
             return
-        log.pending_epoch_writes -= 1
+        log.checkpoint.unblock()
         try:
             for segment, size in self._sizes.items():
                 segment.size = size
@@ -94,7 +94,9 @@ class AsyncTruncation:
     def _is_outdated(self) -> bool:
         """Whether the log has changed or is moving. The requester must then decide again."""
         log = self._log
-        return self._over or log.offline or log.generation != self._generation or log.in_flight is not None
+        return (
+            self._over or log.offline or log.fencing.generation != self._generation or log.writes.in_flight is not None
+        )
 
     def _scan_step(self, learning: Iterator[ProducerStateManager | None]) -> None:
         """Scan the next batches. The last item of `learning` is the producer state."""
@@ -113,7 +115,7 @@ class AsyncTruncation:
             self._around.call_soon(partial(self._scan_step, learning))
             return
         path = snapshot_path(log.directory, self._offset)
-        work = partial(log.worker_files.write_file, path, producers.encode_snapshot())
+        work = partial(log.fencing.files.write_file, path, producers.encode_snapshot())
         self._around.worker.submit(work, self._snapshot_written)
 
     def _snapshot_written(self, _: object, failure: BaseException | None) -> None:
@@ -122,7 +124,7 @@ class AsyncTruncation:
             self.finish()
             return
         if failure is None:
-            log.snapshot_offsets[self._offset] = True
+            log.checkpoint.add_snapshot_file(self._offset, valid=True)
         self._truncate_segments()
 
     def _rebuild_producer_state(self) -> Iterator[ProducerStateManager | None]:
@@ -174,7 +176,7 @@ class AsyncTruncation:
             logger.warning("%s cannot be truncated: %s", log.directory, error)
             return
         log.fence()
-        log.pending_epoch_writes += 1  # so that no checkpoint touches its files
+        log.checkpoint.block()  # so that no checkpoint touches its files
         self._sizes = sizes
         pieces = list(zip(held, sizes.values(), strict=True))
         self._around.worker.submit(partial(self._shorten_files, pieces), partial(self._shortened, held))
@@ -223,4 +225,4 @@ def _bytes_from(log: PartitionLog, base_offset: int, position: int) -> int:
 def _newest_snapshot(log: PartitionLog, offset: int) -> int | None:
     """The offset of the latest producer snapshot at or before `offset`."""
     first = log.segments[0].base_offset
-    return max((each for each in log.snapshot_offsets if first <= each <= offset), default=None)
+    return max((each for each in log.checkpoint.snapshot_offsets if first <= each <= offset), default=None)

@@ -185,3 +185,34 @@ class FencedFiles:
 
     def filesystem_sync_reports_errors(self) -> bool:
         return self._files.filesystem_sync_reports_errors()
+
+
+class LogFencing:
+    """Hands out the `files` of one log's background jobs. A job of an older `generation` is void."""
+
+    __slots__ = ("_exclusive", "_unfenced", "files", "generation")
+
+    def __init__(self, files: Files) -> None:
+        self._unfenced = files
+        self._exclusive: FencedFiles | None = None
+        self.files = FencedFiles(files)
+        self.generation = 0
+
+    def fence(self) -> None:
+        """Fence off all jobs, also later ones."""
+        self.files.fence()
+        if self._exclusive is not None:
+            self._exclusive.fence()
+            self._exclusive = None
+
+    def renew(self) -> None:
+        """Fence off the jobs that were submitted so far."""
+        self.generation += 1
+        self.fence()
+        self.files = FencedFiles(self._unfenced)
+
+    def exclusive(self) -> FencedFiles:
+        """Fence off all jobs but the caller's, until the next `renew`."""
+        self.fence()
+        self._exclusive = FencedFiles(self._unfenced)
+        return self._exclusive

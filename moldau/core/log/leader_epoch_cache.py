@@ -30,6 +30,10 @@ class LeaderEpochCache:
         """The newest epoch, or -1."""
         return self.entries[-1][0] if self.entries else UNDEFINED
 
+    def mark_saved(self, version: int) -> None:
+        """The file has, or is about to get, the entries of `version`."""
+        self.saved_version = version
+
     def assign(self, epoch: int, start_offset: int) -> None:
         """Record that `epoch` starts at `start_offset`, unless it is known. Conflicting entries are removed."""
         entries = self.entries

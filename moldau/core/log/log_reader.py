@@ -13,7 +13,14 @@ from moldau.core.base.files import Files, OpenFile
 from moldau.core.log.file_names import DAMAGE_FILE
 from moldau.core.log.leader_epoch_cache import LeaderEpochCache
 from moldau.core.log.segments.batch_scan import BASE_OFFSET, CHECKSUM, LAST_OFFSET_DELTA, LENGTH, MAGIC_BYTE, PREFIX
-from moldau.core.log.segments.damage import Damage, DamagedSegment, DamageKind, save_damage
+from moldau.core.log.segments.damage import (
+    Damage,
+    DamagedSegment,
+    DamageKind,
+    load_damage,
+    missing_records,
+    save_damage,
+)
 from moldau.core.log.segments.log_segment import FileSlice, LogSegment
 from moldau.core.log.segments.segment_verification import SegmentVerification, UnverifiedRange
 from moldau.core.protocol.batch import CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC
@@ -83,6 +90,19 @@ class LogReader:
         if damage != known:
             self.damage = damage
             save_damage(self.files, self.directory, damage)
+
+    def restore_damage(self) -> None:
+        """Load the losses that an earlier run recorded. Raises OSError."""
+        self.damage = load_damage(self.files, self.directory)
+
+    def add_gap(self, start: int, end: int) -> None:
+        self.gaps += ((start, end),)
+
+    def resolve_gaps(self, *, compacted: bool) -> None:
+        """Count the gaps found at startup as missing records, unless compaction explains them. Blocks."""
+        gaps, self.gaps = self.gaps, ()
+        for start, end in () if compacted else gaps:
+            self.mark_missing(missing_records(DamageKind.GAP, start, end))
 
     def forget_expired_damage(self) -> None:
         """The log is healthy again once the damaged offsets are deleted."""
@@ -240,13 +260,16 @@ class LogReader:
         base, _ = PREFIX.unpack(self.files.pread(self.opened(segment).handle, PREFIX.size, position))
         return min(int(base), offset)
 
-    def relocate(self, directory: str) -> None:
-        """Point to a complete, synced copy in another directory. Readers keep their open files."""
+    def mark_synced(self, offset: int, place: LogPosition) -> None:
+        """Everything below `offset`, which is at `place`, is on the disk."""
+        self.synced_offset, self.synced_at = offset, place
+
+    def _relocate(self, directory: str) -> None:
         for segment in self.segments:
             segment.relocate(directory)
         self._opened.clear()
         self.directory = directory
-        self.synced_offset, self.synced_at = self.written_offset, self.written_at
+        self.mark_synced(self.written_offset, self.written_at)
 
     def _begin_at(self, offset: int) -> list[LogSegment]:
         """Advance the log start offset. Removes and returns the segments entirely below it."""

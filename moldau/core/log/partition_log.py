@@ -1,6 +1,7 @@
 """The log of one partition (Kafka's UnifiedLog): append, roll, roll back failed writes, truncate.
 
 Appends get their offsets and are buffered; `LogWriter` writes each loop turn's buffer. Reading is in `LogReader`.
+Other modules change a log only through its methods and those of its parts (`log_state.py`).
 
 Invariant: synced_offset <= written_offset <= end_offset, and each is a batch boundary.
 """
@@ -18,10 +19,11 @@ from moldau.core.base.files import IOV_MAX, Buffer, Files
 from moldau.core.base.options import INT_MAX, KIB, LONG_MAX, MIB
 from moldau.core.log import timestamp_lookup
 from moldau.core.log.config import LogConfig
-from moldau.core.log.file_fencing import FencedFiles
+from moldau.core.log.file_fencing import FencedFiles, LogFencing
 from moldau.core.log.file_names import METADATA_TOPIC
 from moldau.core.log.leader_epoch_cache import LeaderEpochCache
 from moldau.core.log.log_reader import LogReader
+from moldau.core.log.log_state import CheckpointState, ReplicaState, WriteState
 from moldau.core.log.producer_state import transactions
 from moldau.core.log.producer_state.state_manager import DuplicateBatch, ProducerStateManager
 from moldau.core.log.segments.batch_scan import HEAD, BatchHeader
@@ -85,6 +87,9 @@ class DirectoryWriter(Protocol):
 
     newest: LastWrite | None
 
+    def remember(self, newest: LastWrite | None) -> None:
+        """Replace `newest`."""
+
     def mark_dirty(self, log: PartitionLog) -> None:
         """`log` has buffered appends."""
 
@@ -112,12 +117,11 @@ class PartitionLog(LogReader):
 
     __slots__ = (
         "_active",
-        "_append_time",
         "_buffered",
         "_buffered_start",
         "_clock",
+        "_closed_cleanly",
         "_epoch",
-        "_exclusive_files",
         "_index_at",
         "_last_allowed",
         "_mark",
@@ -129,38 +133,24 @@ class PartitionLog(LogReader):
         "_time_limit",
         "_unsynced_since_ms",
         "append_time",
-        "appended_batches",
-        "appended_bytes",
-        "captured",
-        "closed_cleanly",
+        "checkpoint",
         "config",
         "deleted",
         "durable",
+        "fencing",
         "file_pending",
-        "generation",
-        "held",
-        "in_flight",
-        "last_watermark",
         "listener",
-        "min_truncation_offset",
         "offline",
         "partition",
-        "pending_epoch_writes",
         "producers",
-        "recovered_end",
-        "replicated_offset",
-        "rolled",
-        "snapshot_offsets",
-        "snapshots",
+        "replica",
         "topic",
         "topic_id",
         "topic_id_written",
         "truncation",
-        "under_replicated",
-        "unindexed",
         "unsynced",
-        "worker_files",
         "writer",
+        "writes",
     )
 
     def __init__(
@@ -184,29 +174,16 @@ class PartitionLog(LogReader):
         self.listener: LogListener | None = None
         self.offline = False
         self.deleted = False
-        self.replicated_offset = LONG_MAX  # the end offset of all in-sync replicas; unlimited if alone
-        self.under_replicated = False  # an assigned replica is out of sync: compaction keeps tombstones and markers
-        self.last_watermark = 0  # the high watermark from its previous role or from the checkpoint
-        self.min_truncation_offset = LONG_MAX  # the lowest end offset after a truncation, until a reader resets it
+        self.writes = WriteState()
+        self.checkpoint = CheckpointState()
+        self.replica = ReplicaState()
+        self.fencing = LogFencing(files)
         self.append_time = NO_TIMESTAMP  # the last batch's LogAppendTime; -1 with CreateTime
-        self.appended_batches = self.appended_bytes = 0  # written since it was opened
-        self.closed_cleanly = False  # its files were complete and synced when it was loaded
-        self.recovered_end = -1  # the end offset after a crash, which may have lost uncheckpointed records
         self.topic_id_written = False  # partition.metadata is written, though maybe not synced
         self.file_pending = False  # its segment file must be created although it is empty
-        self.in_flight: PendingWrite | None = None  # the write that the write thread has
         self.truncation: RunningTruncation | None = None  # no appends meanwhile
-        self.held = False  # its buffer waits for a sync round or a checkpoint
         self.unsynced: dict[LogSegment, None] = {}  # segments written to since their last sync
-        self.unindexed: dict[LogSegment, None] = {}  # segments with unwritten index entries
-        self.captured: list[LogSegment] = []  # segments whose indexes a checkpoint is writing
-        self.snapshot_offsets: dict[int, bool] = {}  # existing producer snapshots: whether known to be valid
-        self.snapshots: list[tuple[int, bytes]] = []  # producer snapshots that a checkpoint is to write
-        self.rolled = False
-        self.pending_epoch_writes = 0  # background writes of its epoch checkpoint; blocks checkpoints
-        self.generation = 0  # incremented by `fence`, which invalidates background work
-        self.worker_files = FencedFiles(files)  # for background jobs
-        self._exclusive_files: FencedFiles | None = None
+        self._closed_cleanly = False  # its files were complete and synced when it was loaded
         self._refusal: Refusal | None = None
         self._unsynced_since_ms: int | None = None
         self._buffered: list[Buffer] = []
@@ -219,14 +196,26 @@ class PartitionLog(LogReader):
         self.reconfigure(LogConfig())
         self._activate()
 
-    def adopt(self, segments: list[LogSegment], start: int, end: int, epochs: LeaderEpochCache) -> None:
-        """Take over the state that recovery loaded."""
-        self.writer.newest = None  # its offsets may be reused
+    def listen(self, listener: LogListener | None) -> None:
+        """Send the log's events to `listener` instead of the previous one."""
+        self.listener = listener
+
+    def identify(self, topic_id: bytes, *, written: bool = False) -> None:
+        """Set the topic id of a loaded log. `written`: it comes from partition.metadata."""
+        self.topic_id = topic_id
+        self.topic_id_written |= written
+
+    def adopt(
+        self, segments: list[LogSegment], start: int, end: int, epochs: LeaderEpochCache, *, clean: bool = False
+    ) -> None:
+        """Take over the state that recovery loaded; `clean` after a clean shutdown."""
+        self._closed_cleanly = clean
+        self.writer.remember(None)  # its offsets may be reused
         self.segments = segments
         self.leader_epochs = epochs
         self.start_offset = start
         self.end_offset = self.written_offset = self.synced_offset = end
-        self.min_truncation_offset = min(self.min_truncation_offset, end)
+        self.replica.mark_truncated(end)
         self.written_at = self.synced_at = (segments[-1], segments[-1].size)
         self._positions.clear()
         self._activate()
@@ -235,6 +224,7 @@ class PartitionLog(LogReader):
     def replace_segments(self, old: list[LogSegment], new: LogSegment) -> None:
         """Replace consecutive closed and synced segments with `new`. The caller deletes their files."""
         super().replace_segments(old, new)
+        self.checkpoint.drop_segments(old)
         self._limit_stable_offsets()
 
     def _limit_stable_offsets(self) -> None:
@@ -249,46 +239,44 @@ class PartitionLog(LogReader):
         self.close()
         self._opened.clear()
         self.unsynced.clear()
-        self.unindexed.clear()
-        self.captured = []
-        self.snapshots.clear()
-        self.snapshot_offsets.clear()
+        self.checkpoint.clear()
 
     def fence(self) -> None:
         """Invalidate all submitted background jobs, because the files are being changed or moved."""
-        self.generation += 1
-        self._fence_all()
-        self.worker_files = FencedFiles(self.files)
-        captured, self.captured = self.captured, []
-        self.unindexed.update((segment, None) for segment in captured if segment in self.segments)
+        self.fencing.renew()
+        self.checkpoint.postpone(segment for segment in self.checkpoint.captured if segment in self.segments)
 
     def exclusive_files(self) -> FencedFiles:
         """Give the caller exclusive background access to the files, until the next `fence`."""
         self.fence()
-        self._exclusive_files, self.worker_files = self.worker_files, FencedFiles(self.files)
-        self.worker_files.fence()
-        return self._exclusive_files
+        return self.fencing.exclusive()
 
-    def _fence_all(self) -> None:
-        self.worker_files.fence()
-        if self._exclusive_files is not None:
-            self._exclusive_files.fence()
-            self._exclusive_files = None
+    def move_to(self, directory: str, writer: DirectoryWriter) -> None:
+        """Continue in a complete, synced copy in the log directory of `writer`. Readers keep their open files."""
+        self._relocate(directory)
+        self.writer = writer
+        self.unsynced.clear()
+        self.fence()
+
+    def take_unsynced(self) -> dict[LogSegment, None]:
+        """Hand the unsynced segments to a sync round."""
+        segments, self.unsynced = self.unsynced, {}
+        return segments
 
     def mark_unsynced(self) -> None:
         """Mark everything after the synced offset as unsynced, as if it had just been written."""
         for segment, following in zip(self.segments, [*self.segments[1:], None], strict=True):
             if segment.size and (following is None or following.base_offset > self.synced_offset):
                 segment.durable = False
-                self.unsynced[segment] = self.unindexed[segment] = None
+                self.unsynced[segment] = None
+                self.checkpoint.add_segment(segment)
 
     def reconfigure(self, config: LogConfig) -> None:
         """Apply a new config, starting with the next append."""
         self.config = config
         self.durable = config.durable or self.topic == METADATA_TOPIC
         self._max_bytes = min(config.max_message_bytes, config.segment_size)
-        self._append_time = config.log_append_time
-        self.producers.gaps = config.conditional
+        self.producers.allow_gaps(config.conditional)
         self._time_limit = timestamp_validator.BELOW_ALL  # the next append recomputes it
         self._roll_at = config.segment_size
         if self.durable and self.synced_offset < self.written_offset:
@@ -392,7 +380,13 @@ class PartitionLog(LogReader):
         """Set the start offset of a new log that was never written."""
         if self.end_offset != self.segments[0].base_offset:
             raise InvariantBroken(f"{self.directory} holds records: it cannot restart at {offset}")
-        self.adopt([LogSegment(self.files, self.directory, offset)], offset, offset, LeaderEpochCache())
+        self.adopt(
+            [LogSegment(self.files, self.directory, offset)],
+            offset,
+            offset,
+            LeaderEpochCache(),
+            clean=self._closed_cleanly,
+        )
 
     def make_file(self) -> None:
         """Create the segment file of an empty log now: only its name tells the next start where the log begins.
@@ -420,6 +414,10 @@ class PartitionLog(LogReader):
         if offset < self.end_offset and self.truncation is None:
             self.writer.truncate_async(self, offset)
 
+    def track_truncation(self, truncation: RunningTruncation | None) -> None:
+        """A background truncation begins, or with None, has ended."""
+        self.truncation = truncation
+
     def finish_truncation(self) -> None:
         """Complete or cancel a background truncation before a role change. The log is then consistent or offline."""
         if self.truncation is not None:
@@ -430,7 +428,7 @@ class PartitionLog(LogReader):
 
         No write may be pending: the caller waits until `written_offset` equals `end_offset`.
         """
-        if self.in_flight is not None or self._buffered:
+        if self.writes.in_flight is not None or self._buffered:
             raise InvariantBroken(f"{self.directory} is truncated while a write is pending")
         if offset < self.end_offset:  # so something is written, and the directory exists
             self.writer.truncate(self, max(offset, self.start_offset))
@@ -452,19 +450,20 @@ class PartitionLog(LogReader):
     def _drop(self, gone: list[LogSegment]) -> None:
         for segment in gone:
             self.unsynced.pop(segment, None)
-            self.unindexed.pop(segment, None)
+        self.checkpoint.drop_segments(gone)
+        self.checkpoint.drop_snapshot_files(segment.base_offset for segment in gone)
         self.writer.start_moved(self, gone)
 
     @property
     def committed_offset(self) -> int:
         """The offset below which records survive a power loss and a leader change."""
-        return min(self.synced_offset if self.durable else self.written_offset, self.replicated_offset)
+        return min(self.synced_offset if self.durable else self.written_offset, self.replica.replicated_offset)
 
     @property
     def untouched(self) -> bool:
         """Whether its files are unchanged since a clean shutdown, so that the next one need not write them."""
-        changed = self.appended_batches or self.generation or self.unindexed or self.unsynced or self.snapshots
-        return self.closed_cleanly and not changed
+        unwritten = self.unsynced or self.checkpoint.unindexed or self.checkpoint.snapshots
+        return self._closed_cleanly and not (self.writes.batches or self.fencing.generation or unwritten)
 
     @property
     def buffered_bytes(self) -> int:
@@ -512,7 +511,7 @@ class PartitionLog(LogReader):
             )
             if problem is not None:
                 return problem
-        if self._append_time:
+        if config.log_append_time:
             max_timestamp = self.append_time = self._clock.wall_ms()
             crc, tail = timestamp_validator.rewrite_header(tail, attributes | APPEND_TIME, max_timestamp)
         elif attributes & APPEND_TIME:
@@ -528,7 +527,7 @@ class PartitionLog(LogReader):
         if first != NO_TIMESTAMP and self._position and max_timestamp - first > segment_ms:
             self._roll_at = 0
             first = max_timestamp
-        if self._append_time or config.message_timestamp_before_max_ms != LONG_MAX:
+        if config.log_append_time or config.message_timestamp_before_max_ms != LONG_MAX:
             self._time_limit = timestamp_validator.BELOW_ALL  # check every batch
             return
         limit = self._clock.wall_ms() + config.message_timestamp_after_max_ms
@@ -558,7 +557,7 @@ class PartitionLog(LogReader):
                 ):
                     self._roll_at = 0
         self._index_at = position + min(config.index_interval_bytes, BUFFER_CHECK_BYTES) + 1
-        if self.held or self.in_flight is not None:
+        if self.writes.held or self.writes.in_flight is not None:
             self.writer.mark_dirty(self)  # lets the writer enforce its buffer limit
 
     # Rolling.
@@ -573,14 +572,14 @@ class PartitionLog(LogReader):
             size = self._position - self._buffered_start
             self._parts.append(SegmentWrite(self._active, self._buffered_start, self._buffered, size))
             self._buffered = []
-        elif self.in_flight is None:
+        elif self.writes.in_flight is None:
             self.trim_preallocation(self._active)
         # The next batch has already updated the producer state, but does not belong in this snapshot.
-        self.snapshots.append((offset, self.producers.encode_snapshot(self.producers.before(offset))))
+        self.checkpoint.queue_snapshot(offset, self.producers.encode_snapshot(self.producers.before(offset)))
         if self._active.file is not None and self._active not in self._opened:
             self._keep_open(self._active)
         self.segments.append(LogSegment(self.files, self.directory, offset))
-        self.rolled = True
+        self.writes.mark_rolled()
         self._activate()
         return 0
 
@@ -590,7 +589,7 @@ class PartitionLog(LogReader):
         if active.max_timestamp != NO_TIMESTAMP:
             active.times.append(active.max_timestamp, active.max_timestamp_offset)
             if active.times.flushed < len(active.times):
-                self.unindexed[active] = None  # a checkpoint may have run since its last batch
+                self.checkpoint.add_segment(active)  # a checkpoint may have run since its last batch
 
     def _activate(self) -> None:
         """Make the last segment active, appending after its written bytes."""
@@ -639,38 +638,39 @@ class PartitionLog(LogReader):
             self.files.truncate(file.handle, self._buffered_start)
             return 0
         segment.size = self._position
-        self.unsynced[segment] = self.unindexed[segment] = None
+        self.unsynced[segment] = None
+        self.checkpoint.add_segment(segment)
         end_offset = self.end_offset
-        self.writer.newest = (
+        self.writer.remember(
             LastWrite(self, self.written_offset, end_offset, gather) if size <= LAST_WRITE_MAX else None
         )
         self.written_offset = end_offset
         self.written_at = (segment, segment.size)
         self._buffered = []
         if self.producers.undo:
-            self.producers.undo = []
+            self.producers.take_undo()
         return pieces // _ONE_BATCH
 
     def source(self) -> WriteTarget:
-        return WriteTarget(self.worker_files, self.topic_id, empty=not self.segments[0].size)
+        return WriteTarget(self.fencing.files, self.topic_id, empty=not self.segments[0].size)
 
     def take_pending_write(self) -> PendingWrite:
         """Take the buffer as one write. It may be empty only if `file_pending` is set."""
         size = self._position - self._buffered_start
         self._parts.append(SegmentWrite(self._active, self._buffered_start, self._buffered, size))
-        run = PendingWrite(self.source(), self._parts, self.end_offset, self._mark, self.producers.undo)
+        run = PendingWrite(self.source(), self._parts, self.end_offset, self._mark, self.producers.take_undo())
         self._buffered, self._parts = [], []
-        self.producers.undo = []
         return run
 
     def write_completed(self, run: PendingWrite) -> None:
         """Update the log after `run` was written."""
         self.topic_id_written, self.file_pending = True, False
-        self.writer.newest = None
+        self.writer.remember(None)
         for part in run.parts:
             segment = part.segment
             segment.size = part.position + part.size
-            self.unsynced[segment] = self.unindexed[segment] = None
+            self.unsynced[segment] = None
+            self.checkpoint.add_segment(segment)
             if segment is not self._active:
                 self.trim_preallocation(segment)
                 if segment not in self._opened:
@@ -681,8 +681,7 @@ class PartitionLog(LogReader):
     def write_failed(self, run: PendingWrite) -> None:
         """Roll the log back to before `run`, dropping later buffered appends too. The files are already rolled back."""
         self.file_pending = False
-        self.producers.roll_back(run.undo + self.producers.undo)
-        self.producers.undo = []
+        self.producers.roll_back(run.undo + self.producers.take_undo())
         self._buffered, self._parts = [], []
         written = self.written_offset
         while self.segments[-1].base_offset > written:
@@ -692,7 +691,7 @@ class PartitionLog(LogReader):
         active.offsets.truncate(active.offsets.count_while(written, 0))
         active.times.truncate(active.times.count_while(written, 1))
         active.aborted.truncate(written)
-        self.snapshots = [snapshot for snapshot in self.snapshots if snapshot[0] <= written]
+        self.checkpoint.roll_back(written)
         self.leader_epochs.truncate_to(written)
         self.end_offset = written
         self._activate()
@@ -735,17 +734,17 @@ class PartitionLog(LogReader):
         self._refusal = Refusal(ErrorCode.KAFKA_STORAGE_ERROR)
         self.offline = True
         self._buffered, self._parts = [], []
-        self.in_flight = None
-        self.held = False
+        self.writes.end()
+        self.writes.release()
 
     def delete(self) -> None:
         """Mark the log as deleted: appends are rejected, but readers keep their slices."""
         self._refusal = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         self.deleted = self.offline = True
-        self._fence_all()
+        self.fencing.fence()
         self._buffered, self._parts = [], []
         self.unsynced.clear()
-        if self.in_flight is None:
+        if self.writes.in_flight is None:
             self.close()  # otherwise when the write thread is done
 
     def close(self) -> None:

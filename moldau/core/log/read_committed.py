@@ -80,7 +80,7 @@ class _OutcomeCheck:
         self, log: PartitionLog, segments: list[LogSegment], proof: SegmentVerification, piece: FileSlice, offset: int
     ) -> None:
         self._log = log
-        self._files = log.worker_files
+        self._files = log.fencing.files
         self._segments = segments
         self._proof = proof
         self._offset = offset

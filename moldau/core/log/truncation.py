@@ -40,7 +40,7 @@ def truncate_files(files: Files, log: PartitionLog, offset: int) -> None:
 
 def _flush_indexes(files: Files, log: PartitionLog, last: int) -> None:
     """Write the in-memory index entries of the segments up to `last`: the reload reads them from the files."""
-    for segment in log.unindexed:
+    for segment in log.checkpoint.unindexed:
         if segment.base_offset <= last:
             for index in (segment.offsets, segment.times, segment.aborted):
                 if content := index.unflushed(LONG_MAX):

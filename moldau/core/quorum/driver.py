@@ -103,7 +103,7 @@ class QuorumDriver(QuorumReplica):
 
     def start(self) -> None:
         """Join the quorum; the only voter is leader when this returns. Raises StorageError if it cannot vote."""
-        self.log.listener = self
+        self.log.listen(self)
         self._sync_voters()
         self.raft.start(self._now_ms())
         try:
@@ -167,9 +167,9 @@ class QuorumDriver(QuorumReplica):
         renew = self.host.renew
         if renew is None:
             raise InvariantBroken("this node cannot recreate its metadata log")
-        self.log.listener = None
+        self.log.listen(None)
         self.log = renew(id.offset)
-        self.log.listener = self
+        self.log.listen(self)
         self._prepare_log()
         self.snapshot = self.oldest = id
         self.snapshots.forget_before(id)

@@ -91,7 +91,7 @@ class QuorumReplica(ABC):
         """Delete what a snapshot that this node has written makes obsolete."""
 
     def _prepare_log(self) -> None:
-        self.log.topic_id = METADATA_TOPIC_ID  # a directory that Apache Kafka formatted has no partition.metadata yet
+        self.log.identify(METADATA_TOPIC_ID)  # a directory that Apache Kafka formatted has no partition.metadata yet
         self.log.reconfigure(self.config.log_config())
 
     def _make_raft(self, stored: ElectionState) -> Raft:

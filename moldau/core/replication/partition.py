@@ -99,8 +99,8 @@ class Partition(LocalReplica):
         self.gate: ValidationQueue | None = None  # set if the topic validates records before storing them
         if gates is not None:
             self._set_gate(gates)
-        partition_log.listener = self
-        partition_log.replicated_offset = LONG_MAX  # until `start_replication`: a follower may have limited it
+        partition_log.listen(self)
+        partition_log.replica.mark_replicated(LONG_MAX)  # until `start_replication`: a follower may have limited it
 
     def reconfigure(self, config: LogConfig) -> None:
         """Use this config from the next append on. The high watermark never moves back."""
@@ -127,7 +127,8 @@ class Partition(LocalReplica):
         self._isr_support = overseer
         if self.log.damage is not None and self.log.damage.kind is DamageKind.TAIL:
             self.log.reject_appends(_LOST_TAIL)  # other replicas have records at these offsets
-        self.high_watermark = self.log.replicated_offset = min(committed, self.high_watermark)
+        self.high_watermark = min(committed, self.high_watermark)
+        self.log.replica.mark_replicated(self.high_watermark)
         self.advance()
 
     def stop_replication(self) -> None:
@@ -136,7 +137,7 @@ class Partition(LocalReplica):
         if self.log.damage is not None and self.log.damage.kind is DamageKind.TAIL:
             self.log.clear_damage()
             self.log.reject_appends(None)
-        self.log.replicated_offset = LONG_MAX
+        self.log.replica.mark_replicated(LONG_MAX)
         self.advance()
 
     def waiters_of(self, follower: int) -> dict[FetchWaiter, None]:
@@ -161,14 +162,14 @@ class Partition(LocalReplica):
         if in_sync.complete:
             self.guarded = self.internal
             self._advance(in_sync.min_end_offset(self.own_end))
-            self.log.replicated_offset = self.high_watermark
+            self.log.replica.mark_replicated(self.high_watermark)
             return
-        self.log.under_replicated = True  # the leader knows before the metadata shows it
+        self.log.replica.set_under_replicated(True)  # the leader knows before the metadata shows it
         short = self.under_min_isr
         self.guarded = self.internal or short
         if not short:
             self._advance(in_sync.committed(self.own_end, overseer.now_ms, overseer.isr_timeouts))
-            self.log.replicated_offset = self.high_watermark
+            self.log.replica.mark_replicated(self.high_watermark)
 
     def fetched_by(self, follower: int, broker_epoch: int, offset: int, start_offset: int) -> None:
         """Record a follower's fetch from `offset`."""
@@ -283,7 +284,7 @@ class Partition(LocalReplica):
         log = self.log
         if log.offline:
             return ErrorCode.KAFKA_STORAGE_ERROR
-        if isinstance(log.in_flight, PausedWrite):
+        if isinstance(log.writes.in_flight, PausedWrite):
             return ErrorCode.REQUEST_TIMED_OUT  # the log is being moved, which takes milliseconds
         if self.internal:
             return ErrorCode.INVALID_TOPIC_EXCEPTION
@@ -392,7 +393,7 @@ class Partition(LocalReplica):
     def close(self, code: ErrorCode) -> None:
         """Stop leading, and fail every waiting request with `code`."""
         self.closed = True
-        self.log.last_watermark = self.high_watermark
+        self.log.replica.keep_watermark(self.high_watermark)
         if self.gate is not None:
             self.gate.close(code)
         waits = [*self._written_waits, *self._committed_waits, *self._deleted_waits]

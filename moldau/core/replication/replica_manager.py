@@ -283,7 +283,7 @@ class ReplicaManager:
         """Pass on what compaction and repairs need to know of a partition."""
         partition_log = self.directories.get(topic.name, index)
         if partition_log is not None:
-            partition_log.under_replicated = len(state.isr) < len(state.replicas)
+            partition_log.replica.set_under_replicated(len(state.isr) < len(state.replicas))
         if LOST_DIRECTORY in state.directories and directory_of(state, self.node_id) == LOST_DIRECTORY:
             self.repairs.lost.add((topic.id, index))
         elif self.repairs.lost:
@@ -364,7 +364,7 @@ class ReplicaManager:
             state.leader,
             state.leader_epoch,
             internal=topic.name in INTERNAL_TOPICS,
-            committed=partition_log.last_watermark,
+            committed=partition_log.replica.last_watermark,
             renew=self._renew,
         )
         if partition_log.config.conditional and key not in self._standbys:
@@ -390,7 +390,7 @@ class ReplicaManager:
         directories.delete_log(follower.topic, follower.index)
         wanted = bytes(16) if home is None else home.id
         fresh = directories.create_log(follower.topic, follower.index, follower.topic_id, old.config, wanted)
-        fresh.under_replicated = old.under_replicated
+        fresh.replica.set_under_replicated(old.replica.under_replicated)
         fresh.begin_at(offset)
         fresh.make_file()
         return fresh
@@ -399,7 +399,7 @@ class ReplicaManager:
         """Set a follower's files aside, and copy the partition from the beginning."""
         follower, image, peers = self.followed[key], self._image, self.peers
         home = self.directories.directory_of(follower.topic, follower.index)
-        if home is None or image is None or peers is None or follower.log.in_flight is not None:
+        if home is None or image is None or peers is None or follower.log.writes.in_flight is not None:
             return  # it is being written or moved: the next check tries again
         del self.followed[key]
         self._stop_following(follower)
@@ -427,7 +427,7 @@ class ReplicaManager:
             gates=self.validation_queues,
             refused=self.refused,
         )
-        self._update_replication(partition, state, partition_log.last_watermark)
+        self._update_replication(partition, state, partition_log.replica.last_watermark)
         home = self.directories.directory_of(topic.name, index)
         if partition_log.config.conditional:
             in_background = partial(self._in_background, topic.name, index)
@@ -471,18 +471,15 @@ class ReplicaManager:
     def _log_of(self, image: MetadataImage, topic: TopicImage, index: int, state: PartitionImage) -> PartitionLog:
         """Open the partition's log, and mark the losses found at startup as damage where they matter."""
         partition_log = self._open_log(image, topic, index, state)
-        partition_log.under_replicated = len(state.isr) < len(state.replicas)
+        partition_log.replica.set_under_replicated(len(state.isr) < len(state.replicas))
         home = self._vanished_from(topic, index, state)
         if home is not None:
             end_offset = home.vanished.pop((topic.name, index))
             if not partition_log.end_offset:
                 partition_log.mark_missing(missing_records(DamageKind.TAIL, 0, end_offset))
-        gaps, partition_log.gaps = partition_log.gaps, ()
-        if not partition_log.config.compacted:
-            for start, end in gaps:
-                partition_log.mark_missing(missing_records(DamageKind.GAP, start, end))
+        partition_log.resolve_gaps(compacted=partition_log.config.compacted)
         epoch, begun = (partition_log.leader_epochs.entries or [(-1, 0)])[-1]
-        if epoch > state.leader_epoch and begun < partition_log.recovered_end and len(state.replicas) > 1:
+        if epoch > state.leader_epoch and begun < partition_log.replica.recovered_end and len(state.replicas) > 1:
             reason = f"the batch at offset {begun} has the leader epoch {epoch}, which has not begun"
             partition_log.mark_missing(Damage(DamageKind.TAIL, begun, partition_log.end_offset, reason))
         damage = partition_log.damage

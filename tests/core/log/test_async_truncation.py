@@ -68,7 +68,7 @@ def test_no_turn_of_the_loop_looks_at_many_batches() -> None:
     rig = filled(settled=False)
     rig.directory.checkpoints.stopped = True  # so that no snapshot is near
     log = rig.log()
-    log.snapshot_offsets.clear()
+    log.checkpoint.snapshot_offsets.clear()
     log.truncate_async(END)
     cut = log.truncation
     assert cut is not None
@@ -122,7 +122,7 @@ def test_who_takes_the_log_over_finds_it_whole(moment: Callable[[LogRig], None])
     rig.settle()  # what the cut still had on its way changes nothing
     assert (log.end_offset, log.written_offset) == (added + 1, added + 1)
     assert len(stored(log)) == added + 1
-    assert log.pending_epoch_writes == 0
+    assert log.checkpoint.blockers == 0
 
 
 @pytest.mark.parametrize("power", [True, False])

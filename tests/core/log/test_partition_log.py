@@ -306,7 +306,7 @@ def test_the_snapshot_of_a_roll_is_of_what_came_before_it() -> None:
     log = rig.log(config=SMALL)
     for n in range(4):
         append(log, [b"x" * 50], sender=Sender(7, 0, n))
-    offset, content = log.snapshots[0]
+    offset, content = log.checkpoint.snapshots[0]
     states = ProducerStateManager()
     states.load_snapshot(content)
     state = states.state(7)

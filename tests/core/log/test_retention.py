@@ -297,7 +297,7 @@ def test_whatever_moment_the_machine_stops_at_the_log_goes_on_where_it_was(power
 def walks(rig: LogRig, caplog: pytest.LogCaptureFixture, count: int = 1) -> list[str]:
     """What `count` walks over all logs warn about."""
     for log in rig.directory.logs.values():
-        log.listener = Heard(log)
+        log.listen(Heard(log))
     caplog.clear()
     retention = RetentionChecker(lambda: list(rig.directory.logs.values()), rig.calls.append)
     for _ in range(count):

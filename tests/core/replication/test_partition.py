@@ -9,6 +9,7 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode, KafkaError, Refusal
 from moldau.core.log.config import LogConfig
+from moldau.core.log.log_state import ReplicaState, WriteState
 from moldau.core.metadata.image.metadata_image import PartitionImage
 from moldau.core.replication.append.rejected_batches import RejectedBatches
 from moldau.core.replication.isr.isr_state import IsrChange, IsrState, IsrTimeouts
@@ -24,7 +25,6 @@ class Log:
     partition = 0
     topic_id = bytes(16)
     offline = False
-    in_flight = None
     start_offset = 0
 
     def __init__(self, *, durable: bool) -> None:
@@ -33,6 +33,10 @@ class Log:
         self.config = LogConfig()
         self.listener: Any = None
         self.refuses: Refusal | None = None
+        self.writes, self.replica = WriteState(), ReplicaState()
+
+    def listen(self, listener: Any) -> None:
+        self.listener = listener
 
     def append(self, _batch: bytes, _epoch: int, *, internal: bool) -> int | Refusal:
         assert internal

@@ -162,7 +162,7 @@ def move_back(self: Partition, offset: int) -> None:
 
 def count_unsynced(self: Follower) -> bool:
     """A follower asks for the next records as soon as the last are written."""
-    return self.log.written_offset == self.log.end_offset and self.log.in_flight is None
+    return self.log.written_offset == self.log.end_offset and self.log.writes.in_flight is None
 
 
 def lose_leaders(seed: int) -> None:

@@ -54,7 +54,7 @@ class Heard:
     def __init__(self, log: PartitionLog) -> None:
         self.log = log
         self.calls: list[tuple[str, int]] = []
-        log.listener = self
+        log.listen(self)
 
     def on_written(self) -> None:
         self.calls.append(("written", self.log.written_offset))

@@ -49,6 +49,12 @@ class ManualLog:
         """Whatever is appended is written at once."""
         return self.end_offset
 
+    def listen(self, listener: LogListener | None) -> None:
+        self.listener = listener
+
+    def identify(self, topic_id: bytes) -> None:
+        self.topic_id = topic_id
+
     def reconfigure(self, config: LogConfig) -> None:
         self.config = config
 

@@ -154,7 +154,7 @@ class Lives(partition_simulation.Simulation):
         id, config = self._unique(16), self.dice.choice(CONFIGS)
         log = self.directories.create_log(topic, 0, id, config, b"")
         Heard(log)
-        log.replicated_offset = 0
+        log.replica.mark_replicated(0)
         self.partitions[topic] = Life(id, log, compacted=config.compacted)
 
     def _remove(self) -> None:
@@ -228,7 +228,8 @@ class Lives(partition_simulation.Simulation):
         written = log.synced_offset if log.durable else log.written_offset
         ends = [each.last + 1 for each in life.sent if life.committed <= each.last < written]
         if ends:
-            life.committed = log.replicated_offset = self.dice.choice((ends[-1], self.dice.choice(ends)))
+            life.committed = self.dice.choice((ends[-1], self.dice.choice(ends)))
+            log.replica.mark_replicated(life.committed)
 
     def _alter(self) -> None:
         life = self._one()
@@ -239,7 +240,7 @@ class Lives(partition_simulation.Simulation):
     def _shorten(self) -> None:
         life = self._one()
         log, least = life.log, max(life.log.start_offset, life.committed)
-        if log.in_flight is None and not log.buffered_bytes and least < life.end:
+        if log.writes.in_flight is None and not log.buffered_bytes and least < life.end:
             log.truncate_to(self.dice.randrange(least, life.end))
             life.sent = [each for each in life.sent if each.last < log.end_offset]
 
@@ -287,7 +288,8 @@ class Lives(partition_simulation.Simulation):
             Heard(log)
             life.log = log
             life.sent = [each for each in life.sent if each.last < log.end_offset]
-            life.committed = log.replicated_offset = min(life.committed, log.end_offset)
+            life.committed = min(life.committed, log.end_offset)
+            log.replica.mark_replicated(life.committed)
         self.directories.resume_moves()
 
     # What must be true.

@@ -213,7 +213,7 @@ class Simulation:
 
     def _cut(self) -> None:
         life = self._any(passing=True)
-        if life is None or life.log.in_flight is not None or life.log.buffered_bytes or life.end == life.start:
+        if life is None or life.log.writes.in_flight is not None or life.log.buffered_bytes or life.end == life.start:
             return
         log = life.log
         log.truncate_to(self.dice.randrange(life.start, life.end))

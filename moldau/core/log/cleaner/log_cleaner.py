@@ -168,10 +168,10 @@ class LogCleaner:
                     continue
                 if log.topic == METADATA_TOPIC or log.offline or log.listener is None:
                     continue
-                if isinstance(log.in_flight, PausedWrite):
+                if isinstance(log.writes.in_flight, PausedWrite):
                     continue  # it is moving to another log directory, so its files must not be touched
                 mark = marks.get(log)
-                cut = mark is None or mark.generation != log.generation
+                cut = mark is None or mark.generation != log.fencing.generation
                 cleaned_to = log.start_offset if mark is None or cut else mark.offset
                 try:
                     found.append(LogToClean(directory, log, dirty_range(log, cleaned_to, wall_ms)))
@@ -188,7 +188,7 @@ class LogCleaner:
         if marks is None:
             known = read_offsets(directory.files, directory.path, CLEANER_OFFSETS_FILE)
             marks = {
-                log: _CleanOffset(known[key], log.generation)
+                log: _CleanOffset(known[key], log.fencing.generation)
                 for key, log in directory.logs.items()
                 if known.get(key, LONG_MAX) <= log.end_offset  # otherwise it belongs to an earlier log of that name
             }
@@ -223,10 +223,10 @@ class LogCleaner:
             map_load=config.dedupe_buffer_load_factor,
             io_bytes=config.io_buffer_size,
             io_bytes_per_second=config.io_max_bytes_per_second,
-            keeps_deletions=log.under_replicated,
+            keeps_deletions=log.replica.under_replicated,
         )
         by_base = {segment.base_offset: segment for segment in segments}
-        running = self._round = _ActiveRound(directory, log, job, log.generation, now_ms, by_base)
+        running = self._round = _ActiveRound(directory, log, job, log.fencing.generation, now_ms, by_base)
         self._child.clean(job, partial(self._on_report, running))
 
     def _on_report(self, running: _ActiveRound, report: CleanerReport) -> None:
@@ -273,7 +273,7 @@ class LogCleaner:
             self._backoffs[log] = _Backoff(0, self._clock.monotonic_ms() + self._config().backoff_ms)
             _request_checkpoint(running.directory)
         else:
-            self._marks[running.directory][log] = _CleanOffset(done.end_offset, log.generation)
+            self._marks[running.directory][log] = _CleanOffset(done.end_offset, log.fencing.generation)
             self._save(running.directory)
             logger.info(
                 "%s: compacted up to offset %d in %d ms: %d of %d records, %d of %d bytes retained",
@@ -295,7 +295,7 @@ class LogCleaner:
     def _is_obsolete(self, running: _ActiveRound) -> bool:
         """Whether the log was deleted or truncated, lost the segments being read, or must no longer be compacted."""
         log = running.log
-        if log.deleted or log.offline or log.generation != running.generation or _removes_too_much(running):
+        if log.deleted or log.offline or log.fencing.generation != running.generation or _removes_too_much(running):
             return True
         return log.start_offset > running.job.first_dirty and log.segments[0].base_offset >= running.job.upto
 
@@ -358,7 +358,7 @@ class LogCleaner:
         offsets = {
             (log.topic, log.partition): mark.offset
             for log, mark in self._marks[directory].items()
-            if mark.generation == log.generation  # otherwise it was truncated since
+            if mark.generation == log.fencing.generation  # otherwise it was truncated since
         }
         path = f"{directory.path}/{CLEANER_OFFSETS_FILE}"
         work = partial(directory.checkpoints.files.write_file, path, encode_offsets(offsets))
@@ -368,7 +368,7 @@ class LogCleaner:
 def _removes_too_much(running: _ActiveRound) -> bool:
     """Whether the topic is no longer compacted, or a replica fell out of sync, since the round began."""
     log = running.log
-    return not log.config.compacted or (log.under_replicated and not running.job.keeps_deletions)
+    return not log.config.compacted or (log.replica.under_replicated and not running.job.keeps_deletions)
 
 
 def _source(segment: LogSegment) -> SourceSegment:
@@ -408,7 +408,7 @@ def _has_unflushed_data(log: PartitionLog, segment: LogSegment) -> bool:
     """Whether something of a closed segment is still to be written or synced."""
     return (
         segment in log.unsynced
-        or segment in log.unindexed
+        or segment in log.checkpoint.unindexed
         or segment.offsets.flushed < len(segment.offsets)
         or segment.times.flushed < len(segment.times)
         or segment.aborted.flushed < len(segment.aborted.entries)

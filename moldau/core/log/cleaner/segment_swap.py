@@ -55,7 +55,7 @@ class SegmentSwap:
         self._worker = worker
         self._deleter = removals
         self._log = log
-        self._worker_files = log.worker_files
+        self._worker_files = log.fencing.files
         self._old = list(old)
         self._done: SwapCallback = do_nothing
 
@@ -99,8 +99,6 @@ class SegmentSwap:
             return
         log = self._log
         log.replace_segments(self._old, new)
-        for segment in self._old:
-            log.unindexed.pop(segment, None)
         paths = [
             path
             for segment in self._old

@@ -91,7 +91,7 @@ class VersionIndexStore:
         self._failed_merges: dict[tuple[Run, ...], int] = {}  # and when their pause ends
         self._end = 0  # of the runs and the frozen memtable
         self._resumed: Mapping[int, int] = {}  # the transactions that were open at the end of the loaded runs
-        self._flushed_bytes = log.appended_bytes
+        self._flushed_bytes = log.writes.size
         self._frozen_at = self._recounted_at = 0  # the log start offset at the last flush, and the last exact count
         self._counted = 0  # entries, in `memory`
         self._now_ms = 0
@@ -193,7 +193,7 @@ class VersionIndexStore:
         if self._frozen is None and (
             index.final >= FLUSH_ENTRIES
             or index.settled_offset - self._end >= FLUSH_RECORDS
-            or self._log.appended_bytes - self._flushed_bytes >= FLUSH_BYTES
+            or self._log.writes.size - self._flushed_bytes >= FLUSH_BYTES
             # Some memtable is always at least as large as the average.
             or (2 * memory.entries >= memory.entries_max and 2 * index.final * len(memory.owners) >= memory.entries)
         ):
@@ -225,7 +225,7 @@ class VersionIndexStore:
     def _freeze(self) -> None:
         log, index = self._log, self._index
         end = index.settled_offset
-        truncated = log.truncation is not None or log.min_truncation_offset < end
+        truncated = log.truncation is not None or log.replica.min_truncation_offset < end
         if end <= self._end or truncated or self._retry_ms is not None:
             return
         try:
@@ -235,7 +235,7 @@ class VersionIndexStore:
             return
         table, _, transactions = index.freeze()
         self._frozen = (table, RunScope(log.topic_id, self._end, end, log.start_offset, anchor, transactions))
-        self._end, self._flushed_bytes, self._frozen_at = end, log.appended_bytes, log.start_offset
+        self._end, self._flushed_bytes, self._frozen_at = end, log.writes.size, log.start_offset
         self._start_tasks()
 
     def _start_tasks(self) -> None:
@@ -273,7 +273,7 @@ class VersionIndexStore:
 
     def _flush(self, table: Memtable, scope: RunScope) -> None:
         self._flushing = True
-        writer = RunWriter(self._log.worker_files, self._log.directory, scope)
+        writer = RunWriter(self._log.fencing.files, self._log.directory, scope)
         self._advance(writer, writer.flush(table), self._flushed)
 
     def _flushed(self, run: Run | None) -> None:
@@ -287,7 +287,7 @@ class VersionIndexStore:
     def _merge(self, runs: list[Run]) -> None:
         log = self._log
         scope = runs[-1].scope._replace(begin=runs[0].scope.begin, floor=log.start_offset)
-        writer = RunWriter(log.worker_files, log.directory, scope)
+        writer = RunWriter(log.fencing.files, log.directory, scope)
         self._merging.update(runs)
         for run in runs:
             run.file.retain()  # a thread may be reading it when the store is closed
@@ -349,7 +349,7 @@ class VersionIndexStore:
         """Delete files in the background. The next load deletes those that remain."""
         paths = [path for path in paths if path.rpartition("/")[0] == self._log.directory]
         if paths and not self.closed:
-            self._in_background(partial(unlink_all, self._log.worker_files, paths), do_nothing)
+            self._in_background(partial(unlink_all, self._log.fencing.files, paths), do_nothing)
 
     def _close_later(self, file: OpenFile) -> None:
         """Closing a deleted file frees its blocks, which takes too long for the loop."""
@@ -361,7 +361,7 @@ class VersionIndexStore:
         """Delete a run that cannot be read, and close. The next store replays its part of the log."""
         logger.warning("a part of the stream index is rebuilt from the log: %s", error)
         with suppress(OSError):
-            self._log.worker_files.unlink(error.path)
+            self._log.fencing.files.unlink(error.path)
         self.reloadable = True
         self.close()
 

@@ -75,7 +75,7 @@ class BackupSnapshot:
             [
                 _LogState(
                     log,
-                    log.generation,
+                    log.fencing.generation,
                     log.directory,
                     log.start_offset,
                     log.written_offset,
@@ -114,7 +114,7 @@ class BackupSnapshot:
             f"{log.topic}-{log.partition}"
             for logs in self._taken
             for log, generation, directory, start, end, *_ in logs
-            if end > start and (log.deleted or log.generation != generation or log.directory != directory)
+            if end > start and (log.deleted or log.fencing.generation != generation or log.directory != directory)
         ]
 
     def release(self) -> None:

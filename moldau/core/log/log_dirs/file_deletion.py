@@ -77,10 +77,10 @@ class LogStartChange(NamedTuple):
         paths = [path for segment in gone for path in segment_paths(log.directory, segment.base_offset)]
         first = log.segments[0]
         if not gone or first.size or len(log.segments) > 1:
-            return cls(log.worker_files, paths, log.config.file_delete_delay_ms, None, None)
-        snapshot = next((content for offset, content in log.snapshots if offset == first.base_offset), None)
+            return cls(log.fencing.files, paths, log.config.file_delete_delay_ms, None, None)
+        snapshot = next((content for offset, content in log.checkpoint.snapshots if offset == first.base_offset), None)
         producers = None if snapshot is None else (snapshot_path(log.directory, first.base_offset), snapshot)
-        return cls(log.worker_files, paths, log.config.file_delete_delay_ms, first.path(), producers)
+        return cls(log.fencing.files, paths, log.config.file_delete_delay_ms, first.path(), producers)
 
 
 def persist_start_offsets(

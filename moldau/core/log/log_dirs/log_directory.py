@@ -224,7 +224,7 @@ class LogDirectory:
                 self.clean, point, synced, starts.get(key), cleaned.get(key, 0), listed=listed.get(key)
             )
             log = self._new_log(*key, ZERO_UUID)
-            log.last_watermark = watermarks.get(key, 0)
+            log.replica.keep_watermark(watermarks.get(key, 0))
             loaders[log] = LogLoader(self._files, log, hints)
         self._load(loaders)
         self._crashed = not self.clean and any([*self.vanished, *(log.end_offset for log in loaders)])
@@ -343,7 +343,7 @@ class LogDirectory:
         log.reconfigure(config)
         log.reject_appends(self.writer.refusal(log))
         if self._crashed:
-            log.recovered_end = 0  # its directory may have been lost before any checkpoint named it
+            log.replica.mark_recovered(0)  # its directory may have been lost before any checkpoint named it
         if self.offline:
             log.go_offline()
         self.logs[topic, partition] = log
@@ -477,8 +477,6 @@ class LogDirectory:
     def _start_moved(self, log: PartitionLog, gone: list[LogSegment]) -> None:
         self._schedule_start_offsets()
         self._moved.append((log, gone))
-        for segment in gone:
-            log.snapshot_offsets.pop(segment.base_offset, None)
         if log.listener is not None:
             log.listener.on_start_moved()
 

@@ -130,7 +130,7 @@ class ReplicaMove:
             self._failed(error)
             return
         self._moves.worker.submit(
-            partial(copy_round, self.log.worker_files, work), partial(self._round_done, held, there)
+            partial(copy_round, self.log.fencing.files, work), partial(self._round_done, held, there)
         )
 
     def _round(self, room: int) -> tuple[CopyRound, list[OpenFile], _CopiedFiles]:
@@ -174,7 +174,7 @@ class ReplicaMove:
                 for index in (segment.offsets, segment.times, segment.aborted):
                     if index.flushed:
                         yield index, index.path, index.flushed * index.layout.size
-        for offset in self.log.snapshot_offsets:
+        for offset in self.log.checkpoint.snapshot_offsets:
             yield offset, snapshot_path(self.log.directory, offset), -1
 
     def _round_done(self, held: list[OpenFile], there: _CopiedFiles, _: object, failure: BaseException | None) -> None:
@@ -213,14 +213,14 @@ class ReplicaMove:
             or self.over
             or log.deleted
             or log.offline
-            or log.pending_epoch_writes
+            or log.checkpoint.blockers
             or not settled
             or self._moves.is_being_cleaned(log)
         ):
             return
         self._busy = self.swapping = True
         self.source.writer.pause(log)
-        log.pending_epoch_writes += 1  # so that no checkpoint touches its files
+        log.checkpoint.block()  # so that no checkpoint touches its files
         # Wait for the file operations that are already queued.
         self.source.in_background(_barrier, self._save_start_offset)
 
@@ -282,7 +282,7 @@ class ReplicaMove:
         release_all(held)
         log, source = self.log, self.source
         self.target.arriving.discard(log)
-        log.pending_epoch_writes -= 1
+        log.checkpoint.unblock()
         self.swapping = self._busy = False
         source.writer.unpause(log)
         if failure is not None or log.deleted:
@@ -331,11 +331,8 @@ class ReplicaMove:
         del source.logs[key]
         for each in (source.checkpoints, source.writer.durable_rounds, source.writer.background_rounds):
             each.forget(log)
-        log.relocate(f"{target.path}/{file_names.partition_directory(*key)}")
-        log.writer = target.writer
+        log.move_to(f"{target.path}/{file_names.partition_directory(*key)}", target.writer)
         log.reject_appends(target.writer.refusal(log))
-        log.unsynced.clear()
-        log.fence()
         target.logs[key] = log
         source.erase_offsets(log, pointed=pointed)
         # Everything is synced, including the files that the old checkpoint covered.

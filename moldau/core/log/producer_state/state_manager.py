@@ -253,6 +253,14 @@ class ProducerStateManager:
         """The first offset of the oldest open transaction."""
         return next((first for first, end in self.unstable.items() if end == OPEN), None)
 
+    def take_undo(self) -> list[ProducerUndo]:
+        """Return the undo entries and forget them: their batches are being written."""
+        undo, self.undo = self.undo, []
+        return undo
+
+    def allow_gaps(self, allowed: bool) -> None:
+        self.gaps = allowed
+
     def roll_back(self, undo: list[ProducerUndo]) -> None:
         """Undo the batches of a failed write."""
         states = self._states

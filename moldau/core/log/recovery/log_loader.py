@@ -50,7 +50,7 @@ from moldau.core.log.segments.batch_scan import (
     BatchHeader,
     BatchScan,
 )
-from moldau.core.log.segments.damage import DamageKind, keep_original, load_damage, missing_records
+from moldau.core.log.segments.damage import DamageKind, keep_original, missing_records
 from moldau.core.log.segments.log_segment import LogSegment
 from moldau.core.log.segments.preallocation import is_preallocated
 from moldau.core.log.segments.segment_verification import SegmentVerification
@@ -169,8 +169,8 @@ class LogLoader:
     def _find_losses(self, expected_start: int) -> None:
         """Compare the loaded log with what checkpoints and indexes say it held. Raises OSError."""
         log = self._log
-        log.damage = load_damage(self._files, log.directory)
-        log.recovered_end = -1 if self._clean else log.end_offset
+        log.restore_damage()
+        log.replica.mark_recovered(-1 if self._clean else log.end_offset)
         if log.end_offset < self._synced:
             log.mark_missing(missing_records(DamageKind.TAIL, log.end_offset, self._synced))
         if log.end_offset > self._settled and (doubt := self._headers.damage(log.end_offset)) is not None:
@@ -187,7 +187,7 @@ class LogLoader:
             if any(base <= lost < limit for lost in self._lost_segments):
                 log.mark_missing(missing_records(DamageKind.GAP, end, limit))
             elif segment.size and limit > max(self._cleaned, log.start_offset):
-                log.gaps += ((end, limit),)
+                log.add_gap(end, limit)
 
     def _list_directory(self) -> None:
         log = self._log
@@ -213,8 +213,7 @@ class LogLoader:
 
     def _load_topic_id(self, path: str) -> None:
         try:
-            self._log.topic_id = decode_partition_metadata(self._files.read_file(path))
-            self._log.topic_id_written = True
+            self._log.identify(decode_partition_metadata(self._files.read_file(path)), written=True)
         except CorruptData as error:
             # The crash lost its content. The next append rewrites it.
             logger.warning("ignoring %s: %s", path, error)
@@ -232,7 +231,9 @@ class LogLoader:
     def _load_epochs(self, segments: list[LogSegment]) -> None:
         path = f"{self._log.directory}/{EPOCHS_FILE}"
         try:
-            self._epochs.entries = decode_epochs(self._files.read_file(path)) if self._files.exists(path) else []
+            self._epochs = LeaderEpochCache(
+                decode_epochs(self._files.read_file(path)) if self._files.exists(path) else []
+            )
         except CorruptData as error:
             logger.warning("rebuilding %s: %s", path, error)
         if not self._epochs.entries:
@@ -396,7 +397,7 @@ class LogLoader:
                     if aborted.entries[aborted.flushed].last_offset < self._point:
                         aborted.save()  # the recovery point covers them, but the file lost them
                     else:
-                        log.unindexed[segment] = None  # the next start will not replay them
+                        log.checkpoint.add_segment(segment)  # the next start will not replay them
 
     def _replay_batch(self, header: BatchHeader, segment: LogSegment, position: int, size: int) -> None:
         offset, epoch = header[BASE_OFFSET], header[LEADER_EPOCH]
@@ -410,7 +411,7 @@ class LogLoader:
     def _seal(self, segment: LogSegment) -> None:
         if segment.max_timestamp != NO_TIMESTAMP:
             segment.times.append(segment.max_timestamp, segment.max_timestamp_offset)
-        self._log.unindexed[segment] = None
+        self._log.checkpoint.add_segment(segment)
 
     def _trim_preallocation(self, segment: LogSegment, scan: BatchScan, following: int) -> bool:
         """Trim the segment and return True if only preallocated zeros follow its last batch.
@@ -475,11 +476,10 @@ class LogLoader:
             if offset > end:
                 self._files.unlink(snapshot_path(log.directory, offset))
             else:
-                log.snapshot_offsets[offset] = offset == self._snapshot
+                log.checkpoint.add_snapshot_file(offset, valid=offset == self._snapshot)
         self._epochs.truncate_to(end)
         self._epochs.advance_start(start)
-        log.adopt(segments, start, end, self._epochs)
-        log.closed_cleanly = self._clean
+        log.adopt(segments, start, end, self._epochs, clean=self._clean)
         if not self._clean:
             self._mark_unsynced(segments, end)
         for segment in segments[:-1]:
@@ -499,5 +499,5 @@ class LogLoader:
                 segment = log.segment_of(synced)
                 synced, place = segment.base_offset, (segment, 0)
                 logger.warning("treating the log as synced only up to offset %d: %s", synced, error)
-            log.synced_offset, log.synced_at = synced, place
+            log.mark_synced(synced, place)
         log.mark_unsynced()

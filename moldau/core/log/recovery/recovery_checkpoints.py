@@ -87,7 +87,7 @@ class PartitionPaths(NamedTuple):
 def capture_checkpoint(log: PartitionLog) -> LogCheckpoint:
     """Capture the state of `log` as of `written_offset`, excluding all later batches."""
     offset = log.written_offset
-    segments = [segment for segment in log.unindexed if segment.base_offset < offset]
+    segments = log.checkpoint.capture(offset)
     indexes: list[tuple[SparseIndex | TransactionIndex, int, bytes]] = [
         (index, index.flushed * index.layout.size, index.unflushed(offset))
         for segment in segments
@@ -97,13 +97,12 @@ def capture_checkpoint(log: PartitionLog) -> LogCheckpoint:
         aborted = segment.aborted
         if aborted.entries:  # even without new ones: a killed process may not have synced them
             indexes.append((aborted, aborted.flushed * aborted.layout.size, aborted.unflushed(offset)))
-    log.unindexed.clear()
-    log.captured = segments
-    snapshots = [snapshot for snapshot in log.snapshots if snapshot[0] < offset]
-    if not log.snapshot_offsets.get(offset):
-        undo = log.in_flight.undo + log.producers.undo if log.in_flight is not None else log.producers.undo
+    snapshots = [snapshot for snapshot in log.checkpoint.snapshots if snapshot[0] < offset]
+    if not log.checkpoint.snapshot_offsets.get(offset):
+        in_flight = log.writes.in_flight
+        undo = log.producers.undo if in_flight is None else in_flight.undo + log.producers.undo
         snapshots.append((offset, log.producers.encode_snapshot(undo)))
-    return LogCheckpoint(log, log.worker_files, offset, segments, indexes, snapshots)
+    return LogCheckpoint(log, log.fencing.files, offset, segments, indexes, snapshots)
 
 
 def write_log_checkpoints(captures: list[LogCheckpoint]) -> list[OSError | None]:
@@ -124,26 +123,20 @@ def write_log_checkpoints(captures: list[LogCheckpoint]) -> list[OSError | None]
 
 def mark_checkpoint_written(taken: LogCheckpoint) -> None:
     """Record in the log that `taken` was written. Runs on the loop."""
-    log = taken.log
     if taken.files.gone:
         return  # the log was truncated and reloaded since
-    log.captured = []
     for index, _, content in taken.indexes:
         index.mark_flushed(len(content))
-    for offset, _ in taken.snapshots:
-        log.snapshot_offsets[offset] = True
-    written = {offset for offset, _ in taken.snapshots}
-    log.snapshots = [snapshot for snapshot in log.snapshots if snapshot[0] not in written]
+    taken.log.checkpoint.complete({offset for offset, _ in taken.snapshots})
 
 
 def drop_obsolete_snapshots(log: PartitionLog) -> PartitionPaths:
     """Drop the snapshots that are obsolete after a clean shutdown: all but the latest and those at base offsets."""
     needed = {segment.base_offset for segment in log.segments}
-    needed.add(max(log.snapshot_offsets, default=0))
-    stale = [offset for offset in log.snapshot_offsets if offset not in needed]
-    for offset in stale:
-        del log.snapshot_offsets[offset]
-    return PartitionPaths(log.worker_files, [snapshot_path(log.directory, offset) for offset in stale])
+    needed.add(max(log.checkpoint.snapshot_offsets, default=0))
+    stale = [offset for offset in log.checkpoint.snapshot_offsets if offset not in needed]
+    log.checkpoint.drop_snapshot_files(stale)
+    return PartitionPaths(log.fencing.files, [snapshot_path(log.directory, offset) for offset in stale])
 
 
 def remove_all(parts: Sequence[PartitionPaths]) -> None:
@@ -287,7 +280,9 @@ class Checkpointer:
         self._captured_cost = exposure.cost
         pointed = self._pointed.get
         self._todo = [
-            log for log in self.logs() if log.unindexed and (log.snapshots or pointed(log) != log.appended_batches)
+            log
+            for log in self.logs()
+            if log.checkpoint.unindexed and (log.checkpoint.snapshots or pointed(log) != log.writes.batches)
         ]
         self._apart_bytes = self._config.checkpoint_bytes + _LOG_BYTES * max(0, len(self._todo) - _SLICE)
         # Not in this turn: the writer may be in the middle of taking what it will write.
@@ -311,7 +306,7 @@ class Checkpointer:
 
     def unsynced_files(self) -> list[PartitionPaths]:
         """The files that checkpoints wrote since the recovery points last advanced; they may not be synced."""
-        return [PartitionPaths(log.worker_files, list(paths)) for log, paths in self._unsynced_paths.items()]
+        return [PartitionPaths(log.fencing.files, list(paths)) for log, paths in self._unsynced_paths.items()]
 
     def fail_waiters(self) -> None:
         """Fail the callbacks of `when_saved`."""
@@ -365,20 +360,20 @@ class Checkpointer:
         for log in part:
             if log.offline or log.deleted or not log.directory.startswith(f"{self._root}/"):
                 continue  # deleted, offline or moved to another log directory
-            if log.pending_epoch_writes or not log.leader_epochs.saved:
+            if log.checkpoint.blockers or not log.leader_epochs.saved:
                 continue  # its leader epochs are being saved; the next checkpoint takes it
             captures.append(self._capture(log))
         self._worker.submit(partial(write_log_checkpoints, captures), partial(self._captured, captures))
 
     def _capture(self, log: PartitionLog) -> LogCheckpoint:
-        batches, active = log.appended_batches, log.segments[-1]
+        batches, active = log.writes.batches, log.segments[-1]
         generation, filed = self._filed.get(log, (-1, 0))
-        fresh = generation == log.generation and batches - filed < _LAG_BATCHES
-        if fresh and not log.durable and not log.snapshots and list(log.unindexed) == [active]:
+        fresh = generation == log.fencing.generation and batches - filed < _LAG_BATCHES
+        if fresh and not log.durable and not log.checkpoint.snapshots and list(log.checkpoint.unindexed) == [active]:
             self._pointed[log] = batches
-            return LogCheckpoint(log, log.worker_files, log.written_offset, [active], (), [])
+            return LogCheckpoint(log, log.fencing.files, log.written_offset, [active], (), [])
         self._pointed.pop(log, None)
-        self._filed[log] = (log.generation, batches)
+        self._filed[log] = (log.fencing.generation, batches)
         return capture_checkpoint(log)
 
     def _captured(self, captures: list[LogCheckpoint], errors: list[OSError | None] | None, failure: object) -> None:
@@ -391,8 +386,7 @@ class Checkpointer:
                 self._written.append(taken)
             elif not isinstance(error, FilesGone):
                 logger.warning("%s: its checkpoint is postponed: %s", taken.log.directory, error)
-                taken.log.unindexed.update(dict.fromkeys(taken.segments))
-                taken.log.captured = []
+                taken.log.checkpoint.postpone(taken.segments)
                 self._filed.pop(taken.log, None)
         if self._todo:
             self._call_soon(self._capture_some)
@@ -444,7 +438,7 @@ class Checkpointer:
             rises = not log.deleted and point > self.recovery_points.get(key, 0)
             if rises:
                 self.recovery_points[key] = point
-                parts.append(PartitionPaths(log.worker_files, list(unsynced)))
+                parts.append(PartitionPaths(log.fencing.files, list(unsynced)))
             if log.deleted or (rises and point >= written):  # else the next point that rises needs them synced
                 del self._unsynced_paths[log]
         self._recovery_content = encode_offsets(self.recovery_points)
@@ -457,14 +451,13 @@ class Checkpointer:
         """Drop the old snapshots that no point needs and that are not at a segment's base offset."""
         key = (log.topic, log.partition)
         bases = {segment.base_offset for segment in log.segments}
-        known = sorted(log.snapshot_offsets)
+        known = sorted(log.checkpoint.snapshot_offsets)
         for point in (self.recovery_points.get(key, 0), self.written_points.get(key, 0)):
             below = [offset for offset in known if offset <= point]
             bases.update(below[-1:])
         newest = self.written_points.get(key, 0)
         stale = [offset for offset in known if offset < newest and offset not in bases]
-        for offset in stale:
-            del log.snapshot_offsets[offset]
+        log.checkpoint.drop_snapshot_files(stale)
         return [snapshot_path(log.directory, offset) for offset in stale]
 
     def _points_written(self, waits: list[Callable[[bool], None]], _: object, failure: BaseException | None) -> None:

@@ -27,17 +27,18 @@ class LeaderEpochWriter:
     def save(self, log: PartitionLog) -> None:
         """Write the leader epochs of `log`. After a failure, the log's next write tries again."""
         epochs = log.leader_epochs
-        version, epochs.saved_version = epochs.version, epochs.version  # prevents duplicate requests meanwhile
-        log.pending_epoch_writes += 1
+        version = epochs.version
+        epochs.mark_saved(version)  # prevents duplicate requests meanwhile
+        log.checkpoint.block()
         content = encode_epochs(epochs.entries)
         path = f"{log.directory}/{EPOCHS_FILE}"
         done = partial(self._saved, log, epochs, version)
-        self._worker.submit(partial(replace_concurrently, log.worker_files, path, content), done)
+        self._worker.submit(partial(replace_concurrently, log.fencing.files, path, content), done)
 
     def _saved(
         self, log: PartitionLog, epochs: LeaderEpochCache, version: int, _: object, failure: BaseException | None
     ) -> None:
-        log.pending_epoch_writes -= 1
+        log.checkpoint.unblock()
         if failure is not None and not isinstance(failure, FilesGone):
             logger.warning("%s: its leader epochs could not be saved: %s", log.directory, failure)
-            epochs.saved_version = min(epochs.saved_version, version - 1)
+            epochs.mark_saved(min(epochs.saved_version, version - 1))

@@ -101,6 +101,10 @@ class LogWriter:
             self._scheduled = True
             self._call_soon(self.flush)
 
+    def remember(self, newest: LastWrite | None) -> None:
+        """Keep the directory's last write for followers, or with None, forget it."""
+        self.newest = newest
+
     def write_at_once(self, append: Callable[[], None]) -> None:
         """Call `append` and write its batches immediately instead of at the end of the loop turn."""
         if self._scheduled:
@@ -135,17 +139,17 @@ class LogWriter:
 
     def between_writes(self, log: PartitionLog, then: Callable[[], None]) -> None:
         """Call `then` between two writes of `log`: now, unless a write is in flight."""
-        if log.in_flight is None:
+        if log.writes.in_flight is None:
             then()
         else:
             self._asked[log] = then
 
     def pause(self, log: PartitionLog) -> None:
         """Pause the writes of `log` until `unpause`; appends are still buffered. Call it between writes. Calls nest."""
-        if log.in_flight is None:
+        if log.writes.in_flight is None:
             log.trim_preallocation()
         self._holds[log] = self._holds.get(log, 0) + 1
-        log.in_flight = PausedWrite(log.source(), log.written_offset)
+        log.writes.begin(PausedWrite(log.source(), log.written_offset))
         self._in_flight[log] = None
 
     def unpause(self, log: PartitionLog) -> None:
@@ -154,7 +158,7 @@ class LogWriter:
         if self._holds[log]:
             return
         del self._holds[log]
-        log.in_flight = None
+        log.writes.end()
         self._in_flight.pop(log, None)
 
     def resume(self, log: PartitionLog) -> None:
@@ -181,13 +185,13 @@ class LogWriter:
         elsewhere: dict[PartitionLog, PendingWrite] = {}
         written_logs: list[PartitionLog] = []
         for log in dirty:
-            if log.in_flight is not None or log.deleted or log.writer is not self:
+            if log.writes.in_flight is not None or log.deleted or log.writer is not self:
                 continue  # it is marked again after that write, or by its new writer
             if (exposed > self._tight or durable.unsynced_bytes > self._unsynced_max) and self._has_to_wait(
                 log, exposed
             ):
-                if not log.held:
-                    log.held = True
+                if not log.writes.held:
+                    log.writes.hold()
                     self._held.append(log)
                 continue
             size = log.buffered_bytes
@@ -294,7 +298,7 @@ class LogWriter:
         if self._held:
             held, self._held = self._held, []
             for log in held:
-                log.held = False
+                log.writes.release()
                 log.writer.mark_dirty(log)
         if self.backpressure:
             self._watch_pending()
@@ -309,7 +313,7 @@ class LogWriter:
         self._in_flight_bytes += sum(run.size for run in runs.values())
         files: list[OpenFile] = []
         for log, run in runs.items():
-            log.in_flight = run
+            log.writes.begin(run)
             self._in_flight[log] = None
             files += [part.segment.file for part in run.parts if part.segment.file is not None]
             files += [part.segment.preallocation.file for part in run.parts if part.segment.preallocation is not None]
@@ -338,7 +342,7 @@ class LogWriter:
         for (log, run), error in zip(runs.items(), errors, strict=True):
             if self.offline:
                 return
-            log.in_flight = None
+            log.writes.end()
             asked = self._asked.pop(log, None)
             if log.deleted:
                 log.close()
@@ -369,8 +373,7 @@ class LogWriter:
         exposure = self.uncheckpointed
         exposure.written += size
         exposure.cost += size + batches * self._batch_bytes
-        log.appended_bytes += size
-        log.appended_batches += batches
+        rolled = log.writes.count(size, batches)
         self.writes += 1
         if log.durable:
             self.durable_rounds.add(log, size)
@@ -379,9 +382,8 @@ class LogWriter:
         else:
             if not log.leader_epochs.saved:
                 self.on_epoch(log)
-            if log.rolled or log.written_offset - log.synced_offset >= log.config.flush_messages:
+            if rolled or log.written_offset - log.synced_offset >= log.config.flush_messages:
                 self.background_rounds.request(log)
-        log.rolled = False
         if exposure.cost >= exposure.due:
             self.on_checkpoint_due()
 

@@ -56,7 +56,7 @@ class PreallocationPolicy:
             self._give_up(log)
 
     def _give_up(self, log: PartitionLog) -> None:
-        if log.in_flight is None:
+        if log.writes.in_flight is None:
             del self._seen[log]
             if not log.deleted:
                 log.trim_preallocation()

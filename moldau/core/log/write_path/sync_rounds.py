@@ -141,7 +141,7 @@ class SyncRounds:
         self._wanted = later
         self._running_bytes, self._new_bytes = self._new_bytes, 0
         self.running = [
-            _SyncTarget(log, log.written_offset, log.written_at, log.generation, log.leader_epochs.version)
+            _SyncTarget(log, log.written_offset, log.written_at, log.fencing.generation, log.leader_epochs.version)
             for log in wanted
         ]
         self._started_ms = self._clock.monotonic_ms()
@@ -181,8 +181,8 @@ class SyncRounds:
         finally:
             self._release_files()
         for log in logs:
-            log.synced_offset, log.synced_at = log.written_offset, log.written_at
-            log.leader_epochs.saved_version = log.leader_epochs.version
+            log.mark_synced(log.written_offset, log.written_at)
+            log.leader_epochs.mark_saved(log.leader_epochs.version)
 
     def forget(self, log: PartitionLog) -> None:
         """`log` was deleted."""
@@ -208,19 +208,18 @@ class SyncRounds:
         contents: list[tuple[Files, str, bytes]] = []
         known: list[tuple[Files, str, bytes]] = []  # already written, so syncfs covers it
         for log in logs:
-            for segment in log.unsynced:
+            for segment in log.take_unsynced():
                 if not segment.durable:
                     segment.durable = True
-                    directories[log.directory] = log.worker_files
+                    directories[log.directory] = log.fencing.files
                     if segment is log.segments[0]:
                         directories[self._root] = self._files
                         metadata = encode_partition_metadata(log.topic_id)
                         where = known if log.topic_id_written else contents
-                        where.append((log.worker_files, f"{log.directory}/{PARTITION_FILE}", metadata))
-            log.unsynced.clear()
+                        where.append((log.fencing.files, f"{log.directory}/{PARTITION_FILE}", metadata))
             if self.saves_epochs and not log.leader_epochs.saved and log.written_offset > log.segments[0].base_offset:
                 epochs = encode_epochs(log.leader_epochs.entries)
-                contents.append((log.worker_files, f"{log.directory}/{EPOCHS_FILE}", epochs))
+                contents.append((log.fencing.files, f"{log.directory}/{EPOCHS_FILE}", epochs))
         handles = [file.handle for file in self._held]
         many = len(handles) + len(directories) + 2 * (len(contents) + len(known)) > self.syncfs_threshold
         return SyncPlan(
@@ -245,14 +244,13 @@ class SyncRounds:
             return
         moved: list[PartitionLog] = []
         for log, offset, place, generation, epochs_version in covered:
-            if generation != log.generation or log.worker_files.gone:
+            if generation != log.fencing.generation or log.fencing.files.gone:
                 continue  # deleted, truncated or being moved
             newer = self.saves_epochs and epochs_version > log.leader_epochs.saved_version
             if newer and offset > log.segments[0].base_offset:
-                log.leader_epochs.saved_version = epochs_version
+                log.leader_epochs.mark_saved(epochs_version)
             if offset > log.synced_offset:
-                log.synced_offset = offset
-                log.synced_at = place
+                log.mark_synced(offset, place)
                 moved.append(log)
         self._linger_bytes = self._new_bytes + answered if answered <= LINGER_BYTES_MAX else 0
         self._linger_turns = LINGER_TURNS

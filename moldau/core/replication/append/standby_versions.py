@@ -59,7 +59,7 @@ class StandbyVersions:
         self.index = VersionIndex(self.log.partition, self._partitions, salt=self.log.topic_id)
         self.keeper = VersionIndexStore(self.log, self.index, self._in_background, self._memory)
         self._slices: Iterator[None] | None = None  # of a replay that is under way
-        self.log.min_truncation_offset = LONG_MAX
+        self.log.replica.reset_truncation()
 
     def for_new_log(self, partition_log: PartitionLog) -> StandbyVersions:
         self._busy = False
@@ -77,11 +77,11 @@ class StandbyVersions:
             self._in_background(do_nothing, self._schedule_next_slice)
 
     def _handle_truncation(self) -> None:
-        least_end = self.log.min_truncation_offset
+        least_end = self.log.replica.min_truncation_offset
         if least_end < self.keeper.covered_offset or self.keeper.closed:
             self._begin()
         elif least_end < LONG_MAX:
-            self.log.min_truncation_offset = LONG_MAX
+            self.log.replica.reset_truncation()
             self._slices = None  # they may have read truncated records
 
     def _schedule_next_slice(self, _: object, _failure: BaseException | None) -> None:
@@ -90,7 +90,7 @@ class StandbyVersions:
             return  # this broker has become the leader
         self._left -= 1
         self._busy = False
-        if self._slices is None or self.log.offline or self.log.min_truncation_offset < LONG_MAX:
+        if self._slices is None or self.log.offline or self.log.replica.min_truncation_offset < LONG_MAX:
             return
         if self.keeper.closed or self.keeper.congested or self.log.truncation is not None:
             return

@@ -60,8 +60,8 @@ class Follower(LocalReplica):
         self.backoff_ms = 0
         self.retry_at_ms = 0
         self.directory_id = bytes(16)
-        partition_log.listener = self
-        partition_log.replicated_offset = self.high_watermark
+        partition_log.listen(self)
+        partition_log.replica.mark_replicated(self.high_watermark)
         self._follow_watermark()
 
     # -- fetching
@@ -109,7 +109,7 @@ class Follower(LocalReplica):
     def take(self, answer: PartitionData) -> Refusal | None:
         """Apply a successful fetch response."""
         if answer.diverging_epoch.epoch >= 0:
-            if self.log.in_flight is not None:
+            if self.log.writes.in_flight is not None:
                 return _LOG_IS_MOVING
             diverging = answer.diverging_epoch
             partition_log = self.log
@@ -156,24 +156,27 @@ class Follower(LocalReplica):
             self.reset(leader_start)
             return
         self._committed = min(self._committed, offset)
-        self.high_watermark = partition_log.replicated_offset = min(self.high_watermark, offset)
+        self.high_watermark = min(self.high_watermark, offset)
+        partition_log.replica.mark_replicated(self.high_watermark)
         partition_log.truncate_async(offset)
         self.notify_fetchers()
 
     def reset(self, offset: int) -> None:
         """Replace the log with an empty one that starts at `offset`."""
-        self.log.listener = None
+        self.log.listen(None)
         self.log = self._renew(self, offset)
-        self.log.listener = self
+        self.log.listen(self)
         self._heard = False
-        self.high_watermark = self._committed = self.log.replicated_offset = offset
+        self.high_watermark = self._committed = offset
+        self.log.replica.mark_replicated(self.high_watermark)
         self.notify_fetchers()
 
     def _follow_watermark(self) -> None:
         partition_log = self.log
         committed = min(self._committed, partition_log.written_offset)
         if committed > self.high_watermark:
-            self.high_watermark = partition_log.replicated_offset = committed
+            self.high_watermark = committed
+            partition_log.replica.mark_replicated(self.high_watermark)
             if self.fetch_waiters:
                 self.notify_fetchers()
 
@@ -193,10 +196,10 @@ class Follower(LocalReplica):
         """Stop following: the replica is removed, or becomes leader."""
         self.closed = True
         self.log.finish_truncation()
-        self.log.last_watermark = self.high_watermark
+        self.log.replica.keep_watermark(self.high_watermark)
         self.on_settled = self.on_log_start_moved = None
         if self.log.listener is self:
-            self.log.listener = None
+            self.log.listen(None)
         self.notify_fetchers()
 
     # -- LogListener

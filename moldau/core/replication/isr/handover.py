@@ -16,7 +16,7 @@ def is_successor(partition: Partition, state: PartitionImage, follower: int, off
     log, in_sync = partition.log, partition.in_sync
     if in_sync is None or follower in in_sync.isr or follower not in in_sync.followers or follower in in_sync.lost:
         return False
-    if not log.durable or not offset > log.end_offset == log.recovered_end:
+    if not log.durable or not offset > log.end_offset == log.replica.recovered_end:
         return False
     # It must have every committed record: either the controller knows that, or its log contains this one.
     if follower in state.eligible or not log.end_offset:

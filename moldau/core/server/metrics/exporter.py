@@ -85,8 +85,8 @@ class MetricsExporter:
         """Keep the counts of a partition that is no longer hosted in the totals."""
         gone, log = self._gone, partition.log
         gone.messages += log.end_offset
-        gone.bytes_in += log.appended_bytes
-        gone.batches += log.appended_batches
+        gone.bytes_in += log.writes.size
+        gone.batches += log.writes.batches
         for code, count in partition.failures.items():
             gone.failures[code] = gone.failures.get(code, 0) + count
         fetches = self._sources.connections.table.counts.get(FETCH)
@@ -271,7 +271,7 @@ class MetricsExporter:
         yield ""
         gone, replicas = self._gone, self._sources.services.replicas
         appended: list[tuple[Metric, Callable[[Partition], int], int]] = [
-            (names.BYTES_IN, lambda part: part.log.appended_bytes, gone.bytes_in),
+            (names.BYTES_IN, lambda part: part.log.writes.size, gone.bytes_in),
             (names.MESSAGES_IN, lambda part: part.log.end_offset, gone.messages - self._messages_before),
             (names.PRODUCES, _batches, gone.batches + sum(gone.failures.values()) + sum(replicas.failures.values())),
             (names.FAILED_PRODUCES, _failures, sum(gone.failures.values()) + sum(replicas.failures.values())),
@@ -315,7 +315,7 @@ class MetricsExporter:
 
 
 def _batches(partition: Partition) -> int:
-    return partition.log.appended_batches + sum(partition.failures.values())
+    return partition.log.writes.batches + sum(partition.failures.values())
 
 
 def _failures(partition: Partition) -> int:

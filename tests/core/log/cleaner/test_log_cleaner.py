@@ -107,7 +107,7 @@ def test_only_settled_segments_are_touched() -> None:
     made.rig.clock.advance(UNSTABLE_RETRY_MS)
     made.tick()
     assert len(made.child.jobs) == 1
-    assert not log.unindexed
+    assert not log.checkpoint.unindexed
 
 
 def test_a_log_that_rolls_all_the_time_is_compacted_up_to_where_it_is_settled() -> None:
@@ -343,13 +343,13 @@ def test_a_tombstone_stays_while_a_replica_is_out_of_sync(during_the_round: bool
     made = _tombstone_past_its_horizon()
     while during_the_round and not made.child.busy:
         made.tick()
-    made.log().under_replicated = True
+    made.log().replica.set_under_replicated(True)
     while made.child.step():
         made.rig.settle()
     made.run()
     assert _values_of_gone(made) == [None]
     assert made.records() == newest(made.records(), active(made)), "older values are still removed"
-    made.log().under_replicated = False
+    made.log().replica.set_under_replicated(False)
     made.fill(30)
     made.run()
     assert _values_of_gone(made) == []

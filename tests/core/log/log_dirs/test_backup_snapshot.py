@@ -42,7 +42,7 @@ def test_it_says_what_is_written_and_nothing_that_is_still_gathered() -> None:
 
 def test_a_closed_segment_that_may_still_be_cut_is_not_settled() -> None:
     rig = filled()
-    rig.log().replicated_offset = 3
+    rig.log().replica.mark_replicated(3)
     hold = BackupSnapshot([rig.directory])
     assert [segment.settled for segment in described(hold).partitions[0].segments] == [True, False, False]
 

@@ -353,7 +353,7 @@ def test_records_survive_a_restart_with_real_threads_and_files(tmp_path: Path) -
         class Waiter:
             def __init__(self, log: PartitionLog) -> None:
                 self.log = log
-                log.listener = self
+                log.listen(self)
 
             def on_written(self) -> None: ...
 

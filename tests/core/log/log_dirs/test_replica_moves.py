@@ -114,7 +114,7 @@ def test_readers_and_writers_go_on_meanwhile(pair: TwoDirectories, monkeypatch: 
         pair.turn()
         pair.copier.run(1)
         lags += [move.lag for move in pair.moves.to(pair.b)]
-        if count < 20 and log.in_flight is None:
+        if count < 20 and log.writes.in_flight is None:
             append(log, [b"more"], epoch=5)
             count += 1
     assert lags[0] > lags[-1]

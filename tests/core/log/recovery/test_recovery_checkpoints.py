@@ -146,7 +146,7 @@ def test_snapshots_nobody_needs_are_removed() -> None:
     point = rig.directory.checkpoints.written_points[KEY]
     kept = sorted(int(name[:20]) for name in rig.disk.list(log.directory) if name.endswith(".snapshot"))
     assert kept == sorted({*(segment.base_offset for segment in log.segments[1:]), point})
-    assert kept == sorted(log.snapshot_offsets)
+    assert kept == sorted(log.checkpoint.snapshot_offsets)
 
 
 def checkpoint(rig: LogRig) -> int:
@@ -165,7 +165,7 @@ def test_a_page_cache_log_keeps_its_files_for_a_few_batches() -> None:
     writes = rig.disk.exists(snapshot_path(rig.log().directory, 20)), rig.log().segments[0].offsets.flushed
     assert checkpoint(rig) == 35
     assert writes == (True, rig.log().segments[0].offsets.flushed)
-    assert list(rig.log().snapshot_offsets) == [20]
+    assert list(rig.log().checkpoint.snapshot_offsets) == [20]
     entries = rig.log().segments[0].offsets.entries(), rig.log().segments[0].times.entries()
     fill(rig, 1)
     rig.kill()
@@ -178,10 +178,10 @@ def test_a_page_cache_log_keeps_its_files_for_a_few_batches() -> None:
     # What a start found out is written once: the next one would have to find it again.
     fill(rig, 1)
     assert checkpoint(rig) == 37
-    assert list(log.snapshot_offsets) == [37]
+    assert list(log.checkpoint.snapshot_offsets) == [37]
     fill(rig, 16)
     assert checkpoint(rig) == 53
-    assert list(log.snapshot_offsets) == [53]
+    assert list(log.checkpoint.snapshot_offsets) == [53]
 
 
 def test_what_follows_a_point_is_read_though_the_files_are_older() -> None:
@@ -238,7 +238,7 @@ def test_the_snapshot_of_the_recovery_point_is_kept() -> None:
     for _ in range(10):
         fill(rig, 10)
         rig.settle()
-    assert point in rig.log().snapshot_offsets
+    assert point in rig.log().checkpoint.snapshot_offsets
     assert rig.disk.exists(snapshot_path(rig.log().directory, point))
 
 
@@ -254,7 +254,7 @@ def test_what_a_worker_writes_for_a_log_that_was_cut_does_not_stay() -> None:
     log.truncate_to(3)
     rig.settle()
     snapshots = {int(name[:20]) for name in rig.disk.list(log.directory) if name.endswith(".snapshot")}
-    assert snapshots == log.snapshot_offsets.keys()
+    assert snapshots == log.checkpoint.snapshot_offsets.keys()
     assert rig.directory.checkpoints.written_points.get(KEY, 0) <= 3
     index = log.segments[0].offsets
     assert (len(rig.disk.read_file(index.path)) if rig.disk.exists(index.path) else 0) == 8 * index.flushed

@@ -19,10 +19,10 @@ def test_a_page_cache_log_saves_its_epochs_when_they_begin() -> None:
     append(log, [b"v"], 1)
     append(log, [b"v"], 4)
     rig.turn()
-    assert log.pending_epoch_writes == 1
+    assert log.checkpoint.blockers == 1
     rig.chores.run()
     assert decode_epochs(rig.disk.read_file(PATH)) == [(1, 0), (4, 1)]
-    assert (log.pending_epoch_writes, log.leader_epochs.saved) == (0, True)
+    assert (log.checkpoint.blockers, log.leader_epochs.saved) == (0, True)
 
 
 def test_what_could_not_be_saved_is_tried_with_the_next_write(caplog: pytest.LogCaptureFixture) -> None:

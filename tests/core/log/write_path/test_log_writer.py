@@ -66,7 +66,7 @@ def test_the_newest_records_are_those_in_the_file(seed: int) -> None:
         log, step = dice.choice(logs), dice.random()
         if step < 0.7:
             append(log, [bytes([dice.randrange(256)] * dice.choice((1, 50, 70_000, 300_000)))])
-        elif step < 0.8 and log.in_flight is None and not log.buffered_bytes:
+        elif step < 0.8 and log.writes.in_flight is None and not log.buffered_bytes:
             log.truncate_to(dice.randint(log.start_offset, log.end_offset))
         elif step < 0.85:
             log.advance_start_offset(dice.randint(log.start_offset, log.written_offset))
@@ -300,9 +300,9 @@ def test_a_saturated_disk_slows_writes_down() -> None:
         rig.turn()
     written = log.written_offset
     assert 5 <= written <= 7
-    assert log.held
+    assert log.writes.held
     rig.sync.run(1)
-    assert not log.held
+    assert not log.writes.held
     rig.turn()
     rig.write.run()
     assert log.written_offset == 10
@@ -318,10 +318,10 @@ def test_writes_wait_for_a_checkpoint_before_a_crash_would_cost_too_much() -> No
         rig.turn()
         rig.write.run()
     assert 8 <= log.written_offset <= 10
-    assert log.held
+    assert log.writes.held
     rig.settle()
     assert log.written_offset == 20
-    assert not log.held
+    assert not log.writes.held
 
 
 def test_a_start_that_scanned_more_than_that_can_be_written_to() -> None:

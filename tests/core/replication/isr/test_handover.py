@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from moldau.core.log.log_state import ReplicaState
 from moldau.core.replication.isr.handover import is_successor
 
 
@@ -32,7 +33,7 @@ def test_who_succeeds_a_leader_whose_epoch_3_ends_at_offset_10(changes: dict[str
     log = SimpleNamespace(
         durable=case.durable,
         end_offset=case.end,
-        recovered_end=case.recovered_end,
+        replica=ReplicaState(recovered_end=case.recovered_end),
         end_offset_for=lambda _epoch, _current: (3, case.end),
     )
     partition: Any = SimpleNamespace(log=log, in_sync=case, leader_epoch=5)

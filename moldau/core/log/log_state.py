@@ -1,0 +1,136 @@
+"""The parts of a partition log's state that the writer, the checkpoints and replication change. No I/O.
+
+Any module may read their attributes. Only their own methods change them, on the loop.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field
+
+from moldau.core.base.options import LONG_MAX
+from moldau.core.log.segments.log_segment import LogSegment
+from moldau.core.log.write_path.pending_write import PendingWrite
+
+
+@dataclass(slots=True)
+class WriteState:
+    """What the log's buffer waits for, and how much was written since the log was opened."""
+
+    in_flight: PendingWrite | None = None  # the write that the write thread has
+    held: bool = False  # it waits for a sync round or a checkpoint
+    batches: int = 0
+    size: int = 0
+    _rolled: bool = False
+
+    def begin(self, run: PendingWrite) -> None:
+        """Keep later appends in the buffer until `end`."""
+        self.in_flight = run
+
+    def end(self) -> None:
+        self.in_flight = None
+
+    def hold(self) -> None:
+        self.held = True
+
+    def release(self) -> None:
+        self.held = False
+
+    def mark_rolled(self) -> None:
+        self._rolled = True
+
+    def count(self, size: int, batches: int) -> bool:
+        """Count a completed write. Returns whether a segment was rolled since the previous one."""
+        self.size += size
+        self.batches += batches
+        rolled, self._rolled = self._rolled, False
+        return rolled
+
+
+@dataclass(slots=True)
+class CheckpointState:
+    """Which index entries and producer snapshots are still to be written, and which snapshots exist."""
+
+    unindexed: dict[LogSegment, None] = field(default_factory=dict)  # segments with unwritten index entries
+    captured: list[LogSegment] = field(default_factory=list)  # segments whose indexes a checkpoint is writing
+    snapshots: list[tuple[int, bytes]] = field(default_factory=list)  # unwritten snapshots, with their offsets
+    snapshot_offsets: dict[int, bool] = field(default_factory=dict)  # existing ones: whether known to be valid
+    blockers: int = 0  # background jobs during which no checkpoint may touch the log's files
+
+    def block(self) -> None:
+        self.blockers += 1
+
+    def unblock(self) -> None:
+        self.blockers -= 1
+
+    def add_segment(self, segment: LogSegment) -> None:
+        self.unindexed[segment] = None
+
+    def drop_segments(self, segments: Iterable[LogSegment]) -> None:
+        for segment in segments:
+            self.unindexed.pop(segment, None)
+
+    def capture(self, offset: int) -> list[LogSegment]:
+        """Take the segments whose indexes a checkpoint at `offset` writes. `complete` or `postpone` follows."""
+        self.captured = [segment for segment in self.unindexed if segment.base_offset < offset]
+        self.unindexed.clear()
+        return self.captured
+
+    def complete(self, snapshot_offsets: Collection[int]) -> None:
+        """The captured indexes and these snapshots were written."""
+        self.captured = []
+        self.snapshot_offsets.update(dict.fromkeys(snapshot_offsets, True))
+        self.snapshots = [snapshot for snapshot in self.snapshots if snapshot[0] not in snapshot_offsets]
+
+    def postpone(self, segments: Iterable[LogSegment]) -> None:
+        """Give up the capture, and leave `segments` to the next checkpoint."""
+        self.unindexed.update(dict.fromkeys(segments))
+        self.captured = []
+
+    def queue_snapshot(self, offset: int, content: bytes) -> None:
+        self.snapshots.append((offset, content))
+
+    def roll_back(self, end_offset: int) -> None:
+        """Drop the queued snapshots after `end_offset`, because a write failed."""
+        self.snapshots = [snapshot for snapshot in self.snapshots if snapshot[0] <= end_offset]
+
+    def add_snapshot_file(self, offset: int, *, valid: bool) -> None:
+        self.snapshot_offsets[offset] = valid
+
+    def drop_snapshot_files(self, offsets: Iterable[int]) -> None:
+        """Forget these snapshots. The caller deletes their files."""
+        for offset in offsets:
+            self.snapshot_offsets.pop(offset, None)
+
+    def clear(self) -> None:
+        """Forget everything but the blockers, before the log is reloaded."""
+        self.unindexed, self.captured, self.snapshots, self.snapshot_offsets = {}, [], [], {}
+
+
+@dataclass(slots=True)
+class ReplicaState:
+    """What replication knows about the log. It outlasts the replica's role as a leader or a follower."""
+
+    replicated_offset: int = LONG_MAX  # the end offset of all in-sync replicas; unlimited if alone
+    under_replicated: bool = False  # an assigned replica is out of sync: compaction keeps tombstones and markers
+    last_watermark: int = 0  # the high watermark from its previous role or from the checkpoint
+    recovered_end: int = -1  # the end offset after a crash, which may have lost uncheckpointed records
+    min_truncation_offset: int = LONG_MAX  # the lowest end offset since `reset_truncation`
+
+    def mark_replicated(self, offset: int) -> None:
+        self.replicated_offset = offset
+
+    def set_under_replicated(self, under_replicated: bool) -> None:
+        self.under_replicated = under_replicated
+
+    def keep_watermark(self, high_watermark: int) -> None:
+        self.last_watermark = high_watermark
+
+    def mark_recovered(self, end_offset: int) -> None:
+        self.recovered_end = end_offset
+
+    def mark_truncated(self, end_offset: int) -> None:
+        self.min_truncation_offset = min(self.min_truncation_offset, end_offset)
+
+    def reset_truncation(self) -> None:
+        self.min_truncation_offset = LONG_MAX
