@@ -127,7 +127,7 @@ def test_a_disk_that_fails_is_told_and_the_broker_still_stops(temporary: Path) -
     assert folders(temporary) == []
 
 
-def test_it_says_that_it_is_ephemeral(caplog: pytest.LogCaptureFixture) -> None:
+def test_an_ephemeral_broker_logs_that_it_does_not_sync(caplog: pytest.LogCaptureFixture) -> None:
     async def run() -> None:
         async with Broker():
             pass
@@ -192,7 +192,7 @@ def test_a_taken_port_is_said_and_nothing_stays(temporary: Path) -> None:
     assert folders(temporary) == []
 
 
-def test_a_directory_in_use_is_said(tmp_path: Path) -> None:
+def test_a_directory_in_use_is_rejected(tmp_path: Path) -> None:
     async def run() -> None:
         async with Broker(tmp_path):
             with pytest.raises(StorageError, match="in use"):

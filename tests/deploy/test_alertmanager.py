@@ -35,7 +35,7 @@ def with_examples() -> str:
     return re.sub(r"^    # ", "    ", CONFIG.read_text(), flags=re.MULTILINE)
 
 
-def test_it_is_valid_with_and_without_its_examples(tmp_path: Path) -> None:
+def test_the_config_is_valid_with_and_without_its_examples(tmp_path: Path) -> None:
     filled = tmp_path / "alertmanager.yml"
     filled.write_text(with_examples())
     assert len(yaml.safe_load(filled.read_text())["receivers"][0]) == 5

@@ -116,7 +116,7 @@ def only(name: str, kind: str, ending: str = "") -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("name", VALUES)
-def test_helm_and_kubernetes_take_it(name: str) -> None:
+def test_the_chart_passes_helm_lint_and_kubernetes_validation(name: str) -> None:
     done = helm("lint", values=VALUES[name])
     assert done.returncode == 0, done.stdout + done.stderr
     for manifest in manifests(name):

@@ -171,7 +171,7 @@ def test_three_nodes_form_a_cluster(tmp_path: Path) -> None:
 @pytest.mark.interop
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_the_secure_broker_serves_who_logs_in(tmp_path: Path) -> None:
+def test_the_secure_broker_serves_clients_that_log_in(tmp_path: Path) -> None:
     containers.need()
     services = project("secure.yaml")["services"]
     with Network(tmp_path) as network:

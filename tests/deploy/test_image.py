@@ -25,7 +25,7 @@ def test_the_dockerfile_has_valid_instructions_and_pinned_base_images() -> None:
     assert command("ENTRYPOINT")[0] == command("HEALTHCHECK")[0] == "moldau"
 
 
-def test_it_runs_as_nobody_in_particular_and_stops_by_sigterm() -> None:
+def test_the_image_runs_as_a_non_root_user_and_stops_by_sigterm() -> None:
     stage = last_stage()
     words = [each.word for each in stage]
     (user,) = [each.rest for each in stage if each.word == "USER"]

@@ -29,7 +29,9 @@ def test_it_keeps_its_directory_over_a_restart(tmp_path: Path) -> None:
         assert broker.faults is not None
 
 
-def test_an_ephemeral_one_leaves_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, threads: OwnThreads) -> None:
+def test_an_ephemeral_broker_leaves_no_files_or_threads(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, threads: OwnThreads
+) -> None:
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     with ThreadedBroker() as broker:
         assert len(os.listdir(tmp_path)) == 1

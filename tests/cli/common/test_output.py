@@ -108,7 +108,7 @@ def test_a_trouble_is_told_once_a_minute(capsys: pytest.CaptureFixture[str]) -> 
 
 
 @pytest.mark.parametrize("count", [0, 1, ROWS_PER_PAGE, ROWS_PER_PAGE * 2 + 1])
-def test_pages_are_the_same_rows(count: int, capsys: pytest.CaptureFixture[str]) -> None:
+def test_paged_output_has_the_same_rows_as_unpaged(count: int, capsys: pytest.CaptureFixture[str]) -> None:
     rows = [{"name": f"n{number}", "size": number} for number in range(count)]
     emit_pages("json", ("name",), iter(rows))
     assert json.loads(capsys.readouterr().out) == rows

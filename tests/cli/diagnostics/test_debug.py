@@ -29,7 +29,7 @@ PARTS_WANTED = {
 }
 
 
-def test_it_has_everything_but_secrets(tmp_path: Path) -> None:
+def test_the_bundle_has_all_parts_and_no_secrets(tmp_path: Path) -> None:
     port, metrics_port = free_port(), free_port()
     given = settings(tmp_path, port, metrics_port)
     secret = {variable_of(key): text for key, text in given.items() if is_secret(key)}

@@ -68,7 +68,7 @@ def test_the_start_offset_is_found_in_a_log_that_does_not_begin_at_zero() -> Non
     assert found(held, 2) == [102]
 
 
-def test_it_needs_no_right_to_a_group() -> None:
+def test_the_search_ignores_group_authorization_errors() -> None:
     held = log("rrr")
     error = KafkaError(KafkaError.GROUP_AUTHORIZATION_FAILED)
     held.partitions[0].append(FakeMessage(None, topic=None, partition=-1, error=error))
@@ -76,7 +76,7 @@ def test_it_needs_no_right_to_a_group() -> None:
     assert found(held, 2) == [2]
 
 
-def test_an_error_ends_it() -> None:
+def test_a_topic_error_is_raised() -> None:
     held = log("rrr")
     held.partitions[0].append(FakeMessage(None, error=KafkaError(KafkaError.TOPIC_AUTHORIZATION_FAILED)))
     with pytest.raises(KafkaException):

@@ -171,7 +171,7 @@ def test_a_pager_that_did_not_read_for_long_ends_nothing(capsys: pytest.CaptureF
 @pytest.mark.parametrize(
     ("cause", "ends"), [(LogDirUnwritable("full"), False), (AdvertisedUnreachable("nobody is there"), True)]
 )
-def test_only_what_keeps_records_from_being_read_ends_it(
+def test_only_a_cause_that_prevents_reading_ends_the_read(
     cause: Exception, ends: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(connectivity, "find_lasting_cause", lambda _connection: cause)
@@ -252,7 +252,7 @@ def test_a_partition_without_a_leader_is_named(monkeypatch: pytest.MonkeyPatch) 
     assert refused.value.code is Exit.TIMEOUT
 
 
-def test_an_error_of_a_partition_ends_it() -> None:
+def test_a_partition_error_is_raised() -> None:
     held = topic(1)
     held.partitions[0].append(
         FakeMessage(None, partition=0, offset=1, error=KafkaError(KafkaError.TOPIC_AUTHORIZATION_FAILED))

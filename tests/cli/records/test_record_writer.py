@@ -82,7 +82,7 @@ def test_blank_lines_that_can_be_no_record_are_passed_over(shape: dict[str, str]
     assert [value for _, _, value, _, _ in made.producers[0].produced] == [b"v", b"v"]
 
 
-def test_a_topic_that_had_to_be_made_is_said(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_auto_created_topic_is_reported(capsys: pytest.CaptureFixture[str]) -> None:
     CliProducer(connection(), "topic", ProduceOptions())
     assert capsys.readouterr().err == ""
     CliProducer(connection(absent=2), "topic", ProduceOptions())

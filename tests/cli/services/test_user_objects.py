@@ -26,7 +26,7 @@ def current_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "path", [*sys.path])
 
 
-def test_it_is_found_in_the_current_directory() -> None:
+def test_an_object_is_found_in_the_current_directory() -> None:
     assert find_object("found_here:name", str) == "orders"
     assert find_object("found_here:Shop.limit", int) == 7
 

@@ -28,7 +28,7 @@ ITEMS: dict[ItemKey, ItemValue] = {
 
 
 @pytest.mark.parametrize("form", FORMATS)
-def test_it_reads_back_as_the_same_and_holds_no_passwords(form: str) -> None:
+def test_an_export_reads_back_equal_and_has_no_passwords(form: str) -> None:
     text = render(ITEMS, form)
     assert "pencil" not in text
     assert HIDDEN in text

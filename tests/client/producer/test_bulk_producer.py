@@ -170,7 +170,7 @@ def test_a_record_that_is_too_large_is_refused(topic: str, producer: BulkProduce
         ({"linger.ms": "5"}, False),
     ],
 )
-def test_it_knows_which_settings_it_follows(settings: dict[str, str], served: bool) -> None:
+def test_unsupported_settings_are_detected(settings: dict[str, str], served: bool) -> None:
     assert supports_settings(settings) is served
 
 

@@ -225,7 +225,7 @@ def test_values_with_schemas_are_no_rows() -> None:
     assert create_converter("StringConverter", {}).decode_rows([b"a"]) is None
 
 
-def test_one_content_of_many_that_cannot_be_read_is_said() -> None:
+def test_one_unreadable_value_fails_decode_all() -> None:
     with pytest.raises(ConversionFailed, match="it is not valid JSON"):
         JsonConverter({"schemas.enable": "false"}).decode_all([b"1", b"{"])
 

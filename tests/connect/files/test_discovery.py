@@ -46,5 +46,5 @@ def test_skipped_paths_are_reported_with_a_reason(folder: Path) -> None:
     }
 
 
-def test_a_pattern_that_finds_nothing_is_said(folder: Path) -> None:
+def test_a_pattern_without_matches_is_reported(folder: Path) -> None:
     assert found(folder, [], patterns=["*.log", "*.txt"])[1]["*.txt"] == "no file matches it"

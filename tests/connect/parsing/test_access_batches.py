@@ -54,7 +54,7 @@ def line_of(rng: random.Random, damaged: float) -> str:
 
 
 @pytest.mark.parametrize("name", ["nginx", "apache", "auto"])
-def test_it_equals_the_plain_path(name: str) -> None:
+def test_the_fast_path_equals_the_plain_parser(name: str) -> None:
     for seed in range(amount("access_seeds", test=30, prove=1000)):
         rng = random.Random(f"{name}{seed}")
         lines = [line_of(rng, [0, 0.05, 0.6][seed % 3]) for _ in range(30)]
@@ -69,7 +69,7 @@ def test_it_equals_the_plain_path(name: str) -> None:
         assert fast.values(lines, own, NOW) == expected, seed
 
 
-def test_it_leaves_only_the_unusual_lines() -> None:
+def test_only_unusual_lines_fall_back_to_the_plain_parser() -> None:
     rng = random.Random(1)
     lines = [line_of(rng, 0) for _ in range(50)]
     lines[7], lines[20] = "other", lines[20].partition("HTTP/1.1")[0] + 'HTTP/1.1" 200 1 "-" "cut'

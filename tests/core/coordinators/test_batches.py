@@ -20,7 +20,7 @@ RECORDS = st.lists(st.tuples(OCTETS, st.one_of(st.none(), OCTETS)), min_size=1, 
 
 
 @given(RECORDS, st.sampled_from(["none", "lz4"]))
-def test_it_reads_what_the_full_reader_reads(contents: list[batches.RecordKeyValue], compression: str) -> None:
+def test_the_quick_reader_equals_the_full_reader(contents: list[batches.RecordKeyValue], compression: str) -> None:
     records = [Record(10 + at, 1000 * at, key, value, [("h", b"v")]) for at, (key, value) in enumerate(contents)]
     data = build_batch(records, base_offset=10, compression=compression)
     pairs = [(record.key, record.value) for record in RecordBatch(data).records()]

@@ -36,7 +36,7 @@ MOVES = st.lists(st.tuples(st.sampled_from("abc"), st.one_of(st.none(), st.integ
 
 
 @given(MOVES)
-def test_it_behaves_like_a_dictionary_that_is_searched(moves: list[tuple[str, int | None, int]]) -> None:
+def test_timers_match_a_dict_model(moves: list[tuple[str, int | None, int]]) -> None:
     timers: CoordinatorTimers[str] = CoordinatorTimers()
     model: dict[str, int] = {}
     now = 0

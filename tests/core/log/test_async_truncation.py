@@ -107,7 +107,7 @@ MOMENTS = [until_learning, until_the_snapshot, until_the_worker_begins, until_fi
 
 
 @pytest.mark.parametrize("moment", MOMENTS)
-def test_who_takes_the_log_over_finds_it_whole(moment: Callable[[LogRig], None]) -> None:
+def test_a_pending_truncation_can_be_finished_at_any_moment(moment: Callable[[LogRig], None]) -> None:
     rig = filled()
     log = rig.log()
     log.truncate_async(END)

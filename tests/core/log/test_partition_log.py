@@ -336,7 +336,7 @@ def test_a_write_that_fails_behind_a_roll_leaves_no_file() -> None:
     assert rig.log(config=SMALL).end_offset == 4
 
 
-def test_a_cut_needs_quiet() -> None:
+def test_truncating_with_a_pending_write_breaks_an_invariant() -> None:
     rig = LogRig()
     log = rig.log()
     append(log, [b"v"])

@@ -65,7 +65,7 @@ def test_retention_by_time_uses_the_newest_record_of_a_segment(retention_ms: int
     assert bases(log) == left
 
 
-def test_size_and_age_together_are_said(caplog: pytest.LogCaptureFixture) -> None:
+def test_the_log_names_both_retention_limits(caplog: pytest.LogCaptureFixture) -> None:
     rig = LogRig()
     log = filled(rig, 10, retention_ms=1000, retention_bytes=6 * SIZE)
     with caplog.at_level(logging.INFO):
@@ -83,7 +83,7 @@ def test_a_compacted_topic_keeps_everything() -> None:
     assert delete_old_segments(log, TIMESTAMP + DAY) == 3
 
 
-def test_what_is_not_committed_stays() -> None:
+def test_retention_keeps_uncommitted_records() -> None:
     rig = LogRig()
     log = filled(rig, 8, retention_bytes=0)
     append(log, [b"on its way"])

@@ -61,7 +61,7 @@ def test_the_sizes_are_those_of_apache_kafka() -> None:
     assert len(files.read_file("/d/__cluster_metadata-0/00000000000000000000-0000000000.checkpoint")) == 241
 
 
-def test_a_second_start_finds_the_same() -> None:
+def test_a_second_start_finds_the_same_identity() -> None:
     files, identity = formatted("/d", "/e")
     assert len(set(identity.directory_ids)) == 2
     assert prepare_directories(formatter(files), ["/d", "/e"], 1, "") == identity

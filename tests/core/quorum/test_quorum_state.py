@@ -8,7 +8,7 @@ from moldau.core.base.errors import CorruptData
 from moldau.core.quorum.quorum_state import ElectionState, decode, encode
 
 
-def test_it_is_written_as_apache_kafka_writes_it() -> None:
+def test_the_state_file_has_the_bytes_of_kafka() -> None:
     assert encode(ElectionState(epoch=2, leader_id=1)) == (
         b'{"leaderId":1,"leaderEpoch":2,"votedId":-1,"votedDirectoryId":"AAAAAAAAAAAAAAAAAAAAAA","data_version":1}'
     )

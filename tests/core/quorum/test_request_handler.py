@@ -307,7 +307,7 @@ REQUESTS = [cls for cls in message_values.WIRE if cls.__name__ in {f"{api}Reques
 
 
 @pytest.mark.parametrize("cls", REQUESTS, ids=lambda cls: cls.__name__)
-def test_whatever_is_asked_is_answered(cls: type[Any], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_random_request_gets_a_response(cls: type[Any], monkeypatch: pytest.MonkeyPatch) -> None:
     random = Random(cls.__name__)
     world = cluster(3, logged=2)
     monkeypatch.setattr(world, "leads", lambda *_: None)  # what is asked here may name anybody

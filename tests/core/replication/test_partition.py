@@ -75,7 +75,7 @@ def codes(partition: Partition, *ends: int) -> list[list[ErrorCode]]:
     return told
 
 
-def test_synced_the_watermark_follows_the_disk_not_the_write() -> None:
+def test_a_durable_log_moves_the_watermark_at_the_sync() -> None:
     log = Log(durable=True)
     partition = partition_over(log)
     fetcher = Fetcher()
@@ -100,7 +100,7 @@ def test_followers_hear_of_the_watermark_without_being_woken() -> None:
     assert (partition.high_watermark, follower.calls, follower.watermarks) == (5, 0, 1)
 
 
-def test_page_cache_the_watermark_follows_the_write() -> None:
+def test_a_page_cache_log_moves_the_watermark_at_the_write() -> None:
     log = Log(durable=False)
     partition = partition_over(log)
     log.end_offset = 3
@@ -110,7 +110,7 @@ def test_page_cache_the_watermark_follows_the_write() -> None:
     assert (partition.high_watermark, told) == (3, [[ErrorCode.NONE]])
 
 
-def test_what_is_committed_already_does_not_wait() -> None:
+def test_a_wait_for_a_committed_offset_completes_at_once() -> None:
     log = Log(durable=True)
     log.end_offset = log.written_offset = log.synced_offset = 7
     partition = partition_over(log)
@@ -162,7 +162,7 @@ class Waiter:
         self.told.append((part, code))
 
 
-def test_who_waits_too_long_is_told_and_the_rest_wait_on() -> None:
+def test_only_an_expired_waiter_times_out() -> None:
     log = Log(durable=True)
     log.end_offset = 9
     partition = partition_over(log)
@@ -209,7 +209,7 @@ class Failing:
         raise RuntimeError("bug")
 
 
-def test_one_who_fails_does_not_keep_the_others_from_their_answers(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_failing_waiter_does_not_keep_others_from_their_results(caplog: pytest.LogCaptureFixture) -> None:
     log = Log(durable=True)
     log.end_offset = 9
     partition = partition_over(log)
@@ -235,7 +235,7 @@ def test_one_who_fails_does_not_keep_the_others_from_their_answers(caplog: pytes
     assert "a delayed operation on orders-0 failed" in caplog.text
 
 
-def test_who_waits_for_less_is_not_held_up_by_who_came_before() -> None:
+def test_a_waiter_for_a_lower_offset_is_not_held_up_by_an_earlier_waiter() -> None:
     """The retry of an early batch comes after a late batch, and the late one fails."""
     log = Log(durable=True)
     log.end_offset = 9
@@ -251,7 +251,7 @@ def test_who_waits_for_less_is_not_held_up_by_who_came_before() -> None:
     assert late.told == [(None, ErrorCode.NONE)]
 
 
-def test_who_waits_inside_an_answer_to_another_waits_too() -> None:
+def test_a_wait_that_is_added_in_a_callback_completes_at_its_own_offset() -> None:
     log = Log(durable=True)
     log.end_offset = 2
     partition = partition_over(log)
@@ -287,7 +287,7 @@ def test_records_below_the_watermark_can_be_deleted() -> None:
     assert partition.log.start_offset == 7
 
 
-def test_what_must_not_lose_its_beginning() -> None:
+def test_records_of_compacted_internal_and_offline_logs_cannot_be_deleted() -> None:
     assert deletable(cleanup_policy=("compact",)).delete_records(1) is ErrorCode.POLICY_VIOLATION
     assert deletable(cleanup_policy=("compact", "delete")).delete_records(1) == 1
     assert deletable(cleanup_policy=()).delete_records(1) == 1
@@ -330,7 +330,7 @@ def test_a_coordinator_begins_with_all_that_the_last_leader_may_have_acknowledge
     assert len(list(partition.batches())) == 3
 
 
-def test_what_an_ended_process_of_a_follower_asked_for_does_not_count() -> None:
+def test_a_fetch_with_an_old_broker_epoch_is_ignored() -> None:
     partition, overseer = led_with_followers(PartitionImage(1, 4, 9, (1, 2), (1, 2)), 0)
     partition.fetched_by(2, 22, 3, 0)
     assert partition.high_watermark == 3
@@ -341,7 +341,7 @@ def test_what_an_ended_process_of_a_follower_asked_for_does_not_count() -> None:
 
 
 @pytest.mark.parametrize("known", [0, 1], ids=["a new producer", "a known one"])
-def test_what_follows_batches_that_could_not_be_written_waits_for_them(known: int) -> None:
+def test_batches_after_a_failed_write_get_its_storage_error(known: int) -> None:
     rig, refused = LogRig(), RejectedBatches()
     log = rig.log()
     partition = Partition(log, 0, internal=False, refused=refused)

@@ -20,7 +20,7 @@ class Waiter:
             raise ValueError("this waiter is broken")
 
 
-def test_it_counts_with_what_its_durability_asks_for() -> None:
+def test_the_end_of_a_replica_depends_on_its_durability() -> None:
     rig = LogRig()
     logs = rig.log(), rig.log("cached", config=LogConfig(durability=PAGE_CACHE))
     replicas = [LocalReplica(log, 3, internal=False) for log in logs]

@@ -43,7 +43,7 @@ def register(leadership: LeaderElection, subject: str) -> int:
     return int(leadership.write(lambda view: schema_changes.register(*view, subject, given)).id)
 
 
-def test_the_next_one_goes_on_with_the_ids(connection: Connection) -> None:
+def test_the_next_leader_continues_the_schema_ids(connection: Connection) -> None:
     with member(connection, "heirs", "http://first") as first:
         wait_until("the first one leads", lambda: first.leads)
         assert register(first, "a") == 1

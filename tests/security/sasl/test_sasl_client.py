@@ -32,7 +32,7 @@ def test_a_wrong_server_signature_fails_the_login() -> None:
         here.send(b"v=AAAA")
 
 
-def test_plain_is_one_message() -> None:
+def test_a_plain_login_takes_one_message() -> None:
     there = PlainSaslServer({"alice": "secret"})
     here = client_messages("PLAIN", "alice", "secret", "unused")
     assert there.step(next(here)) == b""

@@ -84,7 +84,7 @@ BOUNDS = [
 
 
 @pytest.mark.parametrize("seed", range(amount("join_seeds", test=4, prove=400)))
-def test_it_equals_a_nested_loop(seed, monkeypatch):
+def test_a_stream_join_equals_a_nested_loop(seed, monkeypatch):
     random_, app = random.Random(seed), App("app")
     monkeypatch.setattr(sorted_rows, "CHUNK_BYTES", random_.choice([400, 1 << 18]))
     monkeypatch.setattr(sorted_rows, "UNMERGED_CHUNKS", 2)

@@ -24,7 +24,7 @@ def test_all_rows_come_in_order_and_those_of_one_time_together(times: list[int],
         assert sum(len({time for _, time in some}) for some in taken) == len(set(times))
 
 
-def test_it_asks_for_what_may_be_kept() -> None:
+def test_the_read_ahead_limit_follows_the_row_size() -> None:
     small, large = ReadAheadBuffer(10), ReadAheadBuffer(10)
     for _ in range(20):
         small.put([(1, "x")] * 10)

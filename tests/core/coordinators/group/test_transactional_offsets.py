@@ -48,7 +48,7 @@ def test_pending_offsets_take_effect_only_with_a_commit_marker() -> None:
         assert position(groups) == 5
 
 
-def test_a_restart_holds_the_same() -> None:
+def test_pending_offsets_survive_a_reload() -> None:
     groups = Groups()
     commit(groups, 5)
     groups.coordinator.on_partition_led(0, groups.log)

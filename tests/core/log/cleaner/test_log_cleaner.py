@@ -49,7 +49,7 @@ def test_a_log_is_compacted_and_the_rest_of_it_is_as_it_was() -> None:
 
 
 @pytest.mark.parametrize("way", ["orderly", "kill", "power"])
-def test_what_is_clean_stays_clean_over_a_restart(way: str) -> None:
+def test_the_cleaned_range_is_remembered_across_a_restart(way: str) -> None:
     made = Compactor()
     made.fill()
     made.run()
@@ -271,7 +271,7 @@ def test_a_topic_that_comes_back_under_its_name_is_dirty() -> None:
     assert made.records() == newest(before, active(made))
 
 
-def test_what_retention_drops_is_not_compacted() -> None:
+def test_segments_that_retention_deletes_are_not_compacted() -> None:
     made = Compactor(replace(COMPACTED, cleanup_policy=("compact", "delete"), retention_ms=1000))
     made.fill()
     made.rig.clock.advance(100_000_000)
@@ -439,7 +439,7 @@ def test_a_round_that_comes_to_nothing_is_not_tried_at_once_again() -> None:
     assert len(made.child.jobs) == 2
 
 
-def test_the_end_of_the_broker_ends_it() -> None:
+def test_stopping_the_cleaner_ends_its_job() -> None:
     made = Compactor()
     made.fill()
     while not made.child.busy:

@@ -163,7 +163,7 @@ def test_several_rounds_when_the_map_is_full(keys: int, batch_size: int, seed: i
     assert rounds > 1 or len({key for key, _ in pairs}) <= 51
 
 
-def test_a_batch_that_is_too_large_for_the_map_is_said() -> None:
+def test_a_batch_too_large_for_the_map_names_the_setting() -> None:
     rig = CleaningRig(MemoryFiles(), [[batch_of(0, [(b"%d" % n, b"") for n in range(20)])]])
     with pytest.raises(CorruptData, match=r"dedupe\.buffer\.size"):
         rig.clean(map_load=0.001)

@@ -26,7 +26,7 @@ def described(hold: BackupSnapshot) -> DirectorySnapshot:
     return cut
 
 
-def test_it_says_what_is_written_and_nothing_that_is_still_gathered() -> None:
+def test_a_snapshot_lists_only_written_data() -> None:
     rig = filled()
     append(rig.log(), [b"y" * 50])
     hold = BackupSnapshot([rig.directory])

@@ -310,7 +310,7 @@ def test_checkpoints_are_written_now_and_then_however_little_there_is() -> None:
     assert decode_offsets(rig.disk.read_file(f"{ROOT}/{file_names.RECOVERY_POINTS_FILE}")) == {("orders", 0): 1}
 
 
-def test_what_opening_found_is_said(caplog: pytest.LogCaptureFixture) -> None:
+def test_the_result_of_recovery_is_logged(caplog: pytest.LogCaptureFixture) -> None:
     rig = LogRig()
     append(rig.log(), [b"v"])
     rig.settle()
@@ -405,7 +405,7 @@ def test_a_beginning_that_the_disk_knows_outlives_the_power(seed: int | None) ->
     assert append(rig.log(), [b"next"]) == 9
 
 
-def test_who_asks_hears_when_the_disk_knows_where_logs_begin() -> None:
+def test_a_callback_hears_whether_start_offsets_were_saved() -> None:
     rig = LogRig()
     log = rig.log()
     for _ in range(5):

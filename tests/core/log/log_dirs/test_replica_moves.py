@@ -128,7 +128,7 @@ def test_readers_and_writers_go_on_meanwhile(pair: TwoDirectories, monkeypatch: 
     assert len(stored(pair.log())) == count
 
 
-def test_what_is_appended_during_the_swap_is_written_in_the_new_place(pair: TwoDirectories) -> None:
+def test_an_append_during_the_swap_is_written_in_the_new_directory(pair: TwoDirectories) -> None:
     log = fill(pair, 3)
     pair.move()
     pair.turn()
@@ -152,7 +152,7 @@ def test_an_empty_log_moves_and_later_moves_back_with_its_records(pair: TwoDirec
     assert (home(pair, "empty"), pair.log("empty").end_offset) == ("/a", 10)
 
 
-def test_what_follows_an_empty_log_is_on_the_disk(pair: TwoDirectories) -> None:
+def test_an_append_after_the_move_of_an_empty_log_is_durable(pair: TwoDirectories) -> None:
     log = pair.log("orders", CONFIG)
     pair.move()
     pair.settle()
@@ -212,7 +212,7 @@ def test_another_wish_during_the_swap_comes_next(pair: TwoDirectories) -> None:
     assert names(pair) == ["/a/orders-0"]
 
 
-def test_old_segments_go_meanwhile(pair: TwoDirectories, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_segments_deleted_during_a_move_are_not_kept(pair: TwoDirectories, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(replica_moves, "ROUND_BYTES", 500)
     monkeypatch.setattr(replica_moves, "LAST_BYTES", 0)
     log = fill(pair, 20)

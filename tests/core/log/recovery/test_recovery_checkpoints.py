@@ -184,7 +184,7 @@ def test_a_page_cache_log_keeps_its_files_for_a_few_batches() -> None:
     assert list(log.checkpoint.snapshot_offsets) == [53]
 
 
-def test_what_follows_a_point_is_read_though_the_files_are_older() -> None:
+def test_data_after_a_checkpoint_is_scanned_even_if_the_files_look_older() -> None:
     rig = LogRig(DirectoryConfig(), LogConfig(durability=PAGE_CACHE))
     fill(rig, 3)
     checkpoint(rig)
@@ -242,7 +242,7 @@ def test_the_snapshot_of_the_recovery_point_is_kept() -> None:
     assert rig.disk.exists(snapshot_path(rig.log().directory, point))
 
 
-def test_what_a_worker_writes_for_a_log_that_was_cut_does_not_stay() -> None:
+def test_a_checkpoint_in_progress_does_not_outlive_a_truncation() -> None:
     rig = LogRig(OFTEN, LogConfig(index_interval_bytes=60))
     log = rig.log()
     for _ in range(8):

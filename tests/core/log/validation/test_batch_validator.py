@@ -71,7 +71,7 @@ def test_our_own_batches_may_be_control_batches_and_large() -> None:
     assert code(make_batch(count=2), internal=True) == "INVALID_RECORD"
 
 
-def test_the_texts_name_the_figures() -> None:
+def test_error_messages_state_the_invalid_value() -> None:
     found = validate_batch(with_length(13), 10, 10, internal=False)
     assert found == Refusal(ErrorCode.CORRUPT_MESSAGE, "Record size 13 is less than the minimum record overhead (14)")
     found = validate_batch(make_batch(magic=3), 10, 10, internal=False)

@@ -25,7 +25,7 @@ def test_a_page_cache_log_saves_its_epochs_when_they_begin() -> None:
     assert (log.checkpoint.blockers, log.leader_epochs.saved) == (0, True)
 
 
-def test_what_could_not_be_saved_is_tried_with_the_next_write(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_failed_epoch_save_is_retried_with_the_next_write(caplog: pytest.LogCaptureFixture) -> None:
     rig = LogRig()
     log = rig.log(config=LogConfig(durability=PAGE_CACHE))
     append(log, [b"v"], 1)

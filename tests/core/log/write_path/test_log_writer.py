@@ -210,7 +210,7 @@ def test_a_failed_write_fails_its_own_batches_only() -> None:
     assert log.synced_offset == 2
 
 
-def test_what_was_gathered_behind_a_failed_write_fails_too() -> None:
+def test_appends_queued_behind_a_failed_write_fail_too() -> None:
     rig = LogRig()
     rig.eager = False
     log = rig.log(config=LogConfig(max_message_bytes=MIB))

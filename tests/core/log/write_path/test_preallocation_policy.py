@@ -87,7 +87,7 @@ def test_the_next_start_finds_what_was_written(end: str, caplog: pytest.LogCaptu
     assert (rig.directory.recovered.truncated, caplog.text) == (0, "")
 
 
-def test_zeros_in_the_place_of_records_are_said(caplog: pytest.LogCaptureFixture) -> None:
+def test_zeros_in_place_of_records_are_logged_as_a_truncation(caplog: pytest.LogCaptureFixture) -> None:
     rig = LogRig()
     busy(rig, rig.log(), 4)
     rig.directory.write_checkpoints()

@@ -74,7 +74,7 @@ def test_a_change_of_mind_drops_what_was_begun() -> None:
     assert (back.replicas, back.adding, back.removing, back.leader) == ((2, 1, 3), (), (), 2)
 
 
-def test_a_cancelled_one_leaves_the_replicas_as_they_were() -> None:
+def test_a_cancelled_reassignment_restores_the_replicas() -> None:
     image = after(with_brokers((4,), cluster()), [4, 1, 3])
     state = reassigned(image, None)
     assert (state.replicas, state.isr, state.adding, state.removing) == ((2, 1, 3), (2, 1, 3), (), ())

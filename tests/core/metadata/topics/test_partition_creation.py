@@ -53,7 +53,7 @@ def test_invalid_growth_gets_its_error_code_and_message(growth: NewPartitions, c
     assert (decision.records, decision.answer) == ([], {growth.name: Refusal(ErrorCode(code), text)})
 
 
-def test_a_refused_one_does_not_stop_the_others() -> None:
+def test_a_rejected_topic_does_not_stop_the_others() -> None:
     image, outcomes = grown(
         IMAGE, NewPartitions("z", 1), NewPartitions("t", 3), NewPartitions("u", 1), NewPartitions("z", 2)
     )

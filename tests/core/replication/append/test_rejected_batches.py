@@ -117,7 +117,7 @@ def test_a_batch_waits_for_a_rejected_one_unless_the_topic_has_an_append_conditi
     assert verdict(refused(0, known=producers), batch(1), producers) == expected
 
 
-def test_it_is_forgotten_in_time_and_takes_little_room() -> None:
+def test_rejections_expire_and_their_number_is_bounded() -> None:
     batches = refused(0)
     batches.forget(RETENTION_MS - 1)
     assert verdict(batches, batch(1)) == REFUSED

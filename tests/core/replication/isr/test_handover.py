@@ -27,7 +27,9 @@ from moldau.core.replication.isr.handover import is_successor
         ({"durable": False}, False),
     ],
 )
-def test_who_succeeds_a_leader_whose_epoch_3_ends_at_offset_10(changes: dict[str, Any], expected: bool) -> None:
+def test_only_a_durable_follower_with_a_longer_intact_log_succeeds_the_leader(
+    changes: dict[str, Any], expected: bool
+) -> None:
     usual = {"offset": 15, "last_epoch": 3, "end": 10, "recovered_end": 10, "durable": True}
     case: Any = SimpleNamespace(**{**usual, "isr": (1,), "eligible": (), "lost": (), "followers": (2, 3), **changes})
     log = SimpleNamespace(

@@ -66,7 +66,7 @@ def test_a_request_that_is_denied_as_a_whole_is_audited() -> None:
     assert b'"errors":["CLUSTER_AUTHORIZATION_FAILED"]' in administered
 
 
-def test_levels_choose_the_apis() -> None:
+def test_the_audit_level_selects_the_watched_apis() -> None:
     plain = DispatchTable()
     for level, keys in (("off", frozenset[int]()), ("changes", MUTATING_APIS), ("all", MUTATING_APIS | READ_ONLY_APIS)):
         table = DispatchTable()

@@ -97,7 +97,7 @@ def test_a_hang_up_is_for_certificates_and_ends_nothing(tmp_path: Path, processe
     assert running.end(signal.SIGTERM) == 0
 
 
-def test_a_second_one_on_the_same_directory_is_refused(tmp_path: Path, processes: list[Process]) -> None:
+def test_a_second_broker_on_the_same_directory_is_rejected(tmp_path: Path, processes: list[Process]) -> None:
     first = Process(tmp_path)
     processes.append(first)
     first.ready()

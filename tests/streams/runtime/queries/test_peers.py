@@ -89,7 +89,7 @@ def test_a_wrong_question_stays_one(process: Process) -> None:
     assert caught.value.status == 400
 
 
-def test_a_cluster_that_is_away_is_said() -> None:
+def test_an_unreachable_cluster_fails_peer_discovery() -> None:
     def members() -> list[MemberDescription]:
         raise Unreachable("no broker answers")
 
