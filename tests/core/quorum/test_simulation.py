@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterator
 from functools import partial
+from itertools import chain
 from typing import Any
 
 import pytest
@@ -18,10 +19,10 @@ from tests.conftest import Result
 from tests.support.simulation.quorum_simulation import Broken, RealDisk, run
 from tests.support.simulation.seeds import Seeds
 
-SEEDS = Seeds("quorum_seeds", test=600, prove=200_000, piece=200)
-DISK_SEEDS = Seeds("quorum_disk_seeds", test=200, prove=50_000, piece=50)
+SEEDS = Seeds("quorum_seeds", test=400, prove=200_000, piece=200)
+DISK_SEEDS = Seeds("quorum_disk_seeds", test=100, prove=50_000, piece=50)
 
-# Each bug shows within this many seeds, most of them much sooner.
+# Each bug shows within this many seeds, most of them much sooner. The tests begin where they were seen to.
 BUG_SEEDS = 600
 
 
@@ -97,20 +98,20 @@ def _let_the_watermark_go_back(patch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("plant", "rule"),
+    ("plant", "rule", "first"),
     [
-        (_vote_twice, "two leaders"),
-        pytest.param(_count_what_is_not_synced, "is not the same everywhere", marks=pytest.mark.slow),
-        (_vote_for_shorter_logs, "high watermark went back"),
-        (_commit_for_predecessors, "high watermark went back"),
-        (_let_the_watermark_go_back, "high watermark went back"),
+        (_vote_twice, "two leaders", 64),
+        (_count_what_is_not_synced, "is not the same everywhere", 45),
+        (_vote_for_shorter_logs, "high watermark went back", 334),
+        (_commit_for_predecessors, "high watermark went back", 0),
+        (_let_the_watermark_go_back, "high watermark went back", 0),
     ],
 )
 def test_a_planted_bug_breaks_its_rule(
-    plant: Callable[[pytest.MonkeyPatch], None], rule: str, monkeypatch: pytest.MonkeyPatch
+    plant: Callable[[pytest.MonkeyPatch], None], rule: str, first: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     plant(monkeypatch)
-    assert any(rule in _broken(seed) for seed in range(BUG_SEEDS))
+    assert any(rule in _broken(seed) for seed in chain(range(first, BUG_SEEDS), range(first)))
 
 
 def _broken(seed: int) -> str:

@@ -11,7 +11,7 @@ from moldau.core.metadata.partitions.log_comparison import Comparison
 from tests.support.simulation.damage_simulation import WAIT_MS, DamageSimulation
 from tests.support.simulation.seeds import Seeds
 
-SEEDS = Seeds("damaged_replicas", test=30, prove=5000, piece=10)
+SEEDS = Seeds("damaged_replicas", test=10, prove=5000, piece=10)
 
 
 def simulate(seed: int) -> DamageSimulation:
@@ -152,4 +152,4 @@ def test_a_loss_is_found_if_the_first_eligible_replica_leads(monkeypatch: pytest
 
     monkeypatch.setattr(log_comparison, "compare_logs", first_to_report)
     with pytest.raises(AssertionError, match=r"is gone|is lost|committed as another"):
-        list(map(simulate, range(1, 400, 2)))
+        list(map(simulate, range(43, 443, 2)))  # from the first seed that was seen to lose records

@@ -28,7 +28,8 @@ from tests.support.clients.group_members import wait_until
 from tests.support.scale import amount
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = pytest.mark.slow
+# `make test` kills the two halves apart: test_postgres_capture.py and test_sql_connectors.py.
+pytestmark = [pytest.mark.slow, pytest.mark.prove]
 
 WRITERS = 4
 TOPIC = "db.public.things"

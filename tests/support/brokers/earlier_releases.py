@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
+import tempfile
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -14,7 +17,24 @@ RELEASES = ("e63c651", "e7dcdba1", "bfc23334")
 
 
 def source_of(commit: str, directory: Path, *folders: str) -> Path:
-    """The package and `folders` as of `commit`, below `directory`. Skips the test in a checkout without its history."""
+    """The package and `folders` as of `commit`. Skips the test in a checkout without its history.
+
+    With `folders`, it is a copy below `directory`. The package alone is in the user's cache, where it is compiled only
+    once, and must not be changed.
+    """
+    if folders:
+        return _unpack(commit, directory, folders)
+    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "moldau" / "releases"
+    if not (cache / commit).exists():
+        cache.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=cache) as partial:
+            unpacked = _unpack(commit, Path(partial), ())
+            with suppress(OSError):  # another worker was faster
+                unpacked.rename(cache / commit)
+    return cache / commit
+
+
+def _unpack(commit: str, directory: Path, folders: tuple[str, ...]) -> Path:
     packed = subprocess.run(["git", "archive", commit, "moldau", *folders], cwd=REPOSITORY, capture_output=True)
     if packed.returncode != 0:
         pytest.skip(f"{requirements.MISSING}commit {commit}, since this checkout has no history")

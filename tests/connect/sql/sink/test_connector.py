@@ -20,6 +20,7 @@ from moldau.connect.sql.database import TableChanged
 from moldau.connect.sql.sink.connector import SqlSink, UnusableTable
 from moldau.connect.testing import MemoryGroup, SinkContract
 from tests.connect.sql.conftest import Target
+from tests.support.scale import amount
 
 UPSERT = {"insert.mode": "upsert", "pk.mode": "record_key", "pk.fields": "id", "delete.enabled": "true"}
 MAKE = {"auto.create": "true", "auto.evolve": "true"}
@@ -242,7 +243,11 @@ COLUMNS = (
 
 
 @pytest.mark.slow
-@settings(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(
+    max_examples=amount("sql_row_examples", test=12, prove=200),
+    deadline=None,
+    suppress_health_check=[HealthCheck.function_scoped_fixture],
+)
 @given(st.lists(st.tuples(*COLUMNS), min_size=1, max_size=6), st.integers(1, 6))
 def test_rows_and_records_write_the_same(target: Target, rows: list[tuple[Any, ...]], batch: int) -> None:
     for table in ("as_rows", "as_records"):

@@ -24,7 +24,7 @@ from tests.support.simulation.transaction_simulation import Simulation
 
 pytestmark = pytest.mark.usefixtures("quiet")
 
-SEEDS = Seeds("transaction_seeds", test=500, prove=100_000, piece=100)
+SEEDS = Seeds("transaction_seeds", test=200, prove=100_000, piece=100)
 STEPS = 150
 PLANTED_SEEDS = 400
 

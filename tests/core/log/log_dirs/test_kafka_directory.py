@@ -16,7 +16,8 @@ from tests.support import requirements
 from tests.support.peer import ApacheKafka
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = pytest.mark.peer
+# `make test` has the same with whole brokers: tests/interop/storage/test_kafka_directory.py.
+pytestmark = [pytest.mark.peer, pytest.mark.prove]
 
 
 def produce(bootstrap: str, count: int) -> None:

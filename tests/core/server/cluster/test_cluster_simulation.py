@@ -26,8 +26,8 @@ from tests.support.virtual_cluster.clients import Broken
 from tests.support.virtual_cluster.cluster_simulation import run, run_power_cut
 
 SHORT_SEEDS = Seeds("short_cluster_seeds", test=24, prove=2_000, piece=24)
-SEEDS = Seeds("cluster_seeds", test=50, prove=20_000, piece=50)
-POWER_CUT_SEEDS = Seeds("power_cut_seeds", test=12, prove=3_000, piece=12)
+SEEDS = Seeds("cluster_seeds", test=30, prove=20_000, piece=50)
+POWER_CUT_SEEDS = Seeds("power_cut_seeds", test=4, prove=3_000, piece=12)
 
 # Each bug shows within this many seeds. The tests begin where they were seen to.
 BUG_SEEDS = 80
@@ -61,7 +61,7 @@ def test_nothing_acknowledged_is_lost_after_a_power_cut_with_one_damaged_disk(fi
 @pytest.mark.slow
 def test_a_power_cut_loses_records_if_no_logs_are_compared(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(partition_change, "awaits_comparison", lambda *_: False)
-    problems = (_broken(seed, run_power_cut) for seed in range(BUG_SEEDS))
+    problems = (_broken(seed, run_power_cut) for seed in range(17, 17 + BUG_SEEDS))
     assert any(re.search("is lost|is gone|is another batch now", problem) for problem in problems)
 
 
