@@ -12,7 +12,7 @@ import logging
 import re
 import time
 import warnings
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import cache, lru_cache
 from typing import Any
 
@@ -95,12 +95,6 @@ class Pattern:
         if len(text) <= self._safe_search:
             return self._plain.sub(replacement, text, count)
         return self._limited("sub", text, replacement, count=count)  # type: ignore[no-any-return]
-
-    def for_batch(self, method: str, texts: Sequence[str]) -> Callable[[str], Match | None]:
-        """The fastest form of "match", "fullmatch" or "search" for these texts: that of `re` itself, if it is safe."""
-        safe = self._safe_search if method == "search" else self._safe_match
-        owner = self._plain if max(map(len, texts), default=0) <= safe else self
-        return getattr(owner, method)  # type: ignore[no-any-return]
 
     def _limited(self, method: str, text: str, *before: object, **options: object) -> Any:
         if (regex := _regex_package()) is None:

@@ -45,10 +45,10 @@ def test_a_pattern_that_can_explode_is_not_left_to_re(source: str) -> None:
     assert safe_length(re.compile(source), 10**7, searching=False) < 24
 
 
-def test_a_harmless_pattern_is_left_to_re() -> None:
+def test_a_harmless_pattern_is_left_to_re(monkeypatch: pytest.MonkeyPatch) -> None:
     pattern = Pattern("p", r'(\S+) \[([^\]]+)\] "([^"]*)" (\d+|-) (.*)')
-    assert isinstance(pattern.for_batch("match", ["x" * 10_000]).__self__, re.Pattern)  # type: ignore[attr-defined]
-    assert pattern.for_batch("search", ["x" * 10_000]) == pattern.search
+    monkeypatch.setattr(pattern, "_limited", lambda method, _text: f"limited {method}")
+    assert (pattern.match("x" * 10_000), pattern.search("x" * 10_000)) == (None, "limited search")
 
 
 def test_both_engines_find_the_same(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -18,15 +18,15 @@ from moldau.cli.records.restore_target import ANY_PARTITION, RecordOrigin, Resto
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics.connectivity import FailureWatch
-from moldau.client.errors import NotFound
+from moldau.client.errors import UNKNOWN_TOPIC, NotFound
 from moldau.client.net.tls_renewal import TlsWatch
 from moldau.client.producer.batch_limit import batch_settings
-from moldau.core.base.errors import MoldauError
+from moldau.core.base.errors import ErrorCode, MoldauError
 from moldau.serialization.copy_origin import OriginMarker
 from moldau.serialization.schemas import exact_json
 from moldau.serialization.wire_format import header_name, without_origin
 
-_UNKNOWN_TOPIC = frozenset({3, 5, 100})
+_TOPIC_NOT_READY = UNKNOWN_TOPIC | {ErrorCode.LEADER_NOT_AVAILABLE}
 # How long to wait for automatic topic creation.
 _CREATION_S = 5.0
 _WAIT_S = 0.1
@@ -347,7 +347,7 @@ class CliProducer:
             known = self._producer.list_topics(self._topic, timeout=timeout_s).topics[self._topic]
             if known.error is None:
                 break
-            if known.error.code() not in _UNKNOWN_TOPIC:
+            if known.error.code() not in _TOPIC_NOT_READY:
                 raise KafkaException(known.error)
             if time.monotonic() > deadline:
                 raise NotFound(

@@ -26,7 +26,6 @@ TOPIC = "__cluster_metadata"
 # Kafka's fixed id of the metadata topic.
 METADATA_TOPIC_ID = bytes(15) + b"\x01"
 
-FETCH_BY_ID_SINCE = 13
 FETCH_NAMES_LEADER_SINCE = 17
 
 

@@ -25,7 +25,6 @@ TIME = "\0time"
 STREAM_TIME = "\0stream_time"
 ROW = "\0row"
 ORIGIN = "\0origin"
-INTERNAL_COLUMNS = (KEY, TIME, STREAM_TIME, ROW, ORIGIN)
 HEADERS = "\0headers"  # cells of `pack_headers`; may be absent if no record has headers
 CHANGE = "\0change"  # a `ChangeKind`; without this column, every record is an INSERT
 

@@ -48,7 +48,6 @@ from moldau.security.acl import AclOperation, AclResourceType
 
 DENIED = ErrorCode.GROUP_AUTHORIZATION_FAILED
 TOPIC_DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
-DENIED_TEXT = "Group authorization failed."
 SEVERAL_SINCE = 8  # groups in one OffsetFetch
 WHOLE_ERROR_SINCE = 2  # of OffsetFetch
 KEYS_SINCE = 4  # of FindCoordinator
