@@ -112,7 +112,10 @@ def test_importing_the_core_imports_no_client_and_nothing_heavy(installed: Path)
     assert run([str(installed / "python"), "-c", code], cwd=installed).strip() == "[]"
 
 
-def test_an_installed_wheel_carries_a_log_file_through_the_broker(installed: Path, tmp_path: Path) -> None:
+def test_the_quickstart_runs_without_any_extra(installed: Path, tmp_path: Path) -> None:
+    packages = {path.name for path in installed.parent.glob("lib/*/site-packages/*")}
+    assert "moldau" in packages
+    assert packages.isdisjoint({"cryptography", "sqlalchemy", "regex", "polars", "pyarrow", "yaml", "jinja2"})
     source = tmp_path / "app.log"
     source.write_text("".join(f"2026-11-24T12:00:{n % 60:02d}Z INFO line {n}\n" for n in range(LINES)))
     command = [str(installed / "moldau"), "quickstart", "--once", "--data-dir", str(tmp_path / "data")]
