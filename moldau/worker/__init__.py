@@ -1,1 +1,1 @@
-"""Shared by Connect, streams, the event store and the registry: HTTP server, logins, shutdown, backoff, tracing."""
+"""Shared by the layers above the client: HTTP server, logins, shutdown, tracing, the expression language."""

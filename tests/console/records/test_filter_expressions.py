@@ -28,6 +28,10 @@ NAMES = {
         'lower(value["name"]) == "ann" and len(value["tags"]) == 2 and int("7") == 7',
         'value["total"] * 2 - 4 == 20 and -offset < 0 and offset % 3 == 1 and 1 < partition < 4',
         'not value["status"] > 5',
+        'value.status == "failed" and value.user.id is null and value.tags[0] == "a" and "eu" in headers.region',
+        'value.name.lower() == "ann" and (offset if value.total else 0) == 10 and key.__class__ is None',
+        'value.total != "12" and "false" and (key or 5) == True and key in {"k1"} and value.tags[partition - 2] == "b"',
+        "(0 <= " * 40 + "1" + " <= 1)" * 40,
         'offset / 0 is None and value["status"] * 3 is None',
     ],
 )
@@ -40,7 +44,7 @@ def test_true_filter_expressions_match_the_record(text: str) -> None:
     [
         "",
         "value[",
-        "value.status",
+        "value.",
         "open('/etc/passwd')",
         "__import__('os')",
         "[x for x in key]",

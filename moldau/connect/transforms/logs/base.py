@@ -10,7 +10,8 @@ from moldau.connect.patterns import timeout_setting
 from moldau.connect.records import SameKeyRecords, Texts
 from moldau.connect.settings import declared
 from moldau.connect.transforms.base import NamedField, Transform
-from moldau.connect.transforms.logs.expression import Expression, compile_expression
+from moldau.connect.transforms.logs.expression import compile_expression
+from moldau.worker.expressions import Expression
 
 
 class LogTransform(Transform):

@@ -5,6 +5,7 @@ A missing field is None. An operation that does not apply to its operands gives 
 
 from __future__ import annotations
 
+import ast
 import math
 import operator
 import re
@@ -17,9 +18,8 @@ from typing import Any
 import msgspec
 
 from moldau.connect.parsing import severity
-from moldau.connect.transforms.logs.paths import is_number, readable
-
-Binary = Callable[[Any, Any], Any]
+from moldau.connect.transforms.logs.paths import field_or_parts, is_number, path_of, readable
+from moldau.worker.expressions import Binary
 
 _NUMBER = re.compile(r"[-+]?(?:([0-9]{1,100})|(?:[0-9]{1,100}\.[0-9]{0,100}|\.?[0-9]{1,100})(?:[eE][-+]?[0-9]{1,3})?)")
 _ISO_DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
@@ -144,7 +144,7 @@ def is_in(item: Any, whole: Any) -> bool:
     return type(item) is str and isinstance(whole, str | dict) and item in whole
 
 
-def arithmetic(compute: Binary) -> Binary:
+def _arithmetic(compute: Binary) -> Binary:
     """`compute` for numbers, and for texts that spell them."""
 
     def computed(left: Any, right: Any) -> Any:
@@ -159,11 +159,16 @@ def arithmetic(compute: Binary) -> Binary:
     return computed
 
 
-_sum = arithmetic(operator.add)
-
-
-def add(left: Any, right: Any) -> Any:
-    return left + right if type(left) is type(right) is str else _sum(left, right)
+_sum, _difference = _arithmetic(operator.add), _arithmetic(operator.sub)
+OPERATORS: dict[type, Callable[..., Any]] = {
+    ast.Add: lambda left, right: left + right if type(left) is type(right) is str else _sum(left, right),
+    ast.Sub: _difference,
+    ast.Mult: _arithmetic(operator.mul),
+    ast.Div: _arithmetic(operator.truediv),
+    ast.FloorDiv: _arithmetic(operator.floordiv),
+    ast.Mod: _arithmetic(operator.mod),
+    ast.USub: lambda value: _difference(0, value),
+}
 
 
 def item_of(whole: Any, index: int) -> Any:
@@ -194,13 +199,15 @@ def _has_affix(method: Callable[[str, str], bool]) -> Binary:
     return has
 
 
-# By name, with the number of their arguments.
+# By name, with the number of their arguments in an expression. `exists` gets a field as its owner and its name.
 FUNCTIONS: dict[str, tuple[int, Callable[..., Any]]] = {
     "endswith": (2, _has_affix(str.endswith)),
+    "exists": (1, lambda data, name: field_or_parts(data, name) is not None or path_of(data, name) is not None),
     "float": (1, _converter(float)),
     "int": (1, _converter(int)),
     "len": (1, lambda value: len(value) if isinstance(value, str | list | tuple | dict) else None),
     "lower": (1, _of_text(str.lower)),
+    "matches": (2, lambda data, pattern: (text := as_text(data)) is not None and pattern.search(text) is not None),
     "startswith": (2, _has_affix(str.startswith)),
     "str": (1, as_text),
     "strip": (1, _of_text(str.strip)),

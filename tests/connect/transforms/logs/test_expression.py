@@ -14,6 +14,7 @@ import pytest
 from moldau.connect import BadSettings
 from moldau.connect.parsing.severity import severity_of_level
 from moldau.connect.transforms import Record
+from moldau.connect.transforms.base import NamedField
 from moldau.connect.transforms.chain import Chain
 from moldau.connect.transforms.logs.expression import compile_expression
 from moldau.connect.transforms.logs.paths import readable
@@ -75,6 +76,7 @@ def test_true_expressions_evaluate_to_true(source: str) -> None:
         ("a[b]", "expected a field"),
         ("len(a, b)", "takes one argument"),
         ("not " * 200 + "a", "nested"),
+        ("-" * 200 + "a", "nested"),
         ("a" + "+a" * 20_000, "nested"),
         (" ", "must not be empty"),
     ],
@@ -96,6 +98,17 @@ def test_the_text_false_is_false_as_a_condition(condition: str) -> None:
 @pytest.mark.parametrize("source", ["ok", "ok or 'unknown'", "ok and 'true'"])
 def test_the_text_false_stays_as_a_value(source: str) -> None:
     assert compile_expression("e", source, 1000)({"ok": "false"}, Record("t", {})) == "false"
+
+
+def test_the_middle_of_a_chained_comparison_is_compiled_once() -> None:
+    named_fields: list[NamedField] = []
+    expression = compile_expression("e", "(0 < " * 8 + "a" + " < 2 and 1)" * 8, 1000, named_fields)
+    assert (expression({"a": 1}, Record("t", {})), len(named_fields)) == (1, 1)
+
+
+def test_timestamp_and_offset_are_fields_of_the_value() -> None:
+    value = {"timestamp": 5, "offset": 6}
+    assert compile_expression("e", "[timestamp, offset]", 1000)(value, Record("t", value)) == [5, 6]
 
 
 def test_attributes_are_only_fields() -> None:

@@ -41,12 +41,12 @@ def test_the_stream_brings_rows_and_says_when_it_is_over(filled: str, web: Web) 
     found = web.get("/topics/filled/stream?filter=value%5B%22n%22%5D+%3D%3D+1").source
     assert "ann@x" in found
     assert "gone" not in found
-    assert web.get("/topics/filled/stream?filter=value.n").status == 400
+    assert web.get("/topics/filled/stream?filter=value.").status == 400
 
 
 def test_a_record_page_escapes_its_value_and_a_missing_one_is_not_found(filled: str, web: Web) -> None:
     assert 'data-stream="/c/here/topics/filled/stream?from=oldest"' in web.get("/topics/filled?from=oldest").source
-    assert "The filter cannot be used" in web.get("/topics/filled?filter=value.n").text
+    assert "The filter cannot be used" in web.get("/topics/filled?filter=value.").text
     record = web.get("/topics/filled/record?partition=0&offset=0")
     assert "<img" not in record.source
     assert '"email": "ann@x"' in record.text

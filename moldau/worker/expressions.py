@@ -1,0 +1,152 @@
+"""The expression language of console filters and log transforms: a subset of Python's syntax.
+
+Python only parses the text. Each node of the tree becomes one closure, so an expression can reach nothing but the
+record's data, and evaluates each node at most once.
+"""
+
+from __future__ import annotations
+
+import ast
+import operator
+import warnings
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Mapping
+from typing import Any, ClassVar, NoReturn
+
+Expression = Callable[[Any, Any], Any]  # of a record's value, and the record
+Binary = Callable[[Any, Any], Any]
+
+CONSTANTS = {"true": True, "false": False, "null": None}
+
+
+class ExpressionCompiler(ABC):
+    """Compiles one text. A subclass says what names mean, and how values of different types compare and compute.
+
+    `error` builds the exception to raise from the description of a mistake.
+    """
+
+    example: ClassVar[str]
+    depth_max: ClassVar[int]
+    functions: ClassVar[Mapping[str, tuple[int, Callable[..., Any]]]]  # with the number of their arguments
+    operators: ClassVar[Mapping[type, Callable[..., Any]]]  # arithmetic, by the type of its node
+    _is_true: Callable[[Any], bool] = bool
+
+    def __init__(self, source: str, error: Callable[[str], Exception]) -> None:
+        self.text = f"(\n{source}\n)"  # the parentheses allow line breaks
+        self._lines = source.split("\n")
+        self._error = error
+        self._depth = 0
+
+    def parse(self) -> ast.expr:
+        """Return the tree of the text, or raise the error for its syntax."""
+        if not any(map(str.strip, self._lines)):
+            raise self._error("must not be empty")
+        try:
+            with warnings.catch_warnings(action="ignore"):  # "\d" is what a pattern needs
+                return ast.parse(self.text, mode="eval").body
+        except SyntaxError as error:
+            line, column = (error.lineno or 2) - 1, error.offset or 1
+            if not 1 <= line <= len(self._lines):
+                line, column = len(self._lines), len(self._lines[-1]) + 1
+            why = error.msg.partition(" (detected")[0].partition(". Perhaps")[0].replace(" or ':='", "")
+            self._reject_at(line, column, f"{why}; the syntax is Python's, as in: {self.example}")
+        except (ValueError, RecursionError, MemoryError):
+            raise self._error("the expression is nested too deeply, or has a null character") from None
+
+    def compile(self, node: ast.expr, *, is_test: bool = False) -> Expression:
+        """Return the function for a node. `is_test`: the result is its truth."""
+        self._depth += 1
+        if self._depth > self.depth_max:
+            self._reject(node, f"the expression is nested more than {self.depth_max} levels deep")
+        match node:
+            case ast.BoolOp() if is_test:
+                parts = [self.compile(part, is_test=True) for part in node.values]
+                compiled = first_with_truth(parts, isinstance(node.op, ast.Or))
+            case ast.UnaryOp(op=ast.Not()):
+                compiled = applied(operator.not_, self.compile(node.operand, is_test=True))
+            case ast.Compare():
+                sides = [node.left, *node.comparators]
+                operands = list(map(self.compile, sides))
+                compiled = _chain(operands, list(map(self._comparison, sides, node.ops, node.comparators)))
+            case _:
+                compiled = applied(self._is_true, self._value(node)) if is_test else self._value(node)
+        self._depth -= 1
+        return compiled
+
+    @abstractmethod
+    def _comparison(self, left: ast.expr, sign: ast.cmpop, right: ast.expr, /) -> Binary:
+        """Return the function that compares the values of these nodes."""
+
+    def _value(self, node: ast.expr) -> Expression:
+        """A subclass adds names, fields, and the value of `and` and `or`."""
+        match node:
+            case ast.Constant(value=None | bool() | int() | float() | str() as constant):
+                return lambda _value, _record: constant
+            case ast.Name(id=name) if name in CONSTANTS:
+                return self._value(ast.Constant(CONSTANTS[name]))
+            case ast.List(elts=items) | ast.Tuple(elts=items):
+                parts = list(map(self.compile, items))
+                return lambda value, record: [part(value, record) for part in parts]
+            case ast.UnaryOp(op=ast.USub()):
+                return applied(self.operators[ast.USub], self.compile(node.operand))
+            case ast.BinOp() if type(node.op) in self.operators:
+                return applied(self.operators[type(node.op)], self.compile(node.left), self.compile(node.right))
+            case ast.IfExp():
+                test = self.compile(node.test, is_test=True)
+                then, otherwise = self.compile(node.body), self.compile(node.orelse)
+                return lambda value, record: (then if test(value, record) else otherwise)(value, record)
+            case ast.Call(func=ast.Name(id=name) | ast.Attribute(attr=name), keywords=[]):
+                arguments = [node.func.value, *node.args] if isinstance(node.func, ast.Attribute) else node.args
+                if name not in self.functions:
+                    self._reject(node, f"there is no function {name}; available: {', '.join(sorted(self.functions))}")
+                if len(arguments) != (count := self.functions[name][0]):
+                    self._reject(node, f"{name} takes {'one argument' if count == 1 else 'two arguments'}")
+                return applied(self.functions[name][1], *self._arguments(name, arguments))
+        return self._reject(node, "this is not supported; use fields, constants, operators and functions")
+
+    def _arguments(self, _function: str, arguments: list[ast.expr], /) -> list[Expression]:
+        return list(map(self.compile, arguments))
+
+    def _reject(self, node: ast.expr, why: str) -> NoReturn:
+        line = min(max(node.lineno - 1, 1), len(self._lines))
+        self._reject_at(line, len(self._lines[line - 1].encode()[: node.col_offset].decode(errors="ignore")) + 1, why)
+
+    def _reject_at(self, line: int, column: int, why: str) -> NoReturn:
+        place = f"line {line}, column {column}" if len(self._lines) > 1 else f"column {column}"
+        raise self._error(f"at {place}: {why}") from None
+
+
+def applied(function: Callable[..., Any], first: Expression, second: Expression | None = None) -> Expression:
+    """Return the expression that calls a function with the results of one or two others."""
+    if second is None:
+        return lambda value, record: function(first(value, record))
+    return lambda value, record: function(first(value, record), second(value, record))
+
+
+def first_with_truth(parts: list[Expression], truth: bool, truth_of: Callable[[Any], bool] = bool) -> Expression:
+    """Return Python's `or` or `and`: the first result that has this truth, or else the last."""
+
+    def evaluate(value: Any, record: Any) -> Any:
+        result = None
+        for part in parts:
+            if truth_of(result := part(value, record)) is truth:
+                break
+        return result
+
+    return evaluate
+
+
+def _chain(operands: list[Expression], comparisons: list[Binary]) -> Expression:
+    """`a < b < c`, which evaluates `b` once."""
+    first, links = operands[0], list(zip(comparisons, operands[1:], strict=True))
+
+    def evaluate(value: Any, record: Any) -> bool:
+        left = first(value, record)
+        for compare, operand in links:
+            right = operand(value, record)
+            if not compare(left, right):
+                return False
+            left = right
+        return True
+
+    return evaluate if len(links) > 1 else applied(comparisons[0], *operands)
