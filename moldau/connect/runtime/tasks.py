@@ -79,6 +79,7 @@ class WorkerTask:
         self.is_draining = False  # a stop is near: a sink holds no records back for a fuller batch
         self.state = TaskState.UNASSIGNED
         self._trace = ""
+        self.stall = ""  # says that a call of the connector does not return
         self.failure: BaseException | None = None
         self.restarts = 0
         self.records = 0  # stored in topics, or in the target
@@ -108,7 +109,7 @@ class WorkerTask:
     @property
     def trace(self) -> str:
         """Why the task has failed or waits, or else the failure that it has not yet got past."""
-        return self._trace or self._streak.note
+        return self.stall or self._trace or self._streak.note
 
     def pause(self) -> None:
         self.is_paused = True

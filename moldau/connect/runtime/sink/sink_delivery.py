@@ -14,6 +14,7 @@ from moldau.connect.connector import BadRecords, SinkConnector
 from moldau.connect.fingerprinting import FingerprintingSink
 from moldau.connect.records import Offsets, SinkRecord, TopicPartition
 from moldau.connect.runtime.outage import Outage
+from moldau.connect.runtime.sink.call_watch import CallWatch
 from moldau.connect.runtime.sink.dead_letter_queue import DeadLetterQueue, Failure, FailureStage
 from moldau.connect.runtime.sink.history_check import last_records
 from moldau.connect.runtime.sink.sink_conversion import SinkBatch
@@ -43,6 +44,7 @@ class SinkDelivery:
     def __init__(
         self, sink: SinkConnector, task: WorkerTask, dead: DeadLetterQueue, target: Outage, tracer: Tracer | None
     ) -> None:
+        self.calls = CallWatch(task)
         self.written: dict[TopicPartition, int] = {}  # offsets after the records that the sink has accepted
         self.unsent: deque[_Batch] = deque()  # only while the target is unavailable
         self._uncounted: list[tuple[Offsets, _Count]] = []  # of the accepted batches that are not committed
@@ -117,13 +119,14 @@ class SinkDelivery:
         if isinstance(self._sink, FingerprintingSink):
             self._sink.last_records = last_records(batch.sources, is_one_partition=len(batch.after) == 1)
         try:
-            if self._tracer is None:
-                finish = self._sink.begin_put(batch.records)
-                require_sync(finish, "the function that begin_put returns")
-                self._in_flight = batch, finish
-            else:
-                self._trace(self._tracer, batch.records)
-                self._in_flight = batch, lambda: None
+            with self.calls:
+                if self._tracer is None:
+                    finish = self._sink.begin_put(batch.records)
+                    require_sync(finish, "the function that begin_put returns")
+                    self._in_flight = batch, finish
+                else:
+                    self._trace(self._tracer, batch.records)
+                    self._in_flight = batch, lambda: None
         except BadRecords as bad:
             self._send_without(bad, batch)
         except TargetUnavailable as error:
@@ -133,7 +136,8 @@ class SinkDelivery:
         while self._in_flight is not None:
             (batch, finish), self._in_flight = self._in_flight, None
             try:
-                finish()
+                with self.calls:
+                    finish()
             except BadRecords as bad:
                 self._send_without(bad, batch)
             except TargetUnavailable as error:

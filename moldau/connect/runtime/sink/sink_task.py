@@ -182,7 +182,8 @@ class SinkTask:
                 }
             )
             try:
-                self._work()
+                with self._delivery.calls.watching():
+                    self._work()
             finally:
                 # Uncommitted offsets must not be committed when closing revokes the partitions.
                 self._delivery.written.clear()
@@ -195,7 +196,8 @@ class SinkTask:
         """Returns False if a stop is requested before the target is available."""
         while not self._task.stopping.is_requested:
             try:
-                self._sink.start()
+                with self._delivery.calls.watching(), self._delivery.calls:
+                    self._sink.start()
             except TargetUnavailable as error:
                 self._task.working()
                 self._target.failed(error)
@@ -305,8 +307,9 @@ class SinkTask:
         if isinstance(self._sink, BatchingSink) and self._target.failures == failures:
             self._delivery.await_in_flight()
             try:
-                if self._sink.tick():
-                    self._commit_due_s = 0.0
+                with self._delivery.calls:
+                    if self._sink.tick():
+                        self._commit_due_s = 0.0
             except TargetUnavailable as error:
                 self._target.failed(error)
         is_ending = is_retry and self._is_at_end()
@@ -412,7 +415,8 @@ class SinkTask:
         if isinstance(self._sink, BatchingSink):
             self._sink.draining = draining
         try:
-            durable = self._sink.flush(dict(self._delivery.written))
+            with self._delivery.calls:
+                durable = self._sink.flush(dict(self._delivery.written))
         except TargetUnavailable as error:
             self._target.failed(error)
             return False
@@ -443,7 +447,8 @@ class SinkTask:
         """Tell the sink its new partitions, and read them from the offsets that it returns."""
         places, own = self._unopened, {}
         try:
-            own = dict(self._sink.open(places)) if places else {}
+            with self._delivery.calls:
+                own = dict(self._sink.open(places)) if places else {}
             self._unopened = []
         except TargetUnavailable as error:
             self._target.failed(error)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
@@ -10,7 +11,7 @@ import pytest
 from moldau.client.admin.admin_client import Admin
 from moldau.connect import BatchingSink, Offsets, SinkRecord, TargetUnavailable, TopicPartition
 from moldau.connect.batching import Reject
-from moldau.connect.runtime.sink import sink_task
+from moldau.connect.runtime.sink import call_watch, sink_task
 from moldau.connect.runtime.tasks import TaskState
 from tests.support.apps.connect_rig import ConnectRig, until
 from tests.support.wire.topic_admin import make_topic
@@ -168,3 +169,28 @@ def test_once_does_not_wait_forever(rig: ConnectRig, target: Target, monkeypatch
     monkeypatch.setattr(sink_task, "_ONCE_SILENCE_S", 0.1)
     target.away_in = {"start"}
     assert "the target is still unavailable" in rig.once(config()).trace
+
+
+@pytest.mark.parametrize("blocked", ["start", "open", "put", "tick", "flush"])
+def test_a_call_that_does_not_return_is_reported(
+    rig: ConnectRig, target: Target, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, blocked: str
+) -> None:
+    reached, thawed = threading.Event(), threading.Event()
+
+    def reach(method: str) -> None:
+        if method == blocked:
+            reached.set()
+            thawed.wait()
+
+    monkeypatch.setattr(call_watch, "_CHECK_S", 0.05)
+    monkeypatch.setattr(target, "reach", reach)
+    target.is_due = True
+    produce(rig, [1])
+    with rig.worker() as worker:
+        (task,) = worker.create(config()).tasks
+        try:
+            until(lambda: reached.is_set() and "no response" in task.trace and "no response" in caplog.text)
+            assert task.state is not TaskState.FAILED
+        finally:
+            thawed.set()
+        until(lambda: target.values == [1] and not task.trace)

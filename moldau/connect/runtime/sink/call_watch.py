@@ -1,0 +1,58 @@
+"""Reports a call of a sink that does not return, as when its database is frozen or a table is locked."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from moldau.connect.runtime.tasks import WorkerTask
+
+logger = logging.getLogger("moldau.connect")
+
+_CHECK_S = 10.0
+_STALL = f"waiting for the target: no response for more than {_CHECK_S:.0f} s; it may be frozen, slow or locked"
+
+
+class CallWatch:
+    """A context manager around each call of the sink. It never ends a call: a slow write may still succeed."""
+
+    def __init__(self, task: WorkerTask) -> None:
+        self._task = task
+        self._checks: int | None = None  # that have seen the current call
+        self._lock = threading.Lock()
+
+    def __enter__(self) -> None:
+        self._checks = 0
+
+    def __exit__(self, *_: object) -> None:
+        with self._lock:
+            self._checks = None
+            if self._task.stall:
+                self._task.stall = ""
+                logger.info("%s no longer waits for the target", self._task.name)
+
+    @contextmanager
+    def watching(self) -> Iterator[None]:
+        """Check from another thread, because the task's own is blocked when there is something to report."""
+        ended = threading.Event()
+
+        def watch() -> None:
+            while not ended.wait(_CHECK_S):
+                self.check()
+
+        threading.Thread(target=watch, name=f"{self._task.name}-watch", daemon=True).start()
+        try:
+            yield
+        finally:
+            ended.set()
+
+    def check(self) -> None:
+        """Report a call that the previous check has also seen."""
+        with self._lock:
+            if self._checks is not None:
+                self._checks += 1
+                if self._checks == 2:
+                    self._task.stall = _STALL
+                    logger.warning("%s is %s", self._task.name, _STALL)
