@@ -53,7 +53,7 @@ def test_without_a_peer_there_is_neither_a_ratio_nor_a_verdict() -> None:
     assert (row.ratio, row.met) == (None, None)
 
 
-def test_the_spread_is_that_of_the_side_that_wavers_more() -> None:
+def test_the_spread_is_the_larger_one_of_the_two_sides() -> None:
     assert Rounds(RATE, [90.0, 100.0, 110.0], [100.0, 100.0, 150.0]).spread == 0.5
 
 

@@ -9,7 +9,7 @@ def rounds_of_warm_up(monkeypatch, busy_rounds):
     return ran, jit.warm_up([1], ran.append)
 
 
-def test_it_ends_after_the_first_round_without_compilation(monkeypatch):
+def test_the_warm_up_ends_after_the_first_round_without_compilation(monkeypatch):
     assert rounds_of_warm_up(monkeypatch, 3) == ([0, 1, 2, 3], 0.0)
 
 

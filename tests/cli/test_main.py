@@ -57,7 +57,9 @@ def test_the_version_flag_prints_the_version(capsys: pytest.CaptureFixture[str])
 @pytest.mark.parametrize(
     "arguments", [["nope"], ["topic", "nope"], ["topic", "create"], ["version", "--output", "xml"], ["-Z"], []]
 )
-def test_wrong_usage_is_2_and_speaks_on_stderr(arguments: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+def test_wrong_usage_exits_with_2_and_prints_to_stderr(
+    arguments: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(arguments) == Exit.USAGE
     shown = capsys.readouterr()
     assert shown.out == ""
@@ -75,7 +77,7 @@ def test_wrong_usage_is_2_and_speaks_on_stderr(arguments: list[str], capsys: pyt
         (click.Abort(), 130, "\n"),
     ],
 )
-def test_errors_are_words_and_codes(
+def test_each_error_has_its_message_and_exit_code(
     error: BaseException, code: int, shown: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def fail(*_args: object, **_kwargs: object) -> None:
@@ -100,7 +102,7 @@ def test_ctrl_c_ends_the_line_once(monkeypatch: pytest.MonkeyPatch, capsys: pyte
         assert capsys.readouterr().err == "\n"
 
 
-def test_a_bug_is_one_line_and_its_traceback_there_for_who_asks(
+def test_a_bug_prints_one_line_and_a_traceback_only_on_request(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setitem(main.COMMANDS, "version", ("moldau.cli.version", "gone", ""))
@@ -142,7 +144,7 @@ def test_streams_may_be_closed(closed: str) -> None:
     assert "2>&-" in closed or "no broker answers" in done.stderr
 
 
-def test_help_pages_show_no_marks_of_ours() -> None:
+def test_help_pages_contain_no_backspace_markers() -> None:
     def pages(command: click.Command, path: str) -> Iterator[tuple[str, str]]:
         context = click.Context(command, info_name=path)
         yield path, command.get_help(context)

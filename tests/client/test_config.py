@@ -160,7 +160,7 @@ def test_a_transactional_producer_keeps_its_brokers(monkeypatch: pytest.MonkeyPa
     assert strategy == [None, "none", "rebootstrap"]
 
 
-def test_one_refused_login_is_enough(tmp_path: Path) -> None:
+def test_a_rejected_login_raises_for_every_kind_of_client(tmp_path: Path) -> None:
     settings = {
         "listeners": "SASL_PLAINTEXT://127.0.0.1:0",
         "sasl.enabled.mechanisms": "PLAIN",

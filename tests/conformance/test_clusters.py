@@ -33,7 +33,7 @@ def test_every_listed_deviation_of_clusters_is_there(cluster_transcripts: dict[s
     assert not outdated, "no longer so:\n" + "\n".join(str(each) for each in outdated)
 
 
-def test_every_scenario_is_a_behaviour_of_its_own() -> None:
+def test_each_scenario_names_a_distinct_behaviour() -> None:
     behaviours = [each.behaviour for each in SCENARIOS.values()]
     assert len(behaviours) >= ENOUGH
     assert all(behaviours)

@@ -58,7 +58,7 @@ def test_the_table_and_the_document_say_the_same() -> None:
             assert difference.kafka != difference.moldau, str(difference)
 
 
-def test_every_scenario_is_a_behaviour_of_its_own() -> None:
+def test_each_scenario_names_a_distinct_behaviour() -> None:
     behaviours = [each.behaviour for each in SCENARIOS.values()]
     assert len(behaviours) >= ENOUGH
     assert all(behaviours)

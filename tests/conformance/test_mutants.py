@@ -38,7 +38,9 @@ def twins(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[BrokerProc
 
 @pytest.mark.interop
 @pytest.mark.parametrize("scenario", sorted(LIES))
-def test_a_lie_on_the_wire_is_seen(scenario: str, twins: tuple[BrokerProcess, BrokerProcess]) -> None:
+def test_an_altered_response_is_reported_as_a_difference(
+    scenario: str, twins: tuple[BrokerProcess, BrokerProcess]
+) -> None:
     truth = _told(twins[0], scenario, bytes)
     told = _told(twins[1], scenario, lambda answer: answer.replace(*LIES[scenario]))
     assert not truth.failure
@@ -47,7 +49,7 @@ def test_a_lie_on_the_wire_is_seen(scenario: str, twins: tuple[BrokerProcess, Br
 
 @pytest.mark.interop
 @pytest.mark.parametrize("scenario", ["produce_append_time_topic", "static_comes_back_unchanged", "producer_id_used"])
-def test_the_truth_twice_is_no_difference(scenario: str, twins: tuple[BrokerProcess, BrokerProcess]) -> None:
+def test_two_runs_of_a_scenario_show_no_difference(scenario: str, twins: tuple[BrokerProcess, BrokerProcess]) -> None:
     first, again = (_told(each, scenario, bytes) for each in twins)
     assert not first.failure
     assert list(differences(scenario, first.transcript, again.transcript)) == []

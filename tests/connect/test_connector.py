@@ -21,7 +21,7 @@ def test_check_rejects_conflicting_settings() -> None:
         Picky("c", {"file": "a", "topic": "a"})
 
 
-def test_making_one_opens_nothing(tmp_path: Path) -> None:
+def test_creating_a_connector_opens_no_file(tmp_path: Path) -> None:
     Lines("c", {"file": str(tmp_path / "none"), "topic": "t"}).stop()
 
 
@@ -43,7 +43,7 @@ def test_by_default_begin_put_writes_at_once(tmp_path: Path) -> None:
     assert written(tmp_path / "a") == ["x"]
 
 
-def test_bad_records_say_which_and_why() -> None:
+def test_bad_records_names_the_index_and_the_reason() -> None:
     assert str(BadRecords({2: "no id"})) == "record 2: no id"
 
 

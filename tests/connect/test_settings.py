@@ -72,7 +72,7 @@ def test_an_invalid_setting_is_rejected_by_name(name: str, value: str, why: str)
     assert problems(**{name: value}) == {name.replace("_", "."): why}
 
 
-def test_everything_wrong_is_said_at_once() -> None:
+def test_all_invalid_settings_are_reported_at_once() -> None:
     with pytest.raises(BadSettings) as raised:
         Full("c", {"mode": "x", "nothing": ""})
     assert set(raised.value.problems) == {"topic", "mode", "nothing"}

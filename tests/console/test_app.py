@@ -46,7 +46,7 @@ def test_other_sites_and_names_are_refused(web: Web) -> None:
     assert web.post("/topics", {"name": "x"}, csrf=csrf, origin="http://evil.example").status == 403
 
 
-def test_a_link_on_another_site_asks_again_as_our_own(web: Web) -> None:
+def test_a_cross_site_link_is_reloaded_as_a_same_site_request(web: Web) -> None:
     assert 'http-equiv="refresh"' in web.get("/topics", **{"sec-fetch-site": "cross-site"}).source
     web.get("/topics")
     assert "Topics" in web.get("/topics", **{"sec-fetch-site": "cross-site"}).text

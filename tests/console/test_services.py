@@ -73,7 +73,7 @@ def test_a_registry_that_demands_a_login_raises_the_matching_error() -> None:
     ("path", "step"),
     [("/connectors", "--connect http"), ("/schemas", "--registry http"), ("/acls", "authorizer.class.name=")],
 )
-def test_pages_say_how_to_get_what_is_not_there(web: Web, path: str, step: str) -> None:
+def test_a_page_for_a_missing_service_says_how_to_enable_it(web: Web, path: str, step: str) -> None:
     page = web.get(path)
     assert (page.status, step in page.text) == (200, True)
 

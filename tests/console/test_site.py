@@ -13,7 +13,7 @@ def test_markup_in_a_message_is_escaped() -> None:
     site.close()
 
 
-def test_names_of_users_cannot_leave_their_place() -> None:
+def test_path_segments_and_query_values_are_escaped() -> None:
     assert (
         address("/x", ("c", "a/b?#%"), {"q": "&=", "none": None, "from_": "1"}) == "/x/c/a%2Fb%3F%23%25?q=%26%3D&from=1"
     )

@@ -99,7 +99,7 @@ def test_an_empty_file_deletes_nothing(bootstrap: str, tmp_path: Path, capsys: p
     assert "- topic kept" in capsys.readouterr().out
 
 
-def test_settings_of_a_topic_that_somebody_made_anew_stay(
+def test_prune_keeps_the_settings_of_a_recreated_topic(
     bootstrap: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     file = tmp_path / "cluster.toml"

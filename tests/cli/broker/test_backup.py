@@ -43,7 +43,9 @@ def test_a_timer_keeps_the_last_ones(
     assert run(["restore", made[-1], "--data-dir", f"{tmp_path}/restored"]) == Exit.OK
 
 
-def test_a_place_that_is_taken_or_full_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_unusable_backup_target_is_named_and_leaves_no_files(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     data = ["--data-dir", f"{tmp_path}/data"]
     with InProcessBroker(tmp_path / "data"):
         pass

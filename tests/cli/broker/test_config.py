@@ -26,7 +26,7 @@ def server(tmp_path: Path) -> str:
     return str(path)
 
 
-def test_show_says_where_each_setting_comes_from(
+def test_show_reports_the_source_of_each_setting(
     server: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("KAFKA_NUM_PARTITIONS", "4")
@@ -53,7 +53,7 @@ def test_show_lists_the_default_log_directory_without_any_settings(capsys: pytes
 
 
 @pytest.mark.parametrize("settings", [SERVER, BROKER, CONTROLLER])
-def test_the_files_of_apache_kafka_are_fine(
+def test_validate_accepts_the_files_of_apache_kafka(
     settings: dict[str, str], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = tmp_path / "kafka.properties"
@@ -64,7 +64,7 @@ def test_the_files_of_apache_kafka_are_fine(
     assert "num.network.threads is a Kafka setting that has no effect" in said
 
 
-def test_everything_that_is_wrong_is_said_at_once(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_validate_reports_all_errors_at_once(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     path = tmp_path / "server.properties"
     path.write_text("num.partitions=x\nnum.partitons=2\nlog.segment.bytes=1\n")
     assert run(["config", "validate", str(path), "--no-environment"]) == Exit.CHECK_FAILED
@@ -97,7 +97,7 @@ def test_validate_rejects_conflicting_settings(capsys: pytest.CaptureFixture[str
     assert "at least one listener is needed" in capsys.readouterr().err
 
 
-def test_a_login_between_nodes_that_is_missing_is_wrong(capsys: pytest.CaptureFixture[str]) -> None:
+def test_validate_reports_a_missing_login_between_nodes(capsys: pytest.CaptureFixture[str]) -> None:
     """A start says so, and a check has to say it before."""
     settings = {
         "process.roles": "broker",

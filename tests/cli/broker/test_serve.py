@@ -97,7 +97,7 @@ def test_the_settings_document_themselves(started: list[Mapping[str, str]], caps
         (["--listener", "localhost"], "--listener localhost: expected HOST:PORT"),
     ],
 )
-def test_wrong_settings_stop_it(
+def test_invalid_settings_are_a_usage_error_and_start_no_broker(
     arguments: list[str], problem: str, started: list[Mapping[str, str]], capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run(["serve", *arguments]) == Exit.USAGE

@@ -54,7 +54,9 @@ def test_random_uuid_prints_a_new_id_each_time(capsys: pytest.CaptureFixture[str
     assert len(first) == len(second) == 22
 
 
-def test_format_takes_what_kafkas_tool_takes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_format_validates_the_options_of_kafkas_storage_tool(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     where = ["--data-dir", str(tmp_path / "a")]
     assert run(["storage", "format", *where, "--standalone", "--feature", "group.version=one"]) == Exit.USAGE
     assert "the level is not a number" in capsys.readouterr().err

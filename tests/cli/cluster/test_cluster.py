@@ -98,7 +98,7 @@ def test_a_controller_that_is_gone_is_not_healthy(
     assert run(["cluster", "health"]) == Exit.OK
 
 
-def test_a_watch_ends_once_all_is_well(
+def test_exit_when_healthy_ends_the_watch_once_the_cluster_is_healthy(
     cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     healthy = cluster.held["t"]
@@ -149,7 +149,7 @@ def test_config_lists_the_settings_of_all_brokers_or_one(
     assert "broker 99 was not found" in capsys.readouterr().err
 
 
-def test_only_a_broker_that_is_away_is_forgotten(
+def test_unregister_rejects_a_running_broker(
     cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     forgotten: list[int] = []

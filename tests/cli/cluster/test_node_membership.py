@@ -85,7 +85,7 @@ def test_a_running_node_is_emptied_and_the_user_is_told_to_stop_it(
     assert "stop it, then run this command again" in capsys.readouterr().err
 
 
-def test_the_active_controller_is_to_be_stopped_once_it_has_found_the_next(
+def test_leave_waits_until_the_active_controller_has_found_its_successor(
     rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     voters = rig.quorum()
@@ -147,14 +147,14 @@ def test_nothing_is_moved_from_a_controller_that_cannot_leave(
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.OK  # a broker only
 
 
-def test_records_that_nobody_else_has_are_not_given_up(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
+def test_leave_is_rejected_if_no_other_broker_has_all_records(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
     rig.hold(3, leader=-1)
     assert run(["cluster", "leave", "3", "--yes"]) == Exit.ERROR
     assert "no other broker has all records of t-0" in capsys.readouterr().err
     assert rig.asked == []
 
 
-def test_the_controllers_that_stay_can_decide(
+def test_leave_is_rejected_if_the_remaining_controllers_would_lack_a_majority(
     rig: Rig, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     rig.voters = (1,)

@@ -33,7 +33,7 @@ def clock() -> Clock:
     return Clock()
 
 
-def test_the_cause_is_looked_for_while_nothing_is_acknowledged(clock: Clock) -> None:
+def test_the_cluster_is_diagnosed_while_nothing_is_acknowledged(clock: Clock) -> None:
     looks = Looks()
     acknowledgements = AckMonitor(looks, timeout_s=1000, now_s=clock)
     seen = []
@@ -74,7 +74,7 @@ def test_a_throttle_is_named_once_and_extends_the_timeout(clock: Clock, capsys: 
         acknowledgements.check(1, 1, waiting=True)
 
 
-def test_errors_of_the_client_are_looked_into_at_once(clock: Clock) -> None:
+def test_a_client_error_is_diagnosed_at_once(clock: Clock) -> None:
     looks = Looks()
     looks("an error")
     AckMonitor(looks, timeout_s=10, now_s=clock).check(0, 0, waiting=False)

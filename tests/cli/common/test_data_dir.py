@@ -22,7 +22,7 @@ def test_default_follows_xdg(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) ->
     assert default_data_dir() == "/var/lib/moldau"
 
 
-def test_the_option_says_its_default_and_takes_the_variable(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_option_shows_its_default_and_reads_the_variable(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HOME", "/home/somebody")
     monkeypatch.delenv("XDG_DATA_HOME", raising=False)
 

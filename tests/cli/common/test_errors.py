@@ -46,25 +46,25 @@ def test_kafka_error_codes_map_to_exit_codes(code: int, expected: Exit) -> None:
     assert shown.hint is not None or expected is Exit.ERROR
 
 
-def test_tls_that_trusts_nobody_has_a_way_out() -> None:
+def test_a_tls_error_hints_at_the_truststore() -> None:
     shown = describe_error(KafkaException(KafkaError(KafkaError._SSL)))
     assert shown is not None
     assert "ssl.truststore.location" in (shown.hint or "")
 
 
-def test_a_record_too_large_has_a_way_out() -> None:
+def test_a_record_that_is_too_large_hints_at_message_max_bytes() -> None:
     shown = describe_error(KafkaException(KafkaError(KafkaError.MSG_SIZE_TOO_LARGE)))
     assert shown is not None
     assert "message.max.bytes" in (shown.hint or "")
 
 
-def test_a_cluster_without_an_authorizer_has_a_way_out() -> None:
+def test_a_missing_authorizer_hints_at_its_setting() -> None:
     shown = describe_error(Refused(ErrorCode.SECURITY_DISABLED, "No Authorizer is configured."))
     assert shown is not None
     assert "authorizer.class.name" in (shown.hint or "")
 
 
-def test_a_pattern_instead_of_a_topic_has_a_way_out() -> None:
+def test_an_invalid_topic_hints_that_patterns_are_not_supported() -> None:
     shown = describe_error(KafkaException(KafkaError(KafkaError.TOPIC_EXCEPTION)))
     assert shown is not None
     assert "patterns are not supported" in (shown.hint or "")
@@ -94,7 +94,7 @@ def test_client_errors_get_their_exit_codes_and_hints() -> None:
         (Refused(ErrorCode.SASL_AUTHENTICATION_FAILED), Exit.DENIED, "sasl.password"),
     ],
 )
-def test_each_cause_has_its_own_way_out(error: Exception, code: Exit, hint: str) -> None:
+def test_each_cause_has_its_exit_code_and_hint(error: Exception, code: Exit, hint: str) -> None:
     shown = describe_error(error)
     assert shown is not None
     assert shown.code is code

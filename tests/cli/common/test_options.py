@@ -90,7 +90,7 @@ def test_a_timeout_out_of_range_is_rejected(seconds: str) -> None:
 @pytest.mark.parametrize(
     ("code", "shown"), [(KafkaError._TRANSPORT, "the disk is full"), (KafkaError.TOPIC_ALREADY_EXISTS, "as it was")]
 )
-def test_the_cause_is_looked_for_when_an_error_does_not_name_it(
+def test_only_a_vague_error_is_replaced_by_its_diagnosed_cause(
     monkeypatch: pytest.MonkeyPatch, code: int, shown: str
 ) -> None:
     monkeypatch.setattr(connectivity, "find_cause", lambda _connection: LogDirUnwritable("the disk is full"))

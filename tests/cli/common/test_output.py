@@ -95,7 +95,7 @@ def test_of_a_long_path_the_end_is_kept() -> None:
     assert shorten_path("/var/log/syslog", 7) == "…syslog"
 
 
-def test_a_trouble_is_told_once_a_minute(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_repeated_client_error_is_printed_once_a_minute(capsys: pytest.CaptureFixture[str]) -> None:
     now_s = 5.0
     tell = ClientErrorPrinter(lambda: now_s)
     down, unknown = KafkaError(KafkaError._TRANSPORT, "down"), KafkaError(KafkaError._RESOLVE, "who?")
@@ -123,7 +123,7 @@ def test_paged_output_has_the_same_rows_as_unpaged(count: int, capsys: pytest.Ca
     ]
 
 
-def test_pages_hold_no_more_than_one() -> None:
+def test_paged_output_holds_at_most_two_pages_in_memory() -> None:
     alive = 0
 
     class Counted(dict[str, Any]):

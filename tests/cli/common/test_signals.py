@@ -50,7 +50,7 @@ def interrupt() -> None:
 
 
 @pytest.mark.usefixtures("_ctrl_c_raises")
-def test_a_held_interrupt_comes_when_it_is_let_through() -> None:
+def test_a_deferred_interrupt_is_raised_when_it_is_let_through() -> None:
     with deferred_interrupts() as let_through:
         let_through()
         interrupt()
@@ -75,7 +75,7 @@ def test_the_second_interrupt_is_not_held() -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_an_ending_begins_at_the_next_check_and_only_once(number: signal.Signals) -> None:
+def test_a_signal_raises_at_the_next_check_and_only_once(number: signal.Signals) -> None:
     before = signal.getsignal(number)
     with ShutdownGuard(grace_s=60) as ending:
         ending.check()
@@ -92,7 +92,7 @@ def test_a_signal_that_nobody_checked_for_is_not_lost() -> None:
 
 
 @pytest.mark.parametrize("begin", ["signal", "by itself"])
-def test_work_that_does_not_come_to_an_end_is_ended(begin: str, capfd: pytest.CaptureFixture[str]) -> None:
+def test_the_process_exits_when_the_grace_period_is_over(begin: str, capfd: pytest.CaptureFixture[str]) -> None:
     codes: list[int] = []
     ended = threading.Event()
 
@@ -114,7 +114,7 @@ def test_work_that_does_not_come_to_an_end_is_ended(begin: str, capfd: pytest.Ca
     assert capfd.readouterr().err == "something is left over\n"
 
 
-def test_work_that_ends_in_time_is_let_be() -> None:
+def test_work_that_ends_within_the_grace_period_is_not_cut_short() -> None:
     with ShutdownGuard(grace_s=60, end=lambda _: pytest.fail("it had a minute")) as ending:
         ending.begin()
 

@@ -123,6 +123,8 @@ def test_consume_ends_where_offsets_have_no_record(
 
 
 @pytest.mark.parametrize("arguments", [["produce", "-r", "nan"], ["produce", "-s", "9" * 20], ["latency", "-r", "inf"]])
-def test_numbers_beyond_use_are_refused(arguments: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+def test_infinite_nan_and_huge_numbers_are_a_usage_error(
+    arguments: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(["bench", *arguments]) == Exit.USAGE
     assert "Invalid value for" in capsys.readouterr().err

@@ -127,7 +127,7 @@ def test_set_overrides_keys_with_dots_in_names_with_dots():
         parsed(BROKER, ("streams.other.app", "a:b"))
 
 
-def test_the_parts_know_each_other(ports):
+def test_each_part_gets_the_addresses_of_the_others(ports):
     sections = "".join(f'[{name}]\nlistener = "0.0.0.0:0"\n' for name in ("broker", "registry", "connect", "console"))
     platform = wire(parsed(sections + '[streams.errors]\napp = "a:b"\n[services.load]\ncommand = "python a.py"'), ports)
     addresses = platform.addresses()

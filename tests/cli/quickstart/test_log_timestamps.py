@@ -134,5 +134,5 @@ def test_any_bytes_have_a_minute_and_a_severity(line: bytes, arrival_ms: int) ->
     st.sampled_from([b"2026-%s-%s %s:%s:00", b"[%s/Nov/20%s:%s:%s:00 +0000]", b"Nov %s %s:%s:00%s", b"19%s.%s%s%s"]),
     st.lists(st.integers(0, 99).map(lambda n: b"%02d" % n), min_size=4, max_size=4),
 )
-def test_times_that_cannot_be_fall_back_to_the_arrival(shape: bytes, numbers: list[bytes]) -> None:
+def test_an_impossible_timestamp_still_gives_a_minute(shape: bytes, numbers: list[bytes]) -> None:
     assert isinstance(minute_of(shape % tuple(numbers), ARRIVAL), int)

@@ -284,7 +284,9 @@ def test_ctrl_c_while_it_starts_waits_until_it_has_started(
     assert (tmp_path / "data" / pipeline.STATE_NAME).exists()
 
 
-def test_sigterm_ends_it_in_order(brokers: list[FakeBroker], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sigterm_stops_the_broker_and_saves_the_state(
+    brokers: list[FakeBroker], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     log = tmp_path / "a.log"
     log.write_text("one\n")
 

@@ -38,7 +38,7 @@ def test_all_lines_of_a_pipe_are_read(lines: list[bytes]) -> None:
     assert found == lines
 
 
-def test_a_file_is_read_again_from_where_it_stood(tmp_path: Path) -> None:
+def test_prevalidation_restores_the_file_position(tmp_path: Path) -> None:
     file = tmp_path / "lines"
     file.write_bytes(b"title\none\ntwo")
     seen: list[bytes] = []
@@ -48,7 +48,7 @@ def test_a_file_is_read_again_from_where_it_stood(tmp_path: Path) -> None:
         assert seen == all_lines(descriptor) == [b"one", b"two"]
 
 
-def test_a_pipe_is_not_looked_through() -> None:
+def test_a_pipe_is_not_prevalidated() -> None:
     reader, writer = os.pipe()
     os.write(writer, b"one\n")
     os.close(writer)
@@ -57,7 +57,7 @@ def test_a_pipe_is_not_looked_through() -> None:
     os.close(reader)
 
 
-def test_where_every_line_will_do_only_another_encoding_is_looked_through(tmp_path: Path) -> None:
+def test_without_a_line_check_prevalidation_checks_only_the_encoding(tmp_path: Path) -> None:
     file = tmp_path / "lines"
     file.write_bytes(b"\xe9\n")
     with opened(file) as descriptor:

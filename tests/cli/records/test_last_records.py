@@ -50,7 +50,9 @@ def test_the_start_offset_counts_only_records(offsets: str, count: int, start: i
 
 
 @given(st.lists(st.text("r-", max_size=40), min_size=1, max_size=3), st.integers(0, 12), st.integers(1, 8))
-def test_there_are_as_many_as_asked_for(partitions: list[str], count: int, longest: int) -> None:
+def test_the_start_offsets_give_the_requested_number_of_records(
+    partitions: list[str], count: int, longest: int
+) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(last_records, "_LONGEST_STRETCH", longest)
         starts = found(log(*partitions), count)
@@ -83,7 +85,7 @@ def test_a_topic_error_is_raised() -> None:
         found(held, 1)
 
 
-def test_a_cluster_that_says_nothing_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_silent_cluster_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(FakeConsumer, "poll", lambda *_: None)
     consumer = FakeConsumer(log("rrr"), {"enable.partition.eof": True}, lambda: None)
     with pytest.raises(KafkaException, match="_TIMED_OUT"):

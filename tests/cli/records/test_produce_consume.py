@@ -79,7 +79,7 @@ def test_produce_looks_through_a_file_before_it_writes(
     assert held.producers == []
 
 
-def test_produce_sums_up_as_json(
+def test_produce_prints_its_summary_as_json(
     held: FakeConnection, type_in: Callable[[bytes], None], capsys: pytest.CaptureFixture[str]
 ) -> None:
     type_in(b"one\n")

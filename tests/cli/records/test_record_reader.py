@@ -37,7 +37,7 @@ def read(connection: FakeConnection, **given: Any) -> list[bytes | None]:
     return values
 
 
-def test_exit_ends_at_the_ends_it_found() -> None:
+def test_exit_stops_at_the_end_offsets_from_the_start() -> None:
     held = topic(3, 0, 2)
     late = iter(range(1000))
     connection = fake_connection(held, grow=lambda: held.add(0, b"late %d" % next(late)))
@@ -76,7 +76,7 @@ def test_reading_begins_at_the_requested_offset_or_time(start: str, expected: li
     assert read(fake_connection(topic(4, 2)), start=start) == expected
 
 
-def test_a_count_ends_it_and_takes_no_more() -> None:
+def test_reading_stops_at_the_count() -> None:
     assert read(fake_connection(topic(5)), count=3, stop=False) == [b"0-0", b"0-1", b"0-2"]
     assert read(fake_connection(topic(2)), count=9) == [b"0-0", b"0-1"]
 
@@ -121,7 +121,7 @@ def test_records_after_the_end_are_neither_shown_nor_committed() -> None:
 
 
 @pytest.mark.parametrize("stop", [True, False])
-def test_a_group_lives_on_when_its_partitions_move(stop: bool) -> None:
+def test_a_group_reads_each_record_once_across_a_rebalance(stop: bool) -> None:
     """The first record of the batch was taken from a partition that another member had when the batch was complete."""
     connection = fake_connection(topic(4, 3))
 
@@ -134,7 +134,7 @@ def test_a_group_lives_on_when_its_partitions_move(stop: bool) -> None:
     assert sorted(found) == [b"0-0", b"0-1", b"0-2", b"0-3", b"1-0", b"1-1", b"1-2"]  # type: ignore[type-var]
 
 
-def test_partitions_that_went_while_a_batch_was_written_are_their_next_owners() -> None:
+def test_no_offsets_are_stored_for_revoked_partitions() -> None:
     connection = fake_connection(topic(2))
     with CliConsumer(connection, ["topic"], start="start", stop=True, count=None, group="g", partitions=()) as reader:
         assert len(next(reader.batches())) == 2
@@ -159,7 +159,7 @@ def test_a_member_is_refused_without_a_right_to_its_group() -> None:
         read(fake_connection(held), group="g")
 
 
-def test_a_pager_that_did_not_read_for_long_ends_nothing(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_exceeded_poll_interval_is_only_a_warning(capsys: pytest.CaptureFixture[str]) -> None:
     held = topic(1)
     error = KafkaError(KafkaError._MAX_POLL_EXCEEDED, "too long")
     held.partitions[0].append(FakeMessage(None, topic=None, partition=-1, offset=-1, error=error))
@@ -190,7 +190,7 @@ def test_only_a_cause_that_prevents_reading_ends_the_read(
             assert [record.value() for record in next(reader.batches())] == [b"after the error"]
 
 
-def test_an_end_that_never_comes_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_end_offset_that_is_never_reached_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     connection = fake_connection(topic(1))
     object.__setattr__(connection, "timeout_s", 0.0)
     with CliConsumer(connection, ["topic"], start="start", stop=True, count=None, group=None, partitions=()) as reader:
@@ -206,7 +206,7 @@ def test_without_a_group_nothing_is_stored() -> None:
     assert connection.consumers[0].settings["enable.auto.commit"] is False
 
 
-def test_a_group_begins_where_it_is_told_without_a_commit() -> None:
+def test_a_group_without_a_commit_begins_at_the_given_start() -> None:
     connection = fake_connection(topic(1))
     read(connection, group="g", start="end")
     assert connection.consumers[0].settings["auto.offset.reset"] == "latest"
@@ -225,7 +225,7 @@ def test_a_group_rejects_explicit_offsets_and_partitions(given: dict[str, Any]) 
     assert error.value.code is Exit.USAGE
 
 
-def test_a_start_that_cannot_be_is_a_usage_error() -> None:
+def test_an_invalid_start_is_a_usage_error() -> None:
     with pytest.raises(CliError) as error:
         read(fake_connection(topic(1)), start="yesterday")
     assert error.value.code is Exit.USAGE

@@ -75,7 +75,7 @@ def test_lines_and_what_is_written_are_counted_over_batches() -> None:
 @pytest.mark.parametrize(
     ("shape", "line"), [({"form": "ndjson"}, b'{"key": "k", "value": "v"}'), ({"key_separator": ":"}, b"k:v")]
 )
-def test_blank_lines_that_can_be_no_record_are_passed_over(shape: dict[str, str], line: bytes) -> None:
+def test_blank_lines_are_skipped_where_they_cannot_be_a_record(shape: dict[str, str], line: bytes) -> None:
     made = connection()
     writer = CliProducer(made, "topic", ProduceOptions(**shape))  # type: ignore[arg-type]
     writer.write([line, b"", b" \t", line, b""])
@@ -89,7 +89,7 @@ def test_an_auto_created_topic_is_reported(capsys: pytest.CaptureFixture[str]) -
     assert capsys.readouterr().err == "Topic topic did not exist: created it with 2 partitions.\n"
 
 
-def test_a_topic_that_nobody_makes_is_not_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_topic_that_is_not_auto_created_raises_not_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(record_writer, "_CREATION_S", 0.0)
     with pytest.raises(NotFound, match="topic topic does not exist, and the cluster does not auto-create it"):
         CliProducer(connection(absent=1_000_000), "topic", ProduceOptions())

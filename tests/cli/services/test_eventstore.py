@@ -52,7 +52,7 @@ def said(capsys: pytest.CaptureFixture[str], code: int, *arguments: str) -> tupl
     return capsys.readouterr()
 
 
-def test_events_are_written_and_read(broker: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_create_append_and_read_work_on_one_store(broker: str, capsys: pytest.CaptureFixture[str]) -> None:
     _, told = said(capsys, 0, "create", "accounts", "--partitions", "2", "-b", broker)
     assert told == "accounts is ready for events\n"
     _, told = said(capsys, 1, "create", "accounts", "-b", broker)
@@ -77,7 +77,7 @@ def test_events_are_written_and_read(broker: str, capsys: pytest.CaptureFixture[
         assert (len(shown.splitlines()), "raise --limit" in told) == (limit, more)
 
 
-def test_a_view_is_kept(
+def test_project_keeps_a_view_up_to_date_and_reports_deleted_events(
     broker: str, capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "shop_of_this_test.py").write_text(SHOP)

@@ -25,7 +25,7 @@ def connection(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Connection]
         yield Connection.build(f"127.0.0.1:{broker.port}", "")
 
 
-def test_entries_come_and_go(connection: Connection) -> None:
+def test_acls_are_created_filtered_and_deleted(connection: Connection) -> None:
     denied = ENTRY._replace(operation=AclOperation.WRITE, permission=AclPermissionType.DENY)
     acls.create_acls(connection, [ENTRY, denied])
     assert acls.acls(connection) == [ENTRY, denied]
@@ -40,7 +40,7 @@ def test_a_rejected_acl_raises_its_error(connection: Connection) -> None:
     assert refused.value.code is ErrorCode.INVALID_REQUEST
 
 
-def test_rules_beside_the_entries(connection: Connection) -> None:
+def test_authorizer_settings_include_super_users_and_the_default_rule(connection: Connection) -> None:
     told = acls.authorizer_settings(connection)
     assert told == acls.AuthorizerSettings(frozenset({"User:root", "User:ANONYMOUS"}), True)
     authorizer = told.authorizer([ENTRY])

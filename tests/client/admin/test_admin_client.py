@@ -112,7 +112,7 @@ def test_new_topics_are_waited_for(fake: FakeAdmin, cluster: Admin) -> None:
         Admin(Connection.build("x:1", "", "", {}, -1.0)).new_topics(["a"])
 
 
-def test_orders_are_repeated_while_a_coordinator_loads(fake: FakeAdmin, cluster: Admin) -> None:
+def test_requests_are_retried_while_a_coordinator_loads(fake: FakeAdmin, cluster: Admin) -> None:
     fake.give("list_consumer_groups", done(14), done(15), done(SimpleNamespace(errors=[], valid=[])))
     assert cluster.groups() == []
     assert len(fake.asked) == 3
@@ -125,7 +125,7 @@ def test_offsets_are_committed_once_their_coordinator_is_there(fake: FakeAdmin, 
     assert len(fake.asked) == 2
 
 
-def test_orders_are_given_up_in_time(fake: FakeAdmin) -> None:
+def test_retries_end_at_the_timeout(fake: FakeAdmin) -> None:
     fake.give("list_consumer_groups", done(14))
     with pytest.raises(KafkaException):
         Admin(Connection.build("x:1", "", "", {}, -1.0)).groups()
@@ -289,7 +289,9 @@ def test_broker_configs_have_their_sources(fake: FakeAdmin, cluster: Admin) -> N
     assert cluster.broker_configs(7) == [ConfigDescription("a", "1", "STATIC_BROKER_CONFIG")]
 
 
-def test_waiting_ends_once_it_is_in_vain(monkeypatch: pytest.MonkeyPatch, fake: FakeAdmin, cluster: Admin) -> None:
+def test_waiting_ends_when_a_lasting_cause_is_found(
+    monkeypatch: pytest.MonkeyPatch, fake: FakeAdmin, cluster: Admin
+) -> None:
     """An answer that never comes: the client reports an error, and the cluster turns out to be out of reach."""
     monkeypatch.setattr(admin_client, "_CHECK_EVERY_S", 0.0)
     monkeypatch.setattr(connectivity, "find_lasting_cause", lambda _connection: AdvertisedUnreachable("elsewhere"))
@@ -299,7 +301,7 @@ def test_waiting_ends_once_it_is_in_vain(monkeypatch: pytest.MonkeyPatch, fake: 
         cluster.delete_topic("a")
 
 
-def test_a_coordinator_that_cannot_come_is_not_waited_for(
+def test_a_lasting_cause_ends_the_wait_for_a_coordinator(
     monkeypatch: pytest.MonkeyPatch, fake: FakeAdmin, cluster: Admin
 ) -> None:
     monkeypatch.setattr(connectivity, "USUAL_WAIT_S", -1.0)

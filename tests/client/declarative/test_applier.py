@@ -43,7 +43,7 @@ class Connect:
         del self.held[name]
 
 
-def test_a_cluster_becomes_what_is_wanted_and_goes_back(connection: Connection, tmp_path: Path) -> None:
+def test_apply_reaches_the_declared_state_and_prune_undoes_it(connection: Connection, tmp_path: Path) -> None:
     cluster, connect = Admin(connection), Connect()
     worker: Any = connect
     ledger = Ledger(connection, cluster, "applying")

@@ -22,7 +22,7 @@ def test_the_current_state_has_topics_with_only_their_own_settings(connection: C
     assert current_state(connection, cluster, ["quota"], None) == ({}, {})
 
 
-def test_an_internal_topic_is_there_for_who_names_it(connection: Connection) -> None:
+def test_an_internal_topic_is_listed_only_if_it_is_named(connection: Connection) -> None:
     cluster = Admin(connection)
     cluster.create_topic("__named", 2, 1, {})
     assert ItemKey("topic", "__named") not in current_state(connection, cluster, ["topic"], None)[0]
@@ -31,7 +31,7 @@ def test_an_internal_topic_is_there_for_who_names_it(connection: Connection) -> 
     ] == TopicSize(2, 1)
 
 
-def test_internal_topics_are_nobodys() -> None:
+def test_internal_topics_are_recognized_by_flag_or_name() -> None:
     for name, internal in (("__x", False), ("a", True), ("_moldau-applied", False)):
         assert is_internal(TopicDescription(name, "", internal, ()))
     assert not is_internal(TopicDescription("a", "", False, ()))

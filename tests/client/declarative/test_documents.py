@@ -16,7 +16,7 @@ def read(name: str, content: str | bytes) -> list[dict[str, Any]]:
     return list(documents(name, content.encode() if isinstance(content, str) else content))
 
 
-def test_texts_of_yaml_stay_what_was_written() -> None:
+def test_yaml_scalars_are_read_as_text() -> None:
     (found,) = read("a.yaml", "{a: 012, b: yes, c: 12:30, d: 1_000, e: ~, f: 2026-12-21, g: 'x', h: 1e3}")
     assert list(found.values()) == ["012", "yes", "12:30", "1_000", None, "2026-12-21", "x", "1e3"]
 
@@ -73,7 +73,7 @@ def test_without_pyyaml_it_says_what_to_install(monkeypatch: pytest.MonkeyPatch)
     assert read("a.toml", "a = 1") == [{"a": 1}]
 
 
-def test_tables_refuse_what_nobody_knows() -> None:
+def test_tables_reject_unknown_keys_and_wrong_types() -> None:
     table = DocumentTable({"a": 1, "b": {"c": "x"}, "n": "3", "rest": 1}, "file")
     assert (table.text("a"), table.text("none", "-"), table.positive_int("n"), table.positive_int("none")) == (
         "1",

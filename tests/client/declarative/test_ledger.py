@@ -16,7 +16,7 @@ def made(connection: Connection, name: str) -> dict[ItemKey, str]:
     return ledger.made
 
 
-def test_each_set_finds_its_own(connection: Connection) -> None:
+def test_each_set_loads_only_its_own_entries(connection: Connection) -> None:
     assert made(connection, "mine") == {}
     cluster = Admin(connection)
     Ledger(connection, cluster, "mine").record({})
@@ -27,7 +27,7 @@ def test_each_set_finds_its_own(connection: Connection) -> None:
     assert (made(connection, "mine"), made(connection, "theirs")) == ({BOB: ""}, {ORDERS: "other"})
 
 
-def test_strange_records_are_passed_over(connection: Connection) -> None:
+def test_malformed_records_are_skipped(connection: Connection) -> None:
     ledger = Ledger(connection, Admin(connection), "mine")
     for key, value in ((None, b"x"), (b"x", b"{}"), (b'["mine","topic"]', b"{}"), (b'["mine","a","b","c"]', b"x")):
         ledger._take(key, value)

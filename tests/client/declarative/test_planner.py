@@ -64,7 +64,7 @@ def test_another_replication_factor_holds_back_only_the_setting_that_needs_it() 
     assert minimum in [change.key for change in plan(wanted, {ORDERS: TopicSize(3, 2)}, []).changes]
 
 
-def test_only_what_was_made_before_goes() -> None:
+def test_only_items_that_apply_created_are_pruned() -> None:
     current: dict[ItemKey, ItemValue] = {ORDERS: TopicSize(3, 1), RETENTION: "1000", ALICE: PasswordSource()}
     assert said({}, current) == []
     assert said({}, current, [ORDERS, RETENTION, ItemKey("topic", "gone")]) == ["- topic orders"]

@@ -50,7 +50,7 @@ def test_kafka_user_resources_become_users_acls_and_quotas() -> None:
     assert "moldau cert issue eve" in found.notes[0]
 
 
-def test_only_what_strimzi_itself_would_touch() -> None:
+def test_paused_unmanaged_and_internal_topics_are_skipped() -> None:
     """As `kubectl get kafkatopics -o yaml` has them on an older cluster."""
     offsets = resource("KafkaTopic", "{topicName: __consumer_offsets, config: {a: b}}", "consumer-offsets---84e7")
     paused = "paused, annotations: {strimzi.io/pause-reconciliation: 'true'}"

@@ -24,7 +24,7 @@ def server() -> ScramSaslServer:
     )
 
 
-def test_both_sides_prove_themselves() -> None:
+def test_a_scram_exchange_authenticates_both_sides() -> None:
     here, there = sasl_dialogue(LOGIN, "mine"), server()
     final = here.send(there.step(next(here)))
     with pytest.raises(StopIteration):
@@ -74,7 +74,7 @@ def test_certificates_and_host_names_are_verified_unless_turned_off() -> None:
         tls_context({"ssl.keystore.location": "k.p12"})
 
 
-def test_an_access_token_is_said_once() -> None:
+def test_oauthbearer_sends_the_token_in_one_message() -> None:
     said = sasl_dialogue({"sasl.mechanism": "OAUTHBEARER", "sasl.password": "t.o.k"}, "unused")
     assert next(said) == b"n,,\x01auth=Bearer t.o.k\x01\x01"
     with pytest.raises(StopIteration):

@@ -71,7 +71,7 @@ def test_a_login_fails_on_a_listener_without_sasl(address: tuple[str, int]) -> N
         try_login(address, 30.0, login("PLAIN"))
 
 
-def test_only_what_is_certain_is_said_of_a_login(address: tuple[str, int], tmp_path: Path) -> None:
+def test_try_login_raises_only_for_a_certain_failure(address: tuple[str, int], tmp_path: Path) -> None:
     with pytest.raises(TlsFailed, match="does not speak TLS"):
         try_login(address, 30.0, {"security.protocol": "ssl"})
     # librdkafka may have more to say of these, or get in.

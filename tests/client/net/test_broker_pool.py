@@ -55,7 +55,7 @@ def test_every_server_has_its_share_of_the_time(monkeypatch: pytest.MonkeyPatch)
     assert waits == [2.0] * 4
 
 
-def test_a_server_that_takes_connections_and_says_nothing_is_passed_over(connection: Connection) -> None:
+def test_a_silent_server_is_skipped(connection: Connection) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         here = f"127.0.0.1:{silent.getsockname()[1]}"
         working = connection.bootstrap.rpartition(",")[2]

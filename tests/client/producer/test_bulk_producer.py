@@ -103,7 +103,7 @@ def test_uncommitted_records_are_aborted(shared_connection: Connection, topic: s
 
 
 @pytest.mark.parametrize("connected", [True, False])
-def test_nothing_is_under_way_when_it_aborts(
+def test_no_request_is_in_flight_when_a_transaction_aborts(
     shared_connection: Connection, topic: str, monkeypatch: pytest.MonkeyPatch, connected: bool
 ) -> None:
     """What came after the marker would be in a transaction that nobody ends, or that the next commit makes count."""
@@ -135,7 +135,7 @@ def test_names_of_codecs_may_be_in_capitals(shared_connection: Connection, topic
     assert read(shared_connection, topic)[partition_of(b"k", 3)] == [(b"k", b"v")]
 
 
-def test_after_a_rest_it_finds_new_partitions(
+def test_new_partitions_are_used_after_an_idle_period(
     shared_connection: Connection, topic: str, producer: BulkProducer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     producer.append(topic, b"k", [b"first"])

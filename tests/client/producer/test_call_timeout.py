@@ -10,7 +10,7 @@ from moldau.client.errors import ResponseTimeout
 from moldau.client.producer.call_timeout import call_within
 
 
-def test_a_call_that_ends_in_time_passes_through() -> None:
+def test_a_call_within_the_timeout_completes() -> None:
     done: list[int] = []
     call_within(60.0, "append", lambda: done.append(1))
     assert done == [1]
@@ -21,7 +21,7 @@ def test_an_exception_of_the_call_reaches_its_caller() -> None:
         call_within(60.0, "divide", lambda: 1 // 0)
 
 
-def test_a_call_without_end_is_left_behind() -> None:
+def test_a_call_that_times_out_is_left_on_a_daemon_thread() -> None:
     answer = threading.Event()
     with pytest.raises(ResponseTimeout, match=r"^commit offsets: no response within 0\.01 s$"):
         call_within(0.01, "commit offsets", answer.wait)

@@ -59,7 +59,7 @@ def test_some_topics_stay_on_some_brokers() -> None:
         plan({("ours", 0): [1]}, {2: ""}, confined={"ours": [1]})
 
 
-def test_partitions_that_stay_count() -> None:
+def test_the_plan_counts_partitions_that_do_not_move() -> None:
     assert plan({("t", 0): [1]}, {1: "", 2: ""}, besides=[[1], [1]]) == [PartitionMove("t", 0, (1,), (2,))]
 
 
@@ -67,7 +67,7 @@ def test_partitions_that_stay_count() -> None:
     st.lists(st.lists(st.integers(1, 6), min_size=1, max_size=3, unique=True), min_size=1, max_size=30),
     st.sampled_from([None, 1, 2, 3]),
 )
-def test_every_plan_is_sound(assignments: list[list[int]], factor: int | None) -> None:
+def test_every_plan_is_valid_balanced_and_stable(assignments: list[list[int]], factor: int | None) -> None:
     partitions = {("t", index): replicas for index, replicas in enumerate(assignments)}
     new = after(partitions, plan(partitions, RACKS, factor=factor))
     for key, replicas in new.items():

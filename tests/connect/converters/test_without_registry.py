@@ -151,14 +151,14 @@ def test_the_string_converter_uses_its_encoding() -> None:
         ("StringConverter", {"converter.encoding": "latin-1"}),
     ],
 )
-def test_many_values_become_what_each_becomes(name: str, settings: dict[str, str], values: Sequence[Any]) -> None:
+def test_encode_all_equals_encode_of_each_value(name: str, settings: dict[str, str], values: Sequence[Any]) -> None:
     converter = create_converter(name, settings)
     assert list(converter.encode_all(values)) == [converter.encode(value, None) for value in values]
 
 
 @pytest.mark.parametrize("contents", [[b'{"a":1}', None, b"7"], [b'"x"', b"[]"], [None, None], []])
 @pytest.mark.parametrize("name", ["JsonConverter", "StringConverter", "ByteArrayConverter"])
-def test_many_contents_are_read_as_each_is(name: str, contents: list[bytes | None]) -> None:
+def test_decode_all_equals_decode_of_each_value(name: str, contents: list[bytes | None]) -> None:
     converter = create_converter(name, {"schemas.enable": "false"} if name == "JsonConverter" else {})
     values, schemas = converter.decode_all(contents)
     found = list(zip(values, islice(schemas, len(contents)), strict=True))
@@ -211,7 +211,7 @@ def test_values_with_different_fields_are_not_decoded_as_rows(contents: list[byt
     assert converter.decode_rows([b'{"a":1}']) == (("a",), [(1,)])
 
 
-def test_rows_of_ever_new_fields_are_not_learned_for_ever() -> None:
+def test_the_number_of_learned_row_shapes_is_bounded() -> None:
     converter = JsonConverter({"schemas.enable": "false"})
     learned = [converter.decode_rows([b'{"%d":1}' % number]) is not None for number in range(120)]
     assert learned == [True] * 100 + [False] * 20

@@ -444,7 +444,7 @@ def test_the_rest_of_a_rotated_file_comes_before_the_new_one(folder: bool) -> No
     assert drained(follower_of(files, named, folders, topic.positions()), 2) == [*lines, b"new"]
 
 
-def test_a_file_that_waits_for_its_older_one_is_not_taken_for_a_still_one() -> None:
+def test_a_file_that_waits_for_its_predecessor_is_not_treated_as_idle() -> None:
     files = MemoryFiles()
     lines = [b"%07d" % number for number in range(300_000)]
     files.append(files.create(f"{LOG}.1"), b"\n".join(lines) + b"\n")
@@ -465,7 +465,7 @@ def test_equal_files_with_different_names_are_both_read() -> None:
     assert drained(follower_of(files, [], ["/log"], topic.positions())) == []
 
 
-def test_compressed_and_binary_files_are_left_out_with_a_word() -> None:
+def test_compressed_and_binary_files_are_skipped_with_a_reason() -> None:
     files = MemoryFiles()
     files.append(files.create("/log/a.gz"), b"whatever")
     files.append(files.create("/log/b"), b"\x1f\x8b\x08rest")

@@ -157,9 +157,7 @@ class SlowFiles:
         self.waited_s += seconds
 
 
-def test_a_look_at_many_files_takes_a_small_part_of_the_time_while_lines_come(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_scanning_many_files_takes_a_small_share_of_the_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for number in range(50):
         (tmp_path / f"{number}.log").write_text("first\n")
     clock = SlowFiles(monkeypatch)

@@ -59,7 +59,7 @@ def test_a_withdrawn_entry_is_not_taken_again() -> None:
     assert queue.size == 0
 
 
-def test_it_wants_a_commit_only_for_a_waiting_sender_or_for_room() -> None:
+def test_the_queue_asks_for_a_commit_only_for_a_waiting_sender_or_for_room() -> None:
     for items, on_commit, expected in (([b"a"], None, False), ([b"a"], list, True), ([b"a" * 600_000], None, True)):
         queue = ReceiveQueue(1 << 20)
         queue.put(items, "x", on_commit)  # type: ignore[arg-type]

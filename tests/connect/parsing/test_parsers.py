@@ -60,13 +60,13 @@ def test_structured_lines_keep_their_own_field_names(name: str, line: str, value
 @pytest.mark.parametrize(
     "line", [r'{"level":"info","msg":"Gr\xf6\xdfe \\x41\n"}', r'level=info msg="Gr\xf6\xdfe \\x41\n"']
 )
-def test_bytes_that_are_shown_leave_the_line_what_it_is(line: str) -> None:
+def test_a_line_with_escaped_bytes_is_still_parsed(line: str) -> None:
     """They come from files in another encoding, and from nginx."""
     found = parsed("auto", line)
     assert (found["severity"], found["message"]) == ("info", "Gr\\xf6\\xdfe \\x41\n")
 
 
-def test_a_message_is_the_line_where_none_is_named() -> None:
+def test_the_message_defaults_to_the_whole_line() -> None:
     line = '{"time":1795531741,"user":1}'
     assert parsed("json", line) == COMMON | {"severity": "plain", "message": line, "user": 1}
 

@@ -53,7 +53,7 @@ def test_a_module_that_cannot_be_imported_is_the_users(
         find("broken_connector:Lines")
 
 
-def test_every_connector_of_ours_can_be_had() -> None:
+def test_every_built_in_connector_can_be_loaded() -> None:
     for plugin in BUILT_IN:
         find(plugin.name)
 

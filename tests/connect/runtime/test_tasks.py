@@ -108,7 +108,7 @@ def test_an_idle_task_recovers_by_running_long_enough() -> None:
     assert streak.backoff.tries == 0
 
 
-def test_once_it_ends_where_waiting_mends_nothing() -> None:
+def test_with_once_a_permanent_failure_ends_the_task() -> None:
     lives = []
 
     def run(task: WorkerTask) -> None:

@@ -112,7 +112,7 @@ CASES = [
 
 
 @pytest.mark.parametrize(("layout", "seed"), CASES)
-def test_a_crash_at_each_request_and_another_in_the_recovery(layout: str, seed: int) -> None:
+def test_output_is_complete_after_a_crash_at_each_request_and_in_the_recovery(layout: str, seed: int) -> None:
     def trial(step: int, reached: list[int]) -> None:
         store, random = MemoryStore(), Random(seed * 1000 + step)
         with suppress(Crash):

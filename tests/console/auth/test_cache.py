@@ -66,7 +66,7 @@ def test_the_last_good_value_stays_with_its_problem() -> None:
     assert cache.get("a", fail) == (7, 100.0, "the cluster is away")
 
 
-def test_nobody_waits_twice_for_a_cluster_that_hangs() -> None:
+def test_a_load_that_hangs_does_not_block_the_next_callers() -> None:
     clock, later = Clock(), Later()
     cache = RefreshingCache(later, fresh_s=4, stale_s=12, now=clock)
 

@@ -11,7 +11,7 @@ from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import refusing_port
 
 
-def test_credentials_of_a_profile_are_nobodys() -> None:
+def test_the_credentials_of_a_profile_are_not_used_for_users() -> None:
     settings = {"security.protocol": "SASL_SSL", "sasl.username": "u", "sasl.password": "p", "ssl.ca.location": "/ca"}
     target = ConsoleCluster("x", Connection.build("host:1", "", "", settings))
     assert not any(key.startswith("sasl") for key in target.connection.settings)

@@ -97,7 +97,7 @@ def test_connections_are_used_again(broker: InProcessBroker) -> None:
 
 
 @pytest.mark.parametrize("trusted_by", ["ssl.ca.location", "SSL_CERT_FILE"])
-def test_topics_are_changed_with_whatever_lets_the_console_in(
+def test_the_admin_client_trusts_the_same_ca_as_the_login(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, trusted_by: str
 ) -> None:
     keys, trusted, certificate = tmp_path / "keys.pem", tmp_path / "ca.pem", issued("broker", "127.0.0.1")

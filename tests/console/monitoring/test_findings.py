@@ -88,7 +88,7 @@ def group(members: int = 1, age_s: float = 600, **more: Any) -> GroupLag:
     return GroupLag(of, (PartitionLag("orders", 0, 100, 1100, int((NOW_S - age_s) * 1000), **more),))
 
 
-def test_groups_are_judged_by_where_they_go() -> None:
+def test_group_findings_depend_on_the_trend_of_the_lag() -> None:
     growing, falling, steady = (series(2, "g", 1000, change, 600.0) for change in (10, -3, 0))
     assert found(groups=(group(),), lags=growing)[0][1] == "Group g falls further behind: up to 1000 records, 10 min"
     assert found(groups=(group(),), lags=falling) == []

@@ -10,7 +10,7 @@ from moldau.console.page import ConsolePage
 from moldau.console.site import ConsoleOptions, Site
 
 
-def test_every_login_in_use_is_looked_at() -> None:
+def test_the_poller_polls_every_login_in_use_despite_errors() -> None:
     seen: list[str] = []
 
     def fail(login: ClusterLogin) -> None:

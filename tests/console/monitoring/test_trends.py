@@ -35,7 +35,7 @@ def test_the_direction_of_a_trend_follows_its_slope(per_second: float, direction
     assert series.change() == pytest.approx(per_second, rel=0.01)
 
 
-def test_one_late_commit_does_not_turn_it_around() -> None:
+def test_one_late_commit_does_not_reverse_the_trend() -> None:
     series = TimeSeries(1)
     for step in range(30):
         series.add(step * 10.0, 1000.0 + 100 * step - (400 if step == 29 else 0))

@@ -14,7 +14,7 @@ def test_problems_come_first_with_their_next_step(full: Full) -> None:
     assert "<img src=x" not in page.source
 
 
-def test_the_chart_has_the_looks_of_the_day(full: Full) -> None:
+def test_the_chart_has_a_value_for_each_sample_time(full: Full) -> None:
     full.web.get("/overview")
     chart = full.web.client.get("/c/here/overview/chart").json()
     assert len(chart["times"]) == len(chart["values"][0]) >= 1

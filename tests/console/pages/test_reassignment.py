@@ -9,7 +9,7 @@ from moldau.console.pages import reassignment
 from tests.console.pages.conftest import Full
 
 
-def test_one_broker_has_nothing_to_give_away(full: Full) -> None:
+def test_a_single_broker_gets_no_reassignment_plan(full: Full) -> None:
     assert "No reassignment is in progress." in full.web.get("/brokers/moves").text
     assert "the partitions are balanced" in full.web.get("/brokers/moves?plan=1").text
     assert "only these can host it" in full.web.get("/brokers/moves?plan=1&topic=orders&factor=2").text
@@ -17,7 +17,7 @@ def test_one_broker_has_nothing_to_give_away(full: Full) -> None:
     assert "Topic x does not exist" in full.web.get("/brokers/moves?plan=1&topic=x").text
 
 
-def test_a_plan_begins_with_where_partitions_are_going(full: Full, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_plan_starts_from_the_targets_of_running_reassignments(full: Full, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patch:
         patch.setattr(
             reassignment, "list_reassignments", lambda _: [PartitionReassignment("orders", 0, (7, 8, 1), (7, 8), (1,))]

@@ -67,7 +67,7 @@ def test_keys_and_headers_are_masked() -> None:
     assert not shown(None, EMAIL).masked  # there was nothing
 
 
-def test_objects_give_the_same_bytes_again() -> None:
+def test_bytes_that_are_not_text_are_exported_as_base64() -> None:
     record = shown(b"\xff", key=b'{"a":1}', headers=(("h", b"\xfe"),))
     text = msgspec.json.decode(msgspec.json.encode(as_object(record)))
     assert (text["key"], text["value_base64"], text["headers"]) == (

@@ -7,7 +7,7 @@ import math
 from moldau.console.rendering.sparkline import HEIGHT, POINTS, WIDTH, polyline
 
 
-def test_the_line_reaches_from_nothing_to_the_peak() -> None:
+def test_the_line_is_scaled_from_zero_to_the_peak() -> None:
     assert polyline([(0, 0.0), (50, 10.0), (100, 5.0)], 0, 100) == f"0.0,{HEIGHT - 1:.1f} 48.0,1.0 {WIDTH:.1f},11.0"
 
 

@@ -46,7 +46,7 @@ def test_appends_grow_the_file_and_are_read_at_positions(disk: Disk) -> None:
     files.close(again)
 
 
-def test_a_gather_has_a_bound(disk: Disk) -> None:
+def test_writev_rejects_more_than_iov_max_buffers(disk: Disk) -> None:
     files, root = disk
     handle = files.open_append(f"{root}/log")
     assert files.writev(handle, [b"x"] * IOV_MAX) == IOV_MAX

@@ -28,7 +28,7 @@ def test_a_random_uuid_is_version_four_and_never_looks_like_a_flag(seed: bytes) 
 
 
 @pytest.mark.parametrize("text", ["", "abc", "A" * 21, "A" * 23, "*" * 22, "ä" * 22])
-def test_anything_else_is_not_a_uuid(text: str) -> None:
+def test_malformed_text_is_rejected_as_a_uuid(text: str) -> None:
     with pytest.raises(ValueError, match="not a uuid"):
         uuid_from_text(text)
 

@@ -7,7 +7,7 @@ import pytest
 from moldau.core.base.pending import Pending
 
 
-def test_the_listener_hears_the_answer_in_the_call_that_gives_it() -> None:
+def test_complete_calls_the_listener_at_once_and_only_once() -> None:
     heard: list[int] = []
     pending: Pending[int] = Pending()
     pending.then(heard.append)
@@ -26,7 +26,7 @@ def test_a_late_listener_hears_at_once() -> None:
     assert heard == [7]
 
 
-def test_abandoned_is_told_once_and_nothing_is_heard_after() -> None:
+def test_abandon_calls_back_once_and_silences_the_listener() -> None:
     told: list[str] = []
     heard: list[int] = []
     pending: Pending[int] = Pending(lambda: told.append("gone"))

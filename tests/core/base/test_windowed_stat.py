@@ -14,7 +14,7 @@ def test_an_empty_window_has_no_average_and_no_rate() -> None:
     assert recent.average(START) == recent.per_second(START) == 0
 
 
-def test_this_window_and_the_one_before_count() -> None:
+def test_the_average_covers_the_current_and_the_previous_window() -> None:
     recent = WindowedStat()
     recent.add(10, START)
     recent.add(20, START + WINDOW_MS - 1)

@@ -28,7 +28,7 @@ def test_abandoning_a_derived_result_abandons_its_sources() -> None:
     assert told == ["a", "b"]
 
 
-def test_gathering_waits_for_the_last_and_keeps_the_order() -> None:
+def test_gather_waits_for_all_results_and_keeps_their_order() -> None:
     first: Pending[int] = Pending()
     last: Pending[int] = Pending()
     result = gather_pending([first, 2, last])
@@ -41,7 +41,7 @@ def test_gathering_waits_for_the_last_and_keeps_the_order() -> None:
     assert gather_pending([]) == []
 
 
-def test_an_answer_that_waits_weighs_by_its_entries() -> None:
+def test_the_weight_of_a_pending_response_grows_with_its_entries() -> None:
     assert with_weight(3, 100) == 3
     answer: Pending[int] = Pending()
     assert with_weight(answer, 100) is answer

@@ -116,7 +116,7 @@ class Bench:
         self.runtime.tick(self.clock.monotonic_ms())
 
 
-def test_a_partition_nobody_leads_is_elsewhere() -> None:
+def test_a_partition_that_is_not_led_responds_not_coordinator() -> None:
     bench = Bench()
     assert bench.runtime.run(0, lambda shard, _now: CoordinatorResult()) is NOT_HERE
     bench.lead()
@@ -247,7 +247,7 @@ def test_a_rejected_append_reloads_the_shard(code: ErrorCode) -> None:
     assert bench.read().value == 1
 
 
-def test_a_shard_that_only_records_change_outlives_a_refusal() -> None:
+def test_a_rejected_append_does_not_reload_a_shard_that_only_records_change() -> None:
     """Else each commit of an offset would throw all groups away while too few replicas are in sync."""
     bench = Bench()
     bench.lead()
@@ -314,7 +314,7 @@ def test_a_log_that_goes_on_failing_is_not_read_at_every_tick() -> None:
     assert bench.add(1).value == 1
 
 
-def test_waits_of_a_log_that_forgot_to_tell_are_refused() -> None:
+def test_waiters_that_the_log_never_notifies_fail_after_a_loss() -> None:
     bench = Bench(commits_by_itself=False)
     bench.lead()
     lost, told = bench.add(1), bench.add(2)
@@ -329,7 +329,7 @@ def test_waits_of_a_log_that_forgot_to_tell_are_refused() -> None:
     assert (again.value, lost.value) == (9, NOT_HERE)
 
 
-def test_reads_are_answered_by_what_is_committed_while_nothing_more_is() -> None:
+def test_reads_get_the_committed_state_while_the_log_is_stalled() -> None:
     bench = Bench(commits_by_itself=False)
     bench.lead()
     bench.add(5)
@@ -353,7 +353,7 @@ def test_reads_are_answered_by_what_is_committed_while_nothing_more_is() -> None
     assert bench.read().value == 15
 
 
-def test_a_read_does_not_wait_for_the_next_tick_but_has_one_of_its_own() -> None:
+def test_a_waiting_read_sets_its_own_deadline() -> None:
     bench = Bench(commits_by_itself=False)
     bench.lead()
     bench.add(1)
@@ -454,7 +454,7 @@ def test_a_shard_timer_fires_at_its_deadline() -> None:
     assert bench.runtime.next_deadline_ms() is None
 
 
-def test_a_partition_that_was_lost_and_led_again_is_another() -> None:
+def test_a_partition_that_is_led_again_starts_with_a_new_shard() -> None:
     bench = Bench(commits_by_itself=False)
     bench.lead()
     waiting = bench.add(1)
@@ -466,7 +466,7 @@ def test_a_partition_that_was_lost_and_led_again_is_another() -> None:
     assert bench.add(5).value == 5
 
 
-def test_a_ready_made_batch_is_replayed_as_at_a_loading() -> None:
+def test_a_prebuilt_batch_is_replayed_as_on_load() -> None:
     log = MemoryShardLog()
     runtime = CoordinatorRuntime("counter", Counter, ManualClock(), lambda call: call(), TIMEOUT_MS)
     runtime.lead(0, log)
@@ -483,7 +483,7 @@ def test_a_ready_made_batch_is_replayed_as_at_a_loading() -> None:
     assert runtime.look(7) is None
 
 
-def test_a_consequence_waits_for_the_commit_however_long_it_takes_and_is_dropped_with_what_is_lost() -> None:
+def test_a_follow_up_action_runs_after_the_commit_and_is_dropped_on_a_loss() -> None:
     bench = Bench(commits_by_itself=False)
     bench.lead()
     happened: list[int] = []

@@ -28,7 +28,7 @@ def test_the_memory_log_appends_and_replays_batches() -> None:
     assert list(log.batches()) == [BATCH, BATCH]
 
 
-def test_waits_hear_once_of_a_commit_or_a_loss() -> None:
+def test_a_waiter_is_notified_once_of_a_commit_or_a_loss() -> None:
     log = MemoryShardLog(commits_by_itself=False)
     heard: list[tuple[int, ErrorCode]] = []
     for end_offset in (2, 4):
@@ -43,7 +43,7 @@ def test_waits_hear_once_of_a_commit_or_a_loss() -> None:
     assert heard[-1] == (2, ErrorCode.NONE)
 
 
-def test_a_log_can_refuse() -> None:
+def test_the_memory_log_can_reject_an_append() -> None:
     log = MemoryShardLog()
     log.refuses = ErrorCode.KAFKA_STORAGE_ERROR
     with pytest.raises(KafkaError):

@@ -178,7 +178,7 @@ def test_files_that_cannot_be_cut_take_the_directory_offline() -> None:
     assert rig.directory.offline
 
 
-def test_little_is_cut_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_small_truncation_completes_synchronously(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.undo()
     rig = filled()
     rig.log().truncate_async(END)

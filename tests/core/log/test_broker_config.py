@@ -10,7 +10,7 @@ from moldau.core.log.broker_config import TOPIC_CONFIG_SYNONYMS, CleanerConfig, 
 from moldau.core.log.config import LogConfig
 
 
-def test_brokers_name_the_defaults_of_topics() -> None:
+def test_broker_settings_map_to_topic_defaults() -> None:
     unnamed = {"remote.storage.enable", "remote.log.copy.disable", "remote.log.delete.on.disable"}
     unnamed |= {
         "internal.segment.bytes",

@@ -52,7 +52,7 @@ def test_every_call_that_takes_a_path_is_known_here() -> None:
 
 
 @pytest.mark.parametrize("name", BY_PATH)
-def test_a_path_is_reached_until_the_fence(name: str) -> None:
+def test_calls_by_path_fail_after_the_fence(name: str) -> None:
     files, fenced = prepared()
     getattr(fenced, name)(*BY_PATH[name])
     files, fenced = prepared()

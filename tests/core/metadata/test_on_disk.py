@@ -72,7 +72,7 @@ def test_snapshots_keep_the_log_short(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("seed", [None, *range(12)])
-def test_what_was_answered_survives_a_power_loss(seed: int | None) -> None:
+def test_acknowledged_changes_survive_a_power_loss(seed: int | None) -> None:
     """Unsynced bytes are lost, or torn by the seed; a snapshot may be under way."""
     files = MemoryFiles()
     config = QuorumConfig(snapshot_bytes=400)

@@ -35,7 +35,7 @@ def _quiet() -> Iterator[None]:
 
 
 @pytest.mark.parametrize("first", SEEDS.pieces())
-def test_nothing_that_must_hold_is_broken(first: int, result: Result) -> None:
+def test_the_quorum_keeps_its_guarantees_on_random_schedules(first: int, result: Result) -> None:
     SEEDS.run(first, run, result)
 
 

@@ -35,7 +35,7 @@ def test_nothing_is_kept_of_partitions_that_are_forgotten() -> None:
     assert not stored._keys
 
 
-def test_a_key_that_is_there_is_written_again_as_it_is() -> None:
+def test_an_existing_key_keeps_its_bytes_when_it_is_rewritten() -> None:
     stored = SourceOffsetStore("a")
     key = b'["a", {"table": "t", "protocol": "1"}]'
     stored.take(key, b'{"incrementing":7}')
@@ -81,7 +81,7 @@ def test_positions_are_read_from_all_partitions(rig: ConnectRig) -> None:
     assert {part["file"]: at["position"] for part, at in found.positions} == {0: 0, 1: 1, 2: 2}
 
 
-def test_a_position_that_went_on_in_another_partition_is_the_one_that_counts(rig: ConnectRig) -> None:
+def test_the_newest_offset_wins_across_partitions(rig: ConnectRig) -> None:
     """As after the topic got more partitions."""
     ensure_offsets_topic(Admin(rig.connection), "offsets", 3, -1)
     written = SourceOffsetStore("a")

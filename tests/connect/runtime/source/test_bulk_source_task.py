@@ -43,7 +43,7 @@ def test_lines_come_in_bulk_and_go_on_after_a_restart(rig: ConnectRig, lives: li
     assert lives == ["BulkSourceTask"] * 3
 
 
-def test_after_any_trouble_it_goes_on_one_by_one_and_then_in_bulk(
+def test_after_an_error_the_task_falls_back_to_single_records_and_returns_to_bulk(
     rig: ConnectRig, lives: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(bulk_source_task, "_LONGEST_S", 0.3)
@@ -72,7 +72,9 @@ def test_after_any_trouble_it_goes_on_one_by_one_and_then_in_bulk(
     assert "SourceTask" in lives
 
 
-def test_however_short_a_life_one_by_one_is_it_gets_on(rig: ConnectRig, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_fallback_makes_progress_however_short_its_period_is(
+    rig: ConnectRig, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A start may take longer than such a life is to last."""
 
     def refuses(*_given: Any) -> None:
@@ -88,7 +90,9 @@ def test_however_short_a_life_one_by_one_is_it_gets_on(rig: ConnectRig, monkeypa
     assert rig.values() == rig.expected()
 
 
-def test_nothing_begins_anew_after_a_stop(rig: ConnectRig, lives: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_stopping_task_does_not_start_the_fallback(
+    rig: ConnectRig, lives: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Where no broker answers, that would take long."""
     begun = threading.Event()
 
@@ -111,7 +115,7 @@ def test_nothing_begins_anew_after_a_stop(rig: ConnectRig, lives: list[str], mon
 
 
 @pytest.mark.parametrize("step", ["open", "append"])
-def test_a_life_that_stores_nothing_does_not_go_well(
+def test_the_fallback_period_doubles_while_bulk_runs_store_nothing(
     rig: ConnectRig, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
     """However long it lasts: the start may be slow, or the source idle until what is refused comes."""

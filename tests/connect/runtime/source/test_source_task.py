@@ -94,7 +94,7 @@ def test_records_wait_for_room_in_the_producer_and_stay_in_order(rig: ConnectRig
     assert rig.values() == rig.expected()
 
 
-def test_a_line_that_is_too_large_is_passed_over_alone(rig: ConnectRig) -> None:
+def test_only_the_line_that_is_too_large_is_skipped(rig: ConnectRig) -> None:
     with rig.input.open("w") as file:
         file.write(f"first\n{'x' * 2000}\nlast\n")
     small = {"errors.tolerance": "all", "producer.override.message.max.bytes": "1500"}
@@ -105,7 +105,7 @@ def test_a_line_that_is_too_large_is_passed_over_alone(rig: ConnectRig) -> None:
     assert rig.values() == [b'"first"', b'"last"']
 
 
-def test_one_record_of_many_that_cannot_be_written_is_passed_over_alone(rig: ConnectRig) -> None:
+def test_only_the_record_that_cannot_be_written_is_skipped(rig: ConnectRig) -> None:
     with rig.worker() as worker:
         task = worker.create(rig.source("HalfText", **{"errors.tolerance": "all"})).tasks[0]
         until(lambda: len(rig.values()) >= 2)

@@ -257,7 +257,7 @@ ROWS = """INSERT INTO "Shop.orders" VALUES
 
 
 @pytest.mark.parametrize(("schemas", "decimals"), [("true", "BASE64"), ("false", "NUMERIC")])
-def test_rows_are_the_same_after_a_topic(postgresql: Target, schemas: str, decimals: str) -> None:
+def test_rows_survive_a_round_trip_through_a_topic(postgresql: Target, schemas: str, decimals: str) -> None:
     postgresql.sql(TYPES)
     postgresql.sql(ROWS)
     settings = SETTINGS | {"mode": "incrementing", "connection.url": postgresql.url, "key.columns": "id"}
@@ -351,7 +351,7 @@ def test_conflicting_settings_are_rejected_by_name(settings: dict[str, str], nam
     assert list(caught.value.problems) == [named]
 
 
-def test_a_database_that_is_not_there_is_not_made(tmp_path: Path) -> None:
+def test_a_missing_sqlite_database_is_not_created(tmp_path: Path) -> None:
     settings = {"connection.url": f"jdbc:sqlite:{tmp_path}/typo.db", "mode": "incrementing", **SETTINGS}
     with pytest.raises(ConnectionError, match=r"cannot open the SQLite database .*typo\.db"):
         MemoryTopics().run(SqlSource("c", settings))

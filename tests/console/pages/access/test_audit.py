@@ -7,7 +7,7 @@ from tests.support.apps.connect_rig import until
 from tests.support.console.asgi_client import Web
 
 
-def test_changes_are_there_and_can_be_found(full: Full) -> None:
+def test_changes_are_listed_and_can_be_filtered(full: Full) -> None:
     full.web.post("/topics", {"name": "audited", "partitions": "1", "replicas": "1"})
     until(lambda: "CreateTopics" in full.web.get("/audit?q=audited").text)
     page = full.web.get("/audit?q=audited&kind=administration").text

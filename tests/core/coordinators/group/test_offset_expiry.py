@@ -33,7 +33,7 @@ def test_offsets_live_as_long_as_their_group_was_not_empty_for_the_retention() -
     assert (groups.committed(), groups.state()) == ({}, ClassicGroupState.DEAD)
 
 
-def test_offsets_nobody_joined_for_live_from_their_own_commit() -> None:
+def test_offsets_without_members_expire_from_their_own_commit_time() -> None:
     groups = made()
     groups.commit(7)
     groups.wait(RETENTION // 2)

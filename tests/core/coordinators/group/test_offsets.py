@@ -33,7 +33,7 @@ def test_overwrite_works_only_while_the_offset_exists() -> None:
     assert offsets.get("g", "t", 0) is not None
 
 
-def test_a_value_that_cannot_be_read_counts_as_none(caplog: pytest.LogCaptureFixture) -> None:
+def test_an_unreadable_value_is_logged_and_treated_as_missing(caplog: pytest.LogCaptureFixture) -> None:
     offsets = OffsetStore()
     offsets.put(KEY, b"\0\4broken")
     with caplog.at_level(logging.ERROR):
@@ -51,7 +51,7 @@ def test_transactions_are_held_until_they_end() -> None:
     assert not offsets.is_pending(KEY)
 
 
-def test_removing_reaches_into_transactions() -> None:
+def test_remove_also_drops_offsets_of_open_transactions() -> None:
     offsets = OffsetStore()
     other = OffsetKey("g", "t", 1)
     offsets.hold(7, KEY, value(1))
@@ -88,7 +88,7 @@ def test_the_tombstones_of_a_group_cover_its_committed_and_pending_offsets() -> 
     assert offsets.tombstones_of_group("nobody") == []
 
 
-def test_the_newest_position_stands_whoever_ends_last() -> None:
+def test_the_newest_offset_wins_whichever_transaction_ends_last() -> None:
     offsets = OffsetStore()
     offsets.put(KEY, value(1))
     offsets.hold(7, KEY, value(2))

@@ -213,11 +213,11 @@ def test_unreadable_records_are_skipped_and_logged(caplog: pytest.LogCaptureFixt
     assert offset_in(shard) == 5
 
 
-def test_groups_of_other_kinds_are_passed_over() -> None:
+def test_groups_of_other_types_are_skipped_on_load() -> None:
     assert loaded(batches.build([CoordinatorRecord(b"\0\3\0\1g", b"\0\0")], 1)).groups == {}
 
 
-def test_a_group_that_ends_before_its_offsets_is_a_name_for_them() -> None:
+def test_a_group_tombstone_leaves_the_offsets_in_a_simple_group() -> None:
     groups = Groups()
     [member] = groups.stable(1)
     groups.commit(5, member=member, generation=1)

@@ -142,7 +142,7 @@ def test_the_next_transaction_waits_for_the_markers_of_the_last() -> None:
     assert value(late) is ErrorCode.CONCURRENT_TRANSACTIONS
 
 
-def test_an_end_does_not_overtake_what_waits_to_come_in() -> None:
+def test_an_end_does_not_overtake_a_waiting_add() -> None:
     rig = Transactions(holds_markers=True)
     me = value(rig.coordinator.init("pay", NOBODY, 1000))
     for commit in (True, False):  # what is waited for, and how the next one ends
@@ -167,7 +167,7 @@ def test_an_end_does_not_overtake_what_waits_to_come_in() -> None:
     assert value(late) is ErrorCode.CONCURRENT_TRANSACTIONS
 
 
-def test_an_end_waits_for_all_that_is_to_come_in() -> None:
+def test_an_end_waits_for_all_waiting_adds() -> None:
     rig, me = between_two(commit=False)
     first = rig.coordinator.add("pay", me, frozenset({P}), 1)
     rig.clock.advance(MARKERS_WAIT_MS // 2)
@@ -200,7 +200,7 @@ def test_an_end_is_noted_once_the_log_takes_it() -> None:
     assert rig.coordinator.pending_marker_count == 0
 
 
-def test_producers_do_not_have_all_ids_loaded_again_while_the_log_takes_nothing() -> None:
+def test_rejected_appends_do_not_reload_the_shard() -> None:
     rig = Transactions()
     me = value(rig.coordinator.init("pay", NOBODY, 1000))
     (shard,) = rig.coordinator._runtime.loaded()

@@ -81,7 +81,7 @@ def test_a_coordinator_that_was_replaced_for_a_moment_ends_its_transactions() ->
     assert rig.done == [END]
 
 
-def test_an_end_that_is_told_again_is_on_its_way() -> None:
+def test_a_repeated_end_sends_no_second_marker() -> None:
     rig = Rig()
     rig.markers.send(END)
     rig.markers.send(END)
@@ -91,7 +91,7 @@ def test_an_end_that_is_told_again_is_on_its_way() -> None:
     assert rig.done == [END]
 
 
-def test_the_next_end_takes_the_place_of_the_last() -> None:
+def test_a_newer_end_replaces_the_pending_one() -> None:
     rig = Rig()
     rig.markers.send(END)
     last, rig.asked = rig.asked, []
@@ -105,7 +105,7 @@ def test_the_next_end_takes_the_place_of_the_last() -> None:
     assert rig.done == [following]
 
 
-def test_an_end_that_cannot_be_noted_is_told_again() -> None:
+def test_a_completion_that_cannot_be_stored_is_retried() -> None:
     rig = Rig()
     heard: list[bool] = []
     rig.markers.send(END)
@@ -126,7 +126,7 @@ def test_a_transaction_without_partitions_completes_at_once() -> None:
     assert rig.done == [empty]
 
 
-def test_another_coordinator_goes_on() -> None:
+def test_a_forgotten_transaction_is_not_completed() -> None:
     rig = Rig()
     rig.markers.send(END)
     rig.markers.forget(lambda name: name == "pay")

@@ -129,7 +129,7 @@ def test_a_transaction_is_prepared_and_completes_after_its_markers(*, version: i
     assert rig.write_markers() == []
 
 
-def test_a_fresh_id_is_asked_for() -> None:
+def test_only_the_first_init_needs_a_fresh_producer_id() -> None:
     rig = Rig()
     assert rig.init(fresh=NO_ID) is RetryWith.FRESH_ID
     assert rig.init() == ProducerIdAndEpoch(1002, 0)

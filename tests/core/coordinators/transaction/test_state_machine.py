@@ -73,7 +73,7 @@ def test_each_init_raises_the_epoch(state: TransactionState) -> None:
     assert (new.producer_id, new.epoch, new.state) == (7, 4, S.EMPTY)
 
 
-def test_a_producer_goes_on_after_an_error() -> None:
+def test_init_with_the_current_epoch_bumps_it_idempotently() -> None:
     new = initial(init(rested(S.COMPLETE_ABORT), ProducerIdAndEpoch(7, 3)))
     assert (new.epoch, new.last_epoch) == (4, 3)
     assert initial(init(new, ProducerIdAndEpoch(7, 3))).epoch == 4  # the answer was lost
@@ -133,7 +133,9 @@ def test_only_added_partitions_pass_verification() -> None:
 
 @pytest.mark.parametrize("epoch", [3, LAST_EPOCH])
 @pytest.mark.parametrize("state", sorted(PREPARED))
-def test_everybody_has_to_wait_for_markers(state: TransactionState, epoch: int) -> None:
+def test_all_requests_get_concurrent_transactions_until_the_markers_are_written(
+    state: TransactionState, epoch: int
+) -> None:
     """Who asks may hold what the last end gave it, which the transaction has not taken over yet."""
     decided = state_machine.fence(begun(TV2, epoch), 30, FRESH) if state is S.PREPARE_ABORT else None
     old = decided or ended(end(begun(TV2, epoch), ProducerIdAndEpoch(7, epoch), version=TV2))[0]

@@ -115,7 +115,7 @@ def test_records_beyond_the_map_stay() -> None:
 # -- what producers need
 
 
-def test_the_last_batch_of_a_producer_stays_be_it_empty() -> None:
+def test_the_last_batch_of_a_producer_is_kept_even_if_empty() -> None:
     batch = batch_of(20, THREE, producer=PRODUCER, compression="zstd")
     rules = RULES._replace(producers={7: LastRecord(22, 3)})
     left = RecordBatch(cleaned(batch, {b"a": 90, b"b": 91}, rules).content)
@@ -148,7 +148,7 @@ GONE: list[Pair] = [(b"a", b"1"), (b"b", None)]
 
 
 @pytest.mark.parametrize("compression", CODECS)
-def test_a_tombstone_gets_its_time_when_it_is_met_first(compression: str) -> None:
+def test_a_tombstone_gets_its_delete_horizon_at_the_first_cleaning(compression: str) -> None:
     batch = batch_of(10, GONE, compression=compression)
     result = cleaned(batch, {b"a": 10, b"b": 11})
     left = RecordBatch(result.content)
@@ -161,7 +161,7 @@ def test_a_tombstone_gets_its_time_when_it_is_met_first(compression: str) -> Non
     assert cleaned(result.content, {b"a": 10, b"b": 11}).content is result.content
 
 
-def test_a_tombstone_goes_when_its_time_has_come() -> None:
+def test_a_tombstone_is_removed_at_its_delete_horizon() -> None:
     batch = cleaned(batch_of(10, GONE), {b"a": 10, b"b": 11}).content
     before = RULES._replace(now_ms=NOW + DAY - 1)
     assert cleaned(batch, {b"a": 10, b"b": 11}, before).content is batch
@@ -255,7 +255,7 @@ def test_a_marker_stays_until_its_records_are_gone_and_then_for_a_while() -> Non
     assert cleaned(second, {}, RULES._replace(now_ms=NOW + DAY), CleanedTransactionMetadata([])).content == b""
 
 
-def test_the_marker_that_is_the_last_of_its_producer_stays() -> None:
+def test_the_last_marker_of_a_producer_is_kept() -> None:
     first = marker(13, COMMIT)
     rules = RULES._replace(producers={7: LastRecord(-1, 3)}, now_ms=NOW + DAY)
     with_horizon = cleaned(first, {}).content
@@ -302,7 +302,7 @@ def test_a_batch_the_map_has_no_room_for_does_not_count_as_looked_at() -> None:
     assert found.latest == -1
 
 
-def test_following_only_tells_of_transactions() -> None:
+def test_track_transactions_is_true_only_for_transactional_batches() -> None:
     state = CleanedTransactionMetadata([ABORTED])
     for batch, expected in ((batch_of(0, THREE), False), (written(10), True), (marker(13, ABORT), True)):
         assert track_transactions(batch, HEADER.unpack_from(batch), state, 1 << 20) is expected

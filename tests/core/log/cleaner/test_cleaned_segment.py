@@ -101,7 +101,7 @@ def test_a_large_segment_goes_to_the_disk_in_parts() -> None:
     assert files.calls["sync_data"] >= 2
 
 
-def test_a_full_disk_is_told() -> None:
+def test_a_full_disk_raises() -> None:
     files = FaultyFiles(disk())
     segment = CleanedSegment(files, DIRECTORY, BASE, 4096, 100)
     files.fail("pwrite", OSError(errno.ENOSPC, "full"))

@@ -56,7 +56,7 @@ def test_reports_come_back_as_they_were(report: CleanerReport) -> None:
 
 
 @pytest.mark.parametrize("line", [b"", b"{}", b"[1]", b'{"is": "Job"}', b'{"is": "GroupDone", "x": 1}', b"\xff"])
-def test_anything_else_is_refused(line: bytes) -> None:
+def test_malformed_jobs_and_reports_are_rejected(line: bytes) -> None:
     with pytest.raises(CorruptData):
         decode_report(line)
     with pytest.raises(CorruptData):

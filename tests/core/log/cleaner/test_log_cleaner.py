@@ -71,7 +71,7 @@ def test_the_cleaned_range_is_remembered_across_a_restart(way: str) -> None:
     assert made.records() == newest(after, active(made))
 
 
-def test_readers_keep_what_they_hold() -> None:
+def test_a_held_slice_stays_readable_after_cleaning() -> None:
     made = Compactor()
     made.fill()
     log = made.log()
@@ -97,7 +97,7 @@ def test_offsets_that_are_gone_are_read_from_the_next_record_on() -> None:
         assert base <= next(each for each in kept if each >= offset)
 
 
-def test_only_settled_segments_are_touched() -> None:
+def test_only_checkpointed_segments_are_cleaned() -> None:
     made = Compactor()
     made.fill()
     log = made.log()
@@ -158,7 +158,7 @@ def test_the_last_batch_of_each_producer_is_kept_for_its_next_one() -> None:
     assert made.append([(b"key", b"more")], producer=ProducerSequence(8, 5, 1)) == 41
 
 
-def test_the_filthiest_log_goes_first_and_then_the_others() -> None:
+def test_logs_are_cleaned_dirtiest_first() -> None:
     made = Compactor()
     made.fill(60, topic="a")
     made.run()
@@ -192,7 +192,7 @@ def test_cleaning_can_be_switched_off_and_on(changes: dict[str, object]) -> None
     assert len(made.child.jobs) == 1
 
 
-def test_nothing_to_do_is_looked_for_again_after_the_backoff() -> None:
+def test_an_idle_cleaner_checks_again_after_the_backoff() -> None:
     made = Compactor()
     made.tick()
     looked = made.cleaner.stats.looked_ms
@@ -358,7 +358,7 @@ def test_a_tombstone_stays_while_a_replica_is_out_of_sync(during_the_round: bool
 # -- failures
 
 
-def test_a_broken_log_is_left_alone_and_said(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_corrupt_log_is_marked_uncleanable_and_others_are_cleaned(caplog: pytest.LogCaptureFixture) -> None:
     made = Compactor()
     before = made.fill()
     segment = made.log().segments[1]
@@ -424,7 +424,7 @@ def test_a_replacement_that_fails_is_tried_again() -> None:
     assert made.records() == newest(before, active(made))
 
 
-def test_a_round_that_comes_to_nothing_is_not_tried_at_once_again() -> None:
+def test_a_round_without_progress_is_not_retried_at_once() -> None:
     made = Compactor()
     made.fill()
     while not made.child.busy:
@@ -450,7 +450,7 @@ def test_stopping_the_cleaner_ends_its_job() -> None:
     assert len(made.child.jobs) == 1
 
 
-def test_no_point_vouches_for_what_follows_a_cut_where_compaction_left_nothing() -> None:
+def test_truncating_into_a_compacted_gap_lowers_the_recovery_point_to_the_log_end() -> None:
     """The log ends where its last batch does. What is appended there is not synced yet."""
     made = Compactor()
     made.fill(100, keys=3)

@@ -91,7 +91,7 @@ def test_records_that_waited_too_long_make_a_log_due() -> None:
     assert needs_cleaning(log, dirty_range(log, 4, TIMESTAMP + 1005)), "the segments' first timestamps are read again"
 
 
-def test_the_filthiest_goes_first() -> None:
+def test_the_dirtiest_log_is_selected_first() -> None:
     rig = LogRig()
     one, two = log_of(rig), rig.log("other", config=COMPACTED)
 

@@ -41,7 +41,7 @@ def test_records_beyond_what_was_looked_at_stay() -> None:
     assert found.obsolete([b"a", b"a", None], [0, 1, 2], 10) == [0]
 
 
-def test_records_below_the_dirty_part_are_passed_over() -> None:
+def test_records_below_the_dirty_offset_are_skipped() -> None:
     found = room(10)
     assert found.put([b"a", b"b", b"c"], [0, 1, 2], 10, 12)
     assert found.count == 1

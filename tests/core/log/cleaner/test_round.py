@@ -256,7 +256,7 @@ def test_an_abort_in_the_clean_range_does_not_exempt_the_next_commit_of_its_prod
     assert keys(rig) == [(2, b"b"), (6, b"z"), (7, b"a")]
 
 
-def test_markers_go_when_nothing_is_left_of_their_transactions_and_their_time_has_come() -> None:
+def test_a_marker_without_records_is_removed_at_its_delete_horizon() -> None:
     rig = aborted_log()
     rig.clean()
     rig.clean()  # its records are gone: the time of the marker begins
@@ -315,7 +315,7 @@ def test_transactions_that_overlap_everywhere_hold_up_only_the_last_segment() ->
     assert [offset for offset, key in keys(rig) if key == b"x"] == [29, 37], "33 was aborted, 37 has no end yet"
 
 
-def test_a_transaction_that_ends_behind_what_the_map_holds_is_no_hindrance() -> None:
+def test_a_transaction_that_ends_beyond_the_offset_map_does_not_block_cleaning() -> None:
     many = batch_of(3, [(b"%d" % n, b"") for n in range(60)])
     rig = CleaningRig(
         MemoryFiles(),
@@ -369,9 +369,7 @@ def test_an_impossible_batch_header_raises_corrupt_data(change: tuple[int, int])
 
 @settings(max_examples=examples(15), deadline=None)
 @given(BATCHES, st.data())
-def test_whatever_stands_in_a_batch_with_a_right_checksum_is_cleaned_or_refused(
-    batches: list[Batch], data: st.DataObject
-) -> None:
+def test_any_batch_with_a_valid_checksum_is_cleaned_or_rejected(batches: list[Batch], data: st.DataObject) -> None:
     rig = rig_of(batches)
     base = data.draw(st.sampled_from(rig.bases()))
     stored = [bytearray(batch.data()) for batch in read_batches(rig.read(base))]

@@ -47,7 +47,7 @@ def test_a_closed_segment_that_may_still_be_cut_is_not_settled() -> None:
     assert [segment.settled for segment in described(hold).partitions[0].segments] == [True, False, False]
 
 
-def test_all_it_says_is_of_the_same_instant() -> None:
+def test_a_snapshot_describes_one_instant_despite_later_appends() -> None:
     rig = filled()
     rig.log().advance_start_offset(3)
     rig.settle()
@@ -89,7 +89,7 @@ def test_files_that_have_to_go_stay_until_the_release() -> None:
     assert left() == []
 
 
-def test_partitions_that_change_nevertheless_are_named() -> None:
+def test_truncated_and_deleted_partitions_are_reported_as_changed() -> None:
     rig = filled()
     other = rig.log("other")
     append(other, [b"x"])

@@ -85,7 +85,7 @@ def test_metadata_that_finds_no_room_is_written_in_the_reserve(rig: LogRig, eage
     assert refused(rig.log())
 
 
-def test_small_files_of_a_sync_find_room(rig: LogRig) -> None:
+def test_the_epoch_file_of_a_sync_is_written_on_a_full_disk(rig: LogRig) -> None:
     log = rig.log()
     filled(rig.disk, 100)
     append(log, [b""], epoch=5)  # its epoch has to be written too
@@ -123,7 +123,7 @@ def test_deleted_files_go_at_once_while_the_disk_is_full(rig: LogRig) -> None:
     assert not [name for name in rig.disk.list(ROOT) if name.endswith("-delete")]
 
 
-def test_a_write_that_fails_beside_free_space_gives_nothing_up(rig: LogRig) -> None:
+def test_a_failed_write_with_free_space_does_not_release_the_reserve(rig: LogRig) -> None:
     rig.files.fail("writev", OSError(errno.ENOSPC, "no inodes"))
     append(rig.log(), [b"v"])
     rig.settle()
@@ -131,7 +131,7 @@ def test_a_write_that_fails_beside_free_space_gives_nothing_up(rig: LogRig) -> N
     append(rig.log(), [b"v"])
 
 
-def test_without_a_reserve_a_full_disk_is_nothing_special() -> None:
+def test_a_reserve_of_zero_removes_its_file_and_releases_nothing() -> None:
     files = MemoryFiles()
     files.make_directory(ROOT)
     files.write_file(PATH, b"of an earlier setting")
@@ -148,7 +148,7 @@ def test_a_reserve_that_cannot_be_made_leaves_nothing(rig: LogRig) -> None:
     assert not rig.disk.exists(PATH)
 
 
-def test_room_given_up_while_it_is_taken_stays_given_up() -> None:
+def test_a_release_during_a_take_stays_in_effect() -> None:
     disk = MemoryFiles()
     disk.make_directory(ROOT)
     reserve = DiskReserve(disk, ROOT, SIZE)

@@ -16,7 +16,7 @@ from tests.support.log.log_rig import ManualWorker
 from tests.support.manual_clock import ManualClock
 
 
-def test_each_goes_when_its_time_has_come(caplog: pytest.LogCaptureFixture) -> None:
+def test_each_file_is_deleted_at_its_deadline(caplog: pytest.LogCaptureFixture) -> None:
     files, clock, worker = MemoryFiles(), ManualClock(), ManualWorker()
     removals = FileDeleter(files, clock, worker)
     for name in ("/d/tree/inner", "/d/gone"):
@@ -57,7 +57,7 @@ def test_start_offsets_are_on_the_disk_before_files_go() -> None:
     assert files.list("/d") == [file_names.START_OFFSETS_FILE, "segment.deleted"]
 
 
-def test_an_emptied_log_has_the_file_it_goes_on_with_before_the_others_go() -> None:
+def test_an_emptied_log_gets_its_new_segment_before_the_old_ones_are_deleted() -> None:
     files = FaultyFiles(MemoryFiles())
     files.make_directory("/d")
     files.write_file("/d/segment", b"x")

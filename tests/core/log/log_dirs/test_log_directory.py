@@ -187,7 +187,7 @@ def test_a_flush_that_fails_at_the_end_leaves_no_marker() -> None:
     assert not rig.open().clean
 
 
-def test_an_end_waits_for_what_is_under_way() -> None:
+def test_shutdown_waits_for_writes_in_progress() -> None:
     rig = LogRig()
     rig.eager = False
     log = rig.log(config=LogConfig(max_message_bytes=1 << 20))
@@ -226,7 +226,7 @@ def test_after_a_failure_the_next_start_trusts_only_what_was_synced() -> None:
     assert not rig.disk.exists(f"{ROOT}/{file_names.WRITTEN_POINTS_FILE}")
 
 
-def test_the_next_log_of_a_name_does_not_begin_where_the_last_one_did() -> None:
+def test_a_recreated_log_does_not_inherit_the_start_offset() -> None:
     rig = LogRig()
     log = rig.log()
     for _ in range(5):
@@ -244,7 +244,7 @@ def test_the_next_log_of_a_name_does_not_begin_where_the_last_one_did() -> None:
     assert (rig.log().start_offset, rig.log().end_offset) == (0, 1)
 
 
-def test_starts_and_watermarks_are_written_now_and_then() -> None:
+def test_checkpoints_store_start_offsets_and_high_watermarks() -> None:
     rig = LogRig()
     log = rig.log()
     for _ in range(5):
@@ -258,7 +258,7 @@ def test_starts_and_watermarks_are_written_now_and_then() -> None:
     assert rig.kill().logs["orders", 0].start_offset == 3
 
 
-def test_broken_checkpoints_are_said_and_passed_over(caplog: pytest.LogCaptureFixture) -> None:
+def test_corrupt_checkpoints_are_logged_and_ignored(caplog: pytest.LogCaptureFixture) -> None:
     rig = LogRig()
     append(rig.log(), [b"v"])
     rig.settle()
@@ -270,7 +270,7 @@ def test_broken_checkpoints_are_said_and_passed_over(caplog: pytest.LogCaptureFi
     assert rig.log().end_offset == 1
 
 
-def test_no_handle_leaks_over_many_lives() -> None:
+def test_no_handle_leaks_across_restarts() -> None:
     rig = LogRig(defaults=LogConfig(segment_bytes=300))
     for _ in range(3):
         for n in range(10):
@@ -319,7 +319,7 @@ def test_the_result_of_recovery_is_logged(caplog: pytest.LogCaptureFixture) -> N
     assert "1 logs recovered, 69 bytes scanned, 0 bytes truncated" in caplog.text
 
 
-def test_empty_checkpoint_files_say_nothing(caplog: pytest.LogCaptureFixture) -> None:
+def test_an_empty_checkpoint_file_causes_no_warning(caplog: pytest.LogCaptureFixture) -> None:
     rig = LogRig()
     rig.disk.write_file(f"{ROOT}/{file_names.START_OFFSETS_FILE}", b"")
     with caplog.at_level(logging.WARNING):
@@ -389,7 +389,7 @@ def test_records_survive_a_restart_with_real_threads_and_files(tmp_path: Path) -
 
 
 @pytest.mark.parametrize("seed", [None, 1, 2, 3])
-def test_a_beginning_that_the_disk_knows_outlives_the_power(seed: int | None) -> None:
+def test_a_saved_start_offset_survives_a_power_loss(seed: int | None) -> None:
     rig = LogRig(defaults=LogConfig(segment_bytes=300))
     log = rig.log()
     for _ in range(9):
@@ -471,7 +471,7 @@ def test_a_snapshot_that_a_checkpoint_wrote_is_not_replaced_at_the_end() -> None
     assert rig.log().producers.state(7) is not None
 
 
-def test_ends_in_order_leave_one_snapshot_of_the_producers() -> None:
+def test_clean_shutdowns_leave_one_producer_snapshot() -> None:
     rig = LogRig()
     for n in range(4):
         append(rig.log(), [b"v"], sender=Sender(7, 0, n))
@@ -513,7 +513,7 @@ def test_a_new_topic_keeps_its_records_whatever_the_disk_says_of_the_deleted_one
 
 
 @pytest.mark.parametrize("crash", [False, True])
-def test_a_log_begins_anew_beside_what_else_is_in_its_directory(crash: bool) -> None:
+def test_renew_log_keeps_the_other_files_of_its_directory(crash: bool) -> None:
     rig = LogRig()
     log = rig.log()
     append(log, [b"a", b"b"])

@@ -34,7 +34,7 @@ def arrival(files: FaultyFiles) -> FinalCopy:
     return FinalCopy(rest, [("/b/t-0.x-future/epochs", b"e")], "/b/t-0.x-future", "/a/t-0", "/a/t-0.x-moved", "/b/t-0")
 
 
-def test_pieces_follow_each_other_and_replace(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_copy_rounds_append_replace_and_delete_files(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("moldau.core.log.log_dirs.replica_copy.BLOCK", 3)
     files = disk()
     file = OpenFile(files, files.open_read("/a/t-0/0.log"))

@@ -53,7 +53,7 @@ def names(pair: TwoDirectories) -> list[str]:
     ]
 
 
-def test_a_log_goes_on_in_another_directory(pair: TwoDirectories) -> None:
+def test_a_moved_log_keeps_its_records_and_accepts_appends(pair: TwoDirectories) -> None:
     log = fill(pair)
     heard, before, epochs = Heard(log), stored(log), list(log.leader_epochs.entries)
     pair.move()
@@ -90,7 +90,7 @@ def test_the_new_place_knows_the_recovery_point_before_the_log_is_there(pair: Tw
     assert point > 0
 
 
-def test_a_move_that_comes_to_nothing_leaves_no_recovery_point(pair: TwoDirectories) -> None:
+def test_a_failed_move_leaves_no_recovery_point_in_the_target(pair: TwoDirectories) -> None:
     fill(pair)
     pair.a.checkpoints.take(recovery=True)
     pair.settle()
@@ -201,7 +201,7 @@ def test_a_move_back_to_the_current_directory_cancels_the_move(pair: TwoDirector
     assert (home(pair), names(pair), list(pair.moves.to(pair.b))) == ("/a", ["/a/orders-0"], [])
 
 
-def test_another_wish_during_the_swap_comes_next(pair: TwoDirectories) -> None:
+def test_a_move_requested_during_the_swap_runs_next(pair: TwoDirectories) -> None:
     fill(pair)
     pair.move()
     pair.turn()

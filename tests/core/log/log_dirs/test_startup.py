@@ -73,7 +73,7 @@ def test_a_directory_can_be_locked_by_one_process_at_a_time() -> None:
     files.close(lock_directory(files, "/d"))
 
 
-def test_a_checkpoint_does_not_speak_for_the_next_partition_of_a_name() -> None:
+def test_checkpoint_entries_of_missing_partitions_are_pruned() -> None:
     files = FaultyFiles(MemoryFiles())
     here, gone, empty = ("orders", 0), ("orders", 1), ("orders", 2)
     files.write_file("/points", encode_offsets({here: 7, empty: 0}))

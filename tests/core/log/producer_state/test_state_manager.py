@@ -32,7 +32,7 @@ def refused(verdict: object) -> ErrorCode:
     return verdict.code
 
 
-def test_batches_follow_each_other() -> None:
+def test_sequences_must_be_consecutive() -> None:
     states = ProducerStateManager()
     assert admitted(states, 0, 3) is None
     assert admitted(states, 3, 1, offset=3) is None
@@ -145,14 +145,14 @@ def test_a_snapshot_can_be_taken_as_of_earlier() -> None:
     assert states.state(7) == (0, ((0, 0, 0, 1000), (1, 1, 1, 1001)))
 
 
-def test_the_file_is_kafkas() -> None:
+def test_the_snapshot_has_the_bytes_of_kafka() -> None:
     states = ProducerStateManager()
     states.admit(7, 3, 10, 4, 100, 555)
     body = struct.pack(">i", 1) + struct.pack(">qhiqiqiq", 7, 3, 14, 104, 4, 555, -1, -1)
     assert states.encode_snapshot() == struct.pack(">hI", 1, google_crc32c.value(body)) + body
 
 
-def test_a_snapshot_of_kafkas_has_one_entry_or_none_with_data() -> None:
+def test_a_kafka_snapshot_restores_only_producers_with_a_batch() -> None:
     body = struct.pack(">i", 2)
     body += struct.pack(">qhiqiqiq", 7, 3, 14, 104, 4, 555, -1, -1)
     body += struct.pack(">qhiqiqiq", 8, 0, -1, -1, 0, 555, 2, -1)
@@ -280,7 +280,7 @@ def test_writes_that_conflict_with_an_open_transaction_are_rejected() -> None:
     assert states.admit_marker(5, 0, EndTxnMarker(17, 1001)) == OPEN  # it wrote nothing here
 
 
-def test_transactions_are_taken_back() -> None:
+def test_roll_back_restores_the_transaction_state() -> None:
     states = ProducerStateManager()
     states.admit_transactional(7, 0, 0, 0, 10, 1000)
     states.undo = []

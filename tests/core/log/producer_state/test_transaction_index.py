@@ -55,7 +55,7 @@ def test_a_torn_tail_costs_no_earlier_entry(tail: bytes) -> None:
     assert files.read_file(index.path) == encode_aborted(ENTRIES[:2]), "compaction reads it too"
 
 
-def test_a_broken_file_says_nothing() -> None:
+def test_a_corrupt_index_loads_as_empty() -> None:
     files, index = an_index()
     index.load()
     assert index.entries == []

@@ -63,7 +63,7 @@ def cut(rig: LogRig, path: str, size: int) -> None:
 
 
 @pytest.mark.parametrize("way", ["orderly", "kill", "power"])
-def test_a_log_is_what_it_was(way: str) -> None:
+def test_a_reopened_log_has_the_same_state(way: str) -> None:
     rig = LogRig(defaults=SMALL)
     before = picture(life(rig, 11, epochs=3))
     if way == "orderly":
@@ -155,7 +155,7 @@ def test_a_segment_that_does_not_follow_is_removed() -> None:
     assert not rig.disk.exists(f"{ROOT}/orders-0/00000000000000000099.log")
 
 
-def test_a_clean_marker_that_lies_is_found_out() -> None:
+def test_a_truncated_log_is_detected_despite_the_clean_marker() -> None:
     rig = LogRig()
     life(rig, 5)
     rig.shut_down()
@@ -246,7 +246,7 @@ def test_times_of_lost_batches_are_forgotten() -> None:
     assert max(offset for _, offset in segment.times.entries()) <= 4
 
 
-def test_a_broken_snapshot_is_made_up_for_by_the_batches() -> None:
+def test_a_corrupt_snapshot_is_rebuilt_from_the_batches() -> None:
     rig = LogRig(defaults=SMALL)
     before = picture(life(rig, 10))
     rig.shut_down()
@@ -257,7 +257,7 @@ def test_a_broken_snapshot_is_made_up_for_by_the_batches() -> None:
     assert picture(rig.log()) == before
 
 
-def test_a_snapshot_of_records_that_were_lost_is_not_believed() -> None:
+def test_a_snapshot_beyond_the_log_end_is_deleted() -> None:
     """It would call the retry of a lost batch a duplicate."""
     rig = LogRig()
     log = life(rig, 3)
@@ -365,7 +365,7 @@ def test_every_batch_is_where_its_index_entry_says() -> None:
 
 
 @pytest.mark.parametrize("known", [file_names.RECOVERY_POINTS_FILE, file_names.CLEANER_OFFSETS_FILE, None])
-def test_a_gap_between_segments_is_compactions_where_that_may_have_been(known: str | None) -> None:
+def test_a_gap_between_segments_is_accepted_only_if_compaction_may_explain_it(known: str | None) -> None:
     rig = LogRig(defaults=SMALL)
     life(rig, 11)  # segments at 0, 4, 8
     rig.shut_down()
@@ -380,7 +380,7 @@ def test_a_gap_between_segments_is_compactions_where_that_may_have_been(known: s
     assert offsets == ([0, 1, 2] if known is None else [0, 1, 2, 4, 5, 6, 7, 8, 9, 10])
 
 
-def test_the_disk_reads_for_all_logs_before_the_first_is_checked() -> None:
+def test_read_ahead_starts_for_all_logs_before_the_first_is_checked() -> None:
     rig = LogRig()
     for partition in range(3):
         append(rig.log("orders", partition), [b"v"])

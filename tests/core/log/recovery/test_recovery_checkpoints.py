@@ -78,7 +78,7 @@ def test_after_a_power_loss_written_points_are_not_believed() -> None:
     assert read_written_points(rig.disk, ROOT) == {}
 
 
-def test_written_points_are_only_believed_beside_their_recovery_points() -> None:
+def test_written_points_are_ignored_if_the_recovery_points_changed() -> None:
     files = MemoryFiles()
     recovery = encode_offsets({KEY: 3})
     files.write_file(f"/{RECOVERY_POINTS_FILE}", recovery)
@@ -205,7 +205,7 @@ def test_data_after_a_checkpoint_is_scanned_even_if_the_files_look_older() -> No
     assert rig.log().end_offset == 7
 
 
-def test_a_log_that_was_cut_gets_a_point_again() -> None:
+def test_a_truncated_log_gets_a_new_written_point() -> None:
     rig = LogRig(DirectoryConfig(), LogConfig(durability=PAGE_CACHE))
     fill(rig, 3)
     checkpoint(rig)
@@ -216,7 +216,7 @@ def test_a_log_that_was_cut_gets_a_point_again() -> None:
     assert checkpoint(rig) == 5
 
 
-def test_an_idle_log_is_looked_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_idle_log_is_not_captured_again(monkeypatch: pytest.MonkeyPatch) -> None:
     rig = LogRig(DirectoryConfig(), LogConfig(durability=PAGE_CACHE))
     fill(rig, 3)
     checkpoint(rig)
@@ -379,7 +379,7 @@ def test_a_segment_that_rolls_right_after_a_checkpoint_gets_its_last_entry() -> 
         assert segment.times.flushed == len(segment.times) == 1
 
 
-def test_many_logs_are_looked_at_some_at_a_time() -> None:
+def test_many_logs_are_checkpointed_in_chunks() -> None:
     rig = LogRig(OFTEN)
     for n in range(150):
         append(rig.log("many", n), [b"x"])
@@ -402,7 +402,7 @@ def test_a_deleted_log_leaves_no_point() -> None:
     assert read_written_points(rig.disk, ROOT) == {}
 
 
-def test_a_cut_lowers_the_points_first() -> None:
+def test_a_truncation_lowers_the_recovery_point_on_disk() -> None:
     rig = LogRig(OFTEN)
     fill(rig, 20)
     rig.settle()

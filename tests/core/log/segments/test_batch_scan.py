@@ -59,7 +59,7 @@ def test_batches_larger_than_the_read_chunk_are_scanned(check: bool, monkeypatch
         (batch_at(0), "follows offset"),
     ],
 )
-def test_a_scan_ends_at_what_is_not_whole(tail: bytes, problem: str) -> None:
+def test_a_scan_stops_at_the_first_invalid_batch(tail: bytes, problem: str) -> None:
     whole = batch_at(0)
     result, offsets = scan(whole + tail)
     assert offsets == [0]

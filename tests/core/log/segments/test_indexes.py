@@ -40,7 +40,7 @@ def test_floor_finds_the_entry_at_or_below_an_offset(flushed: int) -> None:
     assert index.entries() == [(BASE + 10 * n, 100 * n) for n in range(7)]
 
 
-def test_a_large_file_is_halved() -> None:
+def test_a_lookup_in_a_large_index_finds_the_floor_and_closes_the_file() -> None:
     index = offsets(5000)
     flush(index)
     files = index._files
@@ -155,7 +155,7 @@ def test_a_file_that_breaks_the_format_is_not_taken(content: bytes) -> None:
         assert not index.load()
 
 
-def test_trimming_takes_what_a_late_worker_wrote() -> None:
+def test_trim_removes_entries_that_a_late_worker_wrote() -> None:
     index = offsets(3)
     flush(index)
     write_at(index._files, index.path, 24, struct.pack(">ii", 90, 900))
@@ -163,7 +163,7 @@ def test_trimming_takes_what_a_late_worker_wrote() -> None:
     assert len(index._files.read_file(index.path)) == 24
 
 
-def test_a_shorter_index_leaves_its_file_to_the_next_write() -> None:
+def test_keep_shortens_the_file_only_at_the_next_flush() -> None:
     files = MemoryFiles()
     index = OffsetIndex(files, "/i.index", 0)
     for n in range(1, 5):

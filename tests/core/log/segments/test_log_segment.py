@@ -84,7 +84,7 @@ def test_an_index_entry_that_does_not_match_the_log_is_skipped(
     assert "does not match the log" in caplog.text
 
 
-def test_an_index_entry_of_a_batch_that_is_not_written_yet_is_passed_over(caplog: pytest.LogCaptureFixture) -> None:
+def test_an_index_entry_of_an_unwritten_batch_is_ignored(caplog: pytest.LogCaptureFixture) -> None:
     segment, positions = segment_with(MemoryFiles(), 100, 20, step=3)
     segment.offsets.append(132, positions[10])
     segment.offsets.append(162, segment.size)
@@ -110,7 +110,7 @@ def test_the_end_is_not_searched_from_the_beginning(monkeypatch: pytest.MonkeyPa
     assert min(read) == positions[1500]
 
 
-def test_a_log_that_is_broken_on_the_way_is_said_to_be() -> None:
+def test_find_raises_at_a_corrupt_batch_header() -> None:
     files = MemoryFiles()
     segment, positions = segment_with(files, 0, 5)
     files.pwrite(segment.opened().handle, b"\xff", positions[2] + 16)
@@ -119,7 +119,7 @@ def test_a_log_that_is_broken_on_the_way_is_said_to_be() -> None:
         segment.find(3, segment.size)
 
 
-def test_only_what_is_written_is_looked_at() -> None:
+def test_find_ignores_batches_beyond_the_written_size() -> None:
     segment, positions = segment_with(MemoryFiles(), 0, 5)
     assert segment.find(4, positions[4]) is None
 
@@ -147,7 +147,7 @@ def test_the_roll_time_follows_jitter_and_the_compaction_lag() -> None:
 
 
 @pytest.mark.parametrize("count", [0, 3])
-def test_only_files_that_came_along_are_on_the_disk(count: int) -> None:
+def test_a_relocated_segment_is_durable_only_if_it_had_files(count: int) -> None:
     """What is made later in the new directory needs a sync of its entry."""
     files = MemoryFiles()
     segment, _ = segment_with(files, 5, count)

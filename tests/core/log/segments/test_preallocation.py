@@ -41,7 +41,7 @@ def test_space_is_preallocated_again_only_after_small_appends(files: FaultyFiles
     room.close()
 
 
-def test_a_write_that_takes_a_part_goes_on(files: FaultyFiles) -> None:
+def test_short_writes_are_completed(files: FaultyFiles) -> None:
     class Short(MemoryFiles):
         def pwrite(self, handle, data, position):
             return super().pwrite(handle, data[:3], position)

@@ -66,7 +66,7 @@ def test_own_writes_need_no_verification_and_found_data_is_verified_once() -> No
     assert fetch(log, log.end_offset - 1).unverified is None
 
 
-def test_a_reader_that_goes_on_is_proven_from_where_it_was() -> None:
+def test_verification_continues_where_the_last_fetch_ended() -> None:
     rig = reopened()
     log = rig.log()
     first = fetch(log, 0, BATCH)

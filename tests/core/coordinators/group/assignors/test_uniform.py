@@ -69,7 +69,7 @@ def test_assignments_are_complete_balanced_and_stable_after_any_change(
 
 
 @given(alike, alike, counts)
-def test_where_all_read_the_same_nothing_moves_that_need_not(
+def test_equal_subscriptions_move_as_few_partitions_as_possible(
     before: dict[str, frozenset[bytes]], after: dict[str, frozenset[bytes]], topics: dict[bytes, int]
 ) -> None:
     first = assign(joined(before), topics)

@@ -54,7 +54,7 @@ def test_a_handed_out_id_is_no_static_member() -> None:
     assert groups.join(member, instance="i").error is ErrorCode.UNKNOWN_SERVER_ERROR
 
 
-def test_an_id_from_nowhere_is_unknown() -> None:
+def test_a_join_with_an_unknown_member_id_is_rejected() -> None:
     groups = Groups()
     assert groups.join("stranger").error is ErrorCode.UNKNOWN_MEMBER_ID
     assert groups.state() is ClassicGroupState.DEAD
@@ -190,7 +190,7 @@ def test_members_that_do_not_come_back_are_dropped_and_another_leads() -> None:
     assert {member.member_id for member in groups.describe().members} == {follower, newcomer}
 
 
-def test_asking_again_with_nothing_new_gets_the_same_generation() -> None:
+def test_an_unchanged_rejoin_gets_the_same_generation() -> None:
     groups = Groups()
     leader, follower = groups.stable(2)
     generation = groups.generation()
@@ -222,7 +222,7 @@ def test_changed_metadata_starts_a_rebalance(completing: bool) -> None:
     assert groups.state() is PREPARING
 
 
-def test_asking_twice_lets_the_first_request_go() -> None:
+def test_a_second_join_ends_the_first_with_rebalance_in_progress() -> None:
     groups = Groups()
     leader, follower = groups.stable(2)
     first = groups.join(leader)
@@ -434,7 +434,7 @@ def test_a_stored_group_that_is_too_large_shrinks_to_those_who_come_first() -> N
     assert [join.error for join in joins] == [ErrorCode.NONE, ErrorCode.NONE, ErrorCode.GROUP_MAX_SIZE_REACHED]
 
 
-def test_a_joined_member_may_be_told_of_another_leader() -> None:
+def test_a_join_result_can_name_another_leader() -> None:
     groups = Groups()
     [member] = groups.stable(1)
     group = groups.shard().groups[GROUP]

@@ -89,7 +89,7 @@ def test_everyone_has_joined_when_all_wait_and_no_id_is_out() -> None:
     assert members.waiting_joins == 2
 
 
-def test_a_new_name_keeps_the_place() -> None:
+def test_a_renamed_member_keeps_its_leadership_and_instance() -> None:
     members = ClassicMembership()
     member = add(members, "old", instance_id="i")
     add(members, "other")
@@ -110,7 +110,7 @@ def test_the_longest_rebalance_timeout_counts() -> None:
     assert members.rebalance_timeout_ms() == 7
 
 
-def test_a_second_request_lets_the_first_go() -> None:
+def test_a_second_join_or_sync_replaces_the_waiting_one() -> None:
     members, out = ClassicMembership(), CoordinatorResult()
     member = add(members, "1")
     joins: list[Pending[JoinResult | ErrorCode]] = [Pending(), Pending()]

@@ -30,7 +30,7 @@ def record() -> GroupMetadataValue:
     return metadata_record.stable(made(), {"m0": b"A", "m1": b""}, "consumer", "range", 7, 123)
 
 
-def test_a_record_brings_back_what_it_was_made_of() -> None:
+def test_restore_rebuilds_the_members_from_the_record() -> None:
     members = ClassicMembership()
     assert metadata_record.restore(members, record()) == []
     assert members.leader == "m0"
@@ -56,7 +56,7 @@ def test_live_members_keep_what_the_record_does_not_have() -> None:
     assert (members.waiters(), members.unsynced) == ([waiter], {"m1"})
 
 
-def test_a_record_that_disagrees_wins() -> None:
+def test_the_record_overrides_live_members_that_differ() -> None:
     members = made()
     value = record()
     value.protocol, value.leader = "uniform", "m1"

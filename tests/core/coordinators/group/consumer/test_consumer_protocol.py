@@ -31,7 +31,7 @@ def test_owned_partitions_of_unknown_topics_are_ignored() -> None:
     assert consumer_protocol.owned_of(subscription, IMAGE) == {T: {1}}
 
 
-def test_newer_versions_begin_like_ours() -> None:
+def test_a_newer_subscription_version_is_read_by_its_known_fields() -> None:
     said = b"\0\x09\0\0\0\1\0\1t\xff\xff\xff\xff\0\0\0\0\0\0\0\5\xff\xffmore"
     assert consumer_protocol.read(ConsumerProtocolSubscription, said).generation_id == 5
 

@@ -16,7 +16,7 @@ from moldau.core.coordinators.group.states import ConsumerGroupState
 T = b"t" * 16
 
 
-def test_a_draft_changes_the_group_by_its_records_only() -> None:
+def test_a_draft_changes_the_group_only_through_its_records() -> None:
     group = ConsumerGroup("g")
     draft = ConsumerGroupDraft(group)
     draft.put(
@@ -48,7 +48,7 @@ def test_states_follow_from_epochs() -> None:
     assert group.state is ConsumerGroupState.STABLE
 
 
-def test_a_partition_is_free_when_its_last_owner_says_so() -> None:
+def test_a_partition_is_free_only_when_its_current_owner_releases_it() -> None:
     group = ConsumerGroupDraft(ConsumerGroup("g"))
     group.put(ConsumerGroupRecordType.ASSIGNMENT, CurrentAssignment(revoking={T: {0: 1}}), "a")
     assert not group.is_free_for("b", T, 0)

@@ -20,7 +20,7 @@ def shared(*members: Member) -> list[int]:
     return [len(member.partitions) for member in members]
 
 
-def test_the_first_member_has_it_all_and_gives_half_to_the_second() -> None:
+def test_the_first_member_owns_all_partitions_and_gives_half_to_the_second() -> None:
     consumers = Consumers()
     one, two = Member(consumers, "one"), Member(consumers, "two")
     answer = one.beat()
@@ -138,7 +138,7 @@ def test_group_configs_override_the_session_and_heartbeat_times() -> None:
     assert consumers.described().state.value == "Empty"
 
 
-def test_a_full_group_takes_nobody() -> None:
+def test_a_full_group_rejects_a_new_member() -> None:
     consumers = Consumers(consumer_max_size=1)
     Member(consumers, "one").beat()
     answer = Member(consumers, "two").beat()
@@ -146,7 +146,7 @@ def test_a_full_group_takes_nobody() -> None:
     assert answer.message == "The consumer group has reached its maximum capacity of 1 members."
 
 
-def test_only_who_joins_makes_a_group() -> None:
+def test_only_a_joining_heartbeat_creates_a_group() -> None:
     consumers = Consumers()
     answer = consumers.ask("one", 3).answer
     assert (answer.error, answer.message) == (ErrorCode.GROUP_ID_NOT_FOUND, "Consumer group g not found.")

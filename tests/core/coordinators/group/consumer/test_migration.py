@@ -88,7 +88,7 @@ def test_an_upgrade_during_a_cooperative_rebalance_assigns_no_partition_twice() 
     assert [len(member.partitions) for member in (one, *others, new)] == [1, 1, 1, 1]
 
 
-def test_an_instance_goes_over_with_what_it_has() -> None:
+def test_a_static_member_keeps_its_partitions_across_protocols() -> None:
     consumers = Consumers()
     old = ClassicConsumer(consumers, instance="i")
     old.live()

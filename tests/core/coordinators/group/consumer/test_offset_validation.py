@@ -9,7 +9,7 @@ from tests.support.coordinators.consumer_groups import Consumers, Member
 STALE = ErrorCode.STALE_MEMBER_EPOCH
 
 
-def test_an_older_epoch_is_good_for_what_was_held_then() -> None:
+def test_an_older_epoch_may_commit_partitions_that_were_owned_then() -> None:
     consumers = Consumers()
     one, two = Member(consumers, "one"), Member(consumers, "two")
     one.beat()

@@ -50,7 +50,7 @@ def test_a_pattern_that_is_too_expensive_is_rejected(pattern: str) -> None:
         Dfa(parse(pattern))
 
 
-def test_patterns_that_trap_others_cost_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_backtracking_patterns_match_with_bounded_effort(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(automaton, "EFFORT_MAX", 1_000)
     for pattern in ("(a+)+b", "(a|a)*b", "(.*a){5}", "(a*)*"):
         assert not Dfa(parse(pattern)).matches("a" * 249 + "-")
