@@ -38,13 +38,16 @@ class Backlog:
 
     def read(self) -> list[LineBlock]:
         """Return a block of each file that has something new."""
-        trackers, searches = self._context.trackers, self._context.searches
+        trackers, searches, now_ms = self._context.trackers, self._context.searches, self._context.clock.now_ms
         blocks: list[LineBlock] = []
         unfinished: set[str] = set()  # groups whose older files have more: the newer ones wait, to keep the order
         queue, self._queue, size = self._queue, [], 0
         for group, tracker in queue:
             if tracker not in trackers:
                 continue
+            if tracker.generation is None and searches.is_unsettled(tracker.key, now_ms):
+                searches.note_move(tracker.key, now_ms)
+                unfinished.add(group)
             if group not in unfinished and size < POLL_BYTES and (block := self._reader.next_lines(tracker)):
                 blocks.append(block)
                 size += len(block.data)
@@ -62,9 +65,11 @@ class Backlog:
         times = {member.path: member.stat.modified_ns for member in members if member.path != group}
         paths = oldest_first(times, trust_times=group in self._context.generations.by_key)
         ranks = {path: rank for rank, path in enumerate(paths)}
+        # The name of a file that gzip has deleted says nothing once the others have moved on.
+        by_time = any(map(self._context.trackers.is_deleted, members))
 
-        def age(tracker: TrackedFile) -> tuple[bool, bool, int]:
+        def age(tracker: TrackedFile) -> tuple[bool, bool, int, int]:
             is_current = tracker.matched and tracker.path == group
-            return is_current, tracker.position is None, ranks.get(tracker.path, -1)
+            return is_current, tracker.position is None, by_time * tracker.stat.modified_ns, ranks.get(tracker.path, -1)
 
         return sorted(members, key=age)

@@ -12,6 +12,7 @@ from moldau.connect.files.globs import MAX_DEPTH, TOO_DEEP, matches, matches_pat
 from moldau.connect.files.rotation_names import is_temporary_copy, original_path
 from moldau.connect.files.watched_files import Changes, WatchedFiles
 
+COMPRESSED = "compressed"  # a reason in `left_out`
 MANY_FILES = 50  # a scan of fewer is cheap: if one is slow, something else caused it, such as garbage collection
 
 
@@ -142,6 +143,6 @@ class FileFinder:
         if found.kind != "file":
             self.left_out[path] = "not a regular file"
         elif path.endswith(COMPRESSED_NAMES):
-            self.left_out[path] = "compressed"  # read only as the rotation of a known generation
+            self.left_out[path] = COMPRESSED  # read only as the rotation of a known generation
         else:
             yield path, found

@@ -85,7 +85,9 @@ class LineReader:
         if held is not None and is_final and self._files.pread(handle, len(held.data), held.start) != held.data:
             return False
         if tracker.generation is None or tracker.position is None:
-            return self._files.fstat(handle).size >= tracker.stat.size
+            head = tracker.searched_head
+            is_same = not head or self._files.pread(handle, len(head), 0) == head
+            return is_same and self._files.fstat(handle).size >= tracker.stat.size
         return self._context.generations.matches(tracker.generation, tracker.position, handle)
 
     def _read(self, tracker: TrackedFile, handle: int) -> LineBlock | None:
@@ -136,7 +138,7 @@ class LineReader:
             self.resume(tracker, handle, generation)
         elif self._losses.is_incomplete_copy(tracker, handle):
             return False
-        elif not self._starts_as_text(tracker, handle):
+        elif not (tracker.stat.size and self._starts_as_text(tracker, handle)):  # a scan must see its first bytes
             tracker.skip_to = 0
             return False
         return True
@@ -231,7 +233,7 @@ class LineReader:
 
     def _block_at(self, tracker: TrackedFile, handle: int, data: bytes, newline: str = "\n") -> LineBlock:
         """The block of the bytes at the file's offset. Its generation is empty until the file has one."""
-        if tracker.position is not None and not self._is_intact(tracker, handle):
+        if (tracker.position is not None or tracker.searched_head) and not self._is_intact(tracker, handle):
             raise FileNotFoundError(tracker.path)  # truncated since the last check: `data` may be from its successor
         if self._context.options.reads_headers and (tracker.header is None or tracker.offset < _EDGE_BYTES):
             start = LineBlock("", "", self._files.pread(handle, _EDGE_BYTES, 0), 0, tracker.encoding, newline)
@@ -250,7 +252,7 @@ class LineReader:
             block = block._replace(generation=tracker.generation)
         if generations.checksums is not None:
             generations.checksums.add(block, self._files, handle)
-        tracker.position, tracker.held_line = block.position(now_ms), None
+        tracker.position, tracker.held_line, tracker.searched_head = block.position(now_ms), None, b""
         tracker.line_ended = block.data.endswith("\n".encode(tracker.encoding))
         tracker.offset, tracker.active_ms = tracker.position.end, now_ms
         generations.remember(tracker.generation, tracker.position)

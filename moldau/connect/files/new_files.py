@@ -71,7 +71,7 @@ class NewFiles:
         if stat.id != file_id or stat.kind != "file" or stat.id in context.trackers.by_id:
             context.files.close(handle)
             return
-        if generation is None and path != key:
+        if generation is None and path != key and stat.id not in self.search_context.repeats:
             generation = self._moved_generation(path, key, handle)
         tracker = TrackedFile(path, stat, key, None, None, now_ms, stat.size if context.options.once else None)
         for original in context.trackers.unread_originals(key, handle) if generation is None else ():

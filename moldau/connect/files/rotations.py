@@ -21,6 +21,7 @@ from moldau.connect.files.file_system import COMPRESSED_NAMES, FileId, FileStat,
 from moldau.connect.files.generations import HEAD_BYTES, SHORTEST_HEAD, FileGenerations, has_head, head_of, inode_of
 from moldau.connect.files.gzip_files import GZIP, LENGTH_MODULUS, peek_gzip
 from moldau.connect.files.listings import DirectoryListing, DirectoryListings
+from moldau.connect.files.repeats import find_repeats
 from moldau.connect.files.replacements import BACKUP_SUFFIX
 from moldau.connect.files.search_schedule import Layout
 from moldau.connect.files.trackers import TrackedFile, TrackedFiles, open_with_stat, same_start
@@ -42,6 +43,7 @@ class SearchContext:
     left_out: dict[str, str]
     finished_gzips: dict[str, FileStat] = field(default_factory=dict)  # by generation: not to be uncompressed again
     older_copies: dict[FileId, FileStat] = field(default_factory=dict)  # files with only lines that were read elsewhere
+    repeats: set[FileId] = field(default_factory=set)  # of the last search: files that are new despite a known content
 
     def forget_except(self, present: Container[FileStat]) -> None:
         """Forget the files that are gone."""
@@ -117,6 +119,10 @@ class RotationSearch:
         self.incomplete = False  # a file was being moved or compressed: search again soon
         self.missing: str | None = None  # the last generation, if no file has it
         self.suspects: list[str] = []  # recent files that may be rotations but are not read
+        self.unreadable: dict[str, str] = {}  # why, by path
+        self.current_head = b""  # the first bytes of the current file before the search, if none of it was read
+        self._saw_move = False
+        self._outdated: set[str] = set()  # files with a generation's content that are older than it
         self._sources = sources
         self._listings = listings
         self._key = key
@@ -157,6 +163,8 @@ class RotationSearch:
 
     def run(self) -> None:
         """Track every file that has unread lines of this key."""
+        self._sources.repeats.clear()
+        self._read_current_head()
         self._locate(wide=False)
         if self._is_last_missing() and self.path_exists:
             self._locate(wide=True)
@@ -164,6 +172,45 @@ class RotationSearch:
         if self._names and self._names[-1] not in self._located:
             self.missing = self._names[-1]
         self._track_unread()
+
+    def is_settled(self, later: DirectoryListings) -> bool:
+        """After `run`: return whether later listings agree with it. If not, it may have missed a file."""
+        folders = {os.path.dirname(path) for path in (self._key, self._target, *self._history)}
+        if self._saw_move or self._family(self._listings, folders) != self._family(later, folders):
+            return False
+        for tracker in self._sources.trackers.of(self._key):
+            listing = later.of(os.path.dirname(tracker.path))
+            is_listed = tracker.id in listing.by_id or (tracker.matched and tracker.path != self._key and listing.files)
+            if is_listed and getattr(listing.files.get(tracker.path), "id", None) != tracker.id:
+                return False
+        return True
+
+    def _family(self, listings: DirectoryListings, folders: Iterable[str]) -> Layout:
+        return frozenset(
+            (path, listing.files[path].id, listing.files[path].size > 0)
+            for listing in map(listings.of, folders)
+            for path in (*(path for name in self._originals for path in listing.named_after(name)), *self._history)
+            if path in listing.files
+        )
+
+    def _read_current_head(self) -> None:
+        tracker = None if self._current is None else self._sources.trackers.by_id.get(self._current.id)
+        if self._current is not None and (tracker is None or tracker.generation is None):
+            self._seen[self._key] = self._current
+            with self._reading(self._key, quiet=True), self._opened(self._key) as (handle, _):
+                self.current_head = self._sources.files.pread(handle, HEAD_BYTES, 0)
+            del self._seen[self._key]
+
+    def _note_repeats(self) -> None:
+        stats = {path: stat for path, stat in self._seen.items() if path == self._key or self._has_usual_name(path)}
+        sources = self._sources
+        may_be_equal = len({stat.size for stat in stats.values()}) < len(stats) or any(GZIP in path for path in stats)
+        if may_be_equal and any(stat.id not in sources.trackers.by_id for stat in stats.values()):
+            repeats = find_repeats(sources.plain_files, sources.generations, self._key, stats, self._since_ns)
+            sources.repeats.update(stats[path].id for path in repeats.paths)
+            self._outdated.update(repeats.outdated)
+            if repeats.original is not None:
+                self._claim(repeats.original, self._names[-1:])
 
     def suspect_neighbours(self, watched_ms: int) -> None:
         """After `run`: add the files that may be later rotations, if the last known one has a name of no usual form.
@@ -225,6 +272,8 @@ class RotationSearch:
         for listing in self._near:
             related = {path: listing.files[path] for name in self._originals for path in listing.named_after(name)}
             self._seen.update(related)
+        if not wide:
+            self._note_repeats()
         for path in sorted(self._in_order(list(self._seen)), key=lambda path: not self._has_usual_name(path)):
             if path in (self._key, self._target) or self._is_beside(path) or self._can_be_proven(path):
                 self._claim(path, self._names)
@@ -258,6 +307,8 @@ class RotationSearch:
         sources, found = self._sources, self._seen[path]
         wanted = [name for name in reversed(names) if self._located.get(name) is None]
         if not wanted or found.id in sources.trackers.by_id or path in self._located.values():
+            return
+        if found.id in sources.repeats or path in self._outdated:
             return
         if path.endswith(COMPRESSED_NAMES) and not path.endswith(GZIP):
             return
@@ -331,6 +382,8 @@ class RotationSearch:
             is_recent = found.modified_ns > self._since_ns
             if path.endswith(COMPRESSED_NAMES) and not path.endswith(GZIP):
                 self.suspects += [path] if is_recent else []
+            elif found.id in self._sources.repeats:
+                self._sources.track(path, found.id, self._key, None)
             elif is_recent or after_known or self._has_unread_original or not path.endswith(GZIP):
                 is_new = is_recent or (after_known and was_rotated)
                 with self._reading(path, quiet=not is_new):
@@ -465,10 +518,11 @@ class RotationSearch:
         try:
             yield
         except OSError as error:
+            self._saw_move |= isinstance(error, FileNotFoundError)
             if quiet:
                 return
             self.incomplete |= not isinstance(error, PermissionError)
             if not isinstance(error, FileNotFoundError) and rotation_names.uncompressed(
                 path
             ) not in self._seen.keys() - {path}:
-                self._sources.left_out[path] = error.strerror or "unreadable"
+                self.unreadable[path] = error.strerror or "unreadable"

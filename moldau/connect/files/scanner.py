@@ -19,6 +19,7 @@ from moldau.connect.files.line_reader import LineReader
 from moldau.connect.files.listings import DirectoryListings
 from moldau.connect.files.losses import Losses
 from moldau.connect.files.new_files import NewFiles
+from moldau.connect.files.orphans import OrphanedRotations
 from moldau.connect.files.rotation_names import original_path
 from moldau.connect.files.rotations import RotationSearch, claim_copies, was_copied_and_rewritten
 from moldau.connect.files.trackers import TrackedFile
@@ -37,6 +38,8 @@ class FileScanner:
         self._reader = reader
         self._losses = losses
         self._new_files = NewFiles(context, finder, reader)
+        self._orphans = OrphanedRotations(context, finder)
+        self._searched: dict[str, RotationSearch] = {}  # in this scan, by key
         self._gone: dict[str, int] = {}  # keys without a file, and since when
         self._look_for_gone_ms = 0
 
@@ -71,9 +74,13 @@ class FileScanner:
             claim_copies(self._new_files.search_context, untracked, matched)
         for path in new:
             self._new_files.follow(path)
+        for key in sorted(self._orphans.take_keys(listings) - changed) if changes is None else ():
+            self._search(key, listings, retry=False, is_final=True)
         for file_id, path in places.items():
             if (known := tracked.get(file_id)) is not None:
                 known.path, known.matched = path, True
+        if self._searched:
+            self._confirm_searches()
         for tracker in trackers if changes is not None else ():
             self.close_if_deleted(tracker)
         if changes is None:
@@ -176,7 +183,26 @@ class FileScanner:
                 reason = f"it may be a rotation of {key}, but its name or compression is not recognized"
                 context.notices.left_out[path] = reason
         self._losses.note_search(key, search)
+        self._searched[key] = search
         return True
+
+    def _confirm_searches(self) -> None:
+        """Keep a key's unread files waiting if they moved during its search: an older one may yet be found."""
+        context, listings = self._context, self._listings()
+        searched, self._searched = self._searched, {}
+        for key, search in searched.items():
+            unread = [file for file in context.trackers.of(key) if file.generation is None and not file.exhausted]
+            is_settled = not (unread or search.unreadable) or search.is_settled(listings)
+            for file in unread:
+                if file.matched and file.path == key:
+                    file.searched_head = search.current_head
+                    is_settled &= bool(search.current_head) or not (file.stat.size and search.path_exists)
+            if is_settled:
+                context.searches.note_settled(key)
+            else:
+                context.searches.note_unsettled(key, context.clock.now_ms + context.options.copy_wait_ms)
+            if not context.searches.is_unsettled(key, context.clock.now_ms):
+                context.notices.left_out.update(search.unreadable)
 
     def _forget_gone(self, listings: DirectoryListings) -> None:
         """From time to time, forget the keys whose files have all been gone for long."""

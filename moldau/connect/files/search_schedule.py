@@ -24,6 +24,18 @@ class SearchSchedule:
         self._retry_ms: dict[str, int] = {}
         self._layouts: dict[str, Layout] = {}  # what a search saw that no second one has confirmed yet
         self._late_copies: dict[str, _LateCopy] = {}
+        self._unsettled: dict[str, int] = {}  # the keys whose last search saw files move, and until when they wait
+
+    def note_settled(self, key: str) -> None:
+        self._unsettled.pop(key, None)
+
+    def note_unsettled(self, key: str, until_ms: int) -> None:
+        """Note that a search may have missed a rotation. The time of the first of several such searches counts."""
+        self._unsettled.setdefault(key, until_ms)
+
+    def is_unsettled(self, key: str, now_ms: int) -> bool:
+        """Return whether no further file of this key may be begun, because an older one may be missing."""
+        return key in self._unsettled and now_ms <= self._unsettled[key]
 
     def is_pending(self, key: str) -> bool:
         return key in self._retry_ms

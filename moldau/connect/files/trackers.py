@@ -31,6 +31,7 @@ class TrackedFile:
     was_copy_sought: bool = False  # for a last time, after it was deleted
     moved_ms: int = 0  # when it was last renamed or deleted
     long_line: int | None = None  # the start of a line that is too long, while further pieces of it may follow
+    searched_head: bytes = b""  # how it began when its rotations were searched for, until its first line is read
     held_line: LineBlock | None = None  # a copy of its last line, while that waits for a newline
 
     @property

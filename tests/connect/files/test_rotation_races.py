@@ -80,7 +80,7 @@ class RotatedLog:
 
 
 @pytest.mark.parametrize("seed", range(amount("rotation_seeds", test=80, prove=5000)))
-def test_rotations_between_system_calls_lose_and_repeat_no_line(tmp_path: Path, seed: int) -> None:
+def test_rotations_between_system_calls_keep_each_line_once_and_in_order(tmp_path: Path, seed: int) -> None:
     rng, folder = random.Random(seed), tmp_path / "logs"
     folder.mkdir()
     log, rate = RotatedLog(folder / "app.log", rng), 0.0
@@ -94,7 +94,7 @@ def test_rotations_between_system_calls_lose_and_repeat_no_line(tmp_path: Path, 
     for delay_ms in (1000, 2000, 3000):
         lines += drain(follower, {}, log.now_ms + delay_ms)
     follower.close()
-    assert sorted(lines) == sorted(log.written)
+    assert lines == log.written
 
 
 def test_a_truncation_just_before_a_read_loses_no_line(tmp_path: Path) -> None:

@@ -32,7 +32,10 @@ class Folder:
             self.follower.close()
         checksums = ContentChecksums({}) if is_data else None
         patterns = [f"{self.path}/*.log"]
-        self.follower = follower_of(OsLogFiles(), [], [], self.positions, patterns=patterns, checksums=checksums)
+        ran_ms = max((position.seen_ms for position in self.positions.values()), default=None)
+        self.follower = follower_of(
+            OsLogFiles(), [], [], self.positions, patterns=patterns, checksums=checksums, ran_ms=ran_ms
+        )
 
     def write(self, name: str, text: str, modified_s: int, *, by_rename: bool = False) -> None:
         path = self.path / ("next" if by_rename else name)
@@ -78,14 +81,31 @@ def test_a_file_that_is_only_touched_or_only_copied_is_not_read_again(folder: Fo
     assert folder.read(4, 5) == []
 
 
-@pytest.mark.parametrize("returns_s", [4, 500])
-def test_a_file_that_is_created_and_rotated_between_two_polls_is_read(folder: Folder, returns_s: int) -> None:
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("rotation", ["a.log.1", "a.log-20260105", "a.log.1.gz"])
+def test_a_file_that_is_created_and_rotated_between_two_polls_is_read_once(
+    folder: Folder, rotation: str, restarts: bool
+) -> None:
+    folder.write("older.log.1", "from before the first start\n", 1)
+    folder.write("b.log", "other\n", 1)
+    folder.start()
+    assert folder.read(2) == ["other"]
+    folder.write(rotation, "rotated\n", 3)
+    if restarts:
+        folder.start()
+    assert folder.read(4, 5, 100, 200) == ["rotated"]
+    folder.start()
+    assert folder.read(300, 400) == []
+    folder.write("a.log", "new\n", 500)
+    assert folder.read(501, 502) == ["new"]
+
+
+def test_an_unseen_rotation_precedes_the_file_that_gets_its_name(folder: Folder) -> None:
     folder.start()
     assert folder.read(1) == []
     folder.write("a.log.1", "rotated\n", 2)
-    assert folder.read(returns_s - 1) == []
-    folder.write("a.log", "new\n", returns_s)
-    assert folder.read(returns_s, returns_s + 2) == ["rotated", "new"]
+    folder.write("a.log", "new\n", 3)
+    assert folder.read(4, 6) == ["rotated", "new"]
 
 
 @pytest.mark.parametrize("is_data", [False, True])

@@ -1,0 +1,71 @@
+"""Finds the rotations of selected files that no scan has seen, because they were rotated and not created again."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+
+from moldau.connect.files.discovery import COMPRESSED, MANY_FILES, FileFinder
+from moldau.connect.files.file_system import FileStat
+from moldau.connect.files.follow_context import FollowContext
+from moldau.connect.files.globs import matches
+from moldau.connect.files.listings import DirectoryListings
+from moldau.connect.files.rotation_names import (
+    is_dated,
+    is_usual_rotation,
+    original_path,
+    uncompressed,
+    without_numbers,
+)
+
+_PAUSE_MS, _MANY_FILES_PAUSE_MS = 1_000, 10_000  # a look costs as much as a scan
+_ROTATION_SUFFIX = "[.-][0-9o]*"  # a number, a date or "old"
+
+
+class OrphanedRotations:
+    """Reports each such file once."""
+
+    def __init__(self, context: FollowContext, finder: FileFinder) -> None:
+        self._context = context
+        self._finder = finder
+        self._due_ms = 0
+        self._reported: set[FileStat] = set()
+
+    def take_keys(self, listings: DirectoryListings) -> set[str]:
+        """After a full scan: return the missing paths that have a new rotation."""
+        context, clock = self._context, self._context.clock
+        if clock.running_since_ms is None or clock.now_ms < self._due_ms:
+            return set()
+        self._due_ms = clock.now_ms + (_PAUSE_MS if len(self._finder.matched) < MANY_FILES else _MANY_FILES_PAUSE_MS)
+        keys, present = set(), set()
+        for key, path in self._candidates(listings):
+            with suppress(OSError):
+                stat = context.plain_files.stat(path)
+                is_recent = stat.kind == "file" and stat.modified_ns > clock.running_since_ms * 1_000_000
+                if is_recent and stat.id not in context.trackers.by_id:
+                    present.add(stat)
+                    keys.update([] if stat in self._reported else [key])
+        self._reported = present
+        return keys
+
+    def _candidates(self, listings: DirectoryListings) -> Iterator[tuple[str, str]]:
+        """Each missing path with a file that is named like its rotation."""
+        finder, selection = self._finder, self._finder.selection
+        for key in selection.named:
+            if key not in finder.matched and listings.has_rotations(key) and finder.awaits(key):
+                paths = listings.of(os.path.dirname(key)).named_after(os.path.basename(key))
+                yield from ((key, path) for path in paths if is_usual_rotation(path, (key,)))
+        paths = [path for path, reason in finder.left_out.items() if reason == COMPRESSED]
+        for pattern in selection.patterns:
+            paths += matches(self._context.plain_files, pattern + _ROTATION_SUFFIX, {})
+        for path in paths:
+            key = original_path(uncompressed(path))
+            if key == uncompressed(path) or path in finder.matched or path.startswith(selection.excluded_folders):
+                continue
+            if key not in finder.matched and not self._is_rotation(key) and finder.awaits(key):
+                yield key, path
+
+    def _is_rotation(self, path: str) -> bool:
+        known = self._context.generations.by_key
+        return is_dated(path) and any(key in known or key in self._finder.matched for key in without_numbers(path))
