@@ -9,7 +9,8 @@ Invariant: synced_offset <= written_offset <= end_offset, and each is a batch bo
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import NamedTuple, Protocol
+from dataclasses import dataclass
+from typing import Protocol
 
 import google_crc32c
 
@@ -50,7 +51,8 @@ _pack_head = HEAD.pack
 _crc32c = google_crc32c.value
 
 
-class LastWrite(NamedTuple):
+@dataclass(slots=True)  # built for every write, and faster to build than a named tuple
+class LastWrite:
     """The last write, if it was small. Followers that are caught up fetch it without a file read."""
 
     log: PartitionLog

@@ -151,7 +151,11 @@ class LogLife(RuleBasedStateMachine):
 
     @rule(seed=st.one_of(st.none(), st.integers(0, 1 << 30)))
     def lose_power(self, seed: int | None) -> None:
-        synced = {topic: self.log_of(topic).synced_offset for topic in TOPICS}
+        # The synced offset skips deleted segments, whose records may never have reached the disk.
+        logs = [self.log_of(topic) for topic in TOPICS]
+        synced = {
+            log.topic: log.synced_offset if log.synced_offset > log.segments[0].base_offset else 0 for log in logs
+        }
         self.rig.crash(seed)
         self.epoch += 1
         for topic in TOPICS:

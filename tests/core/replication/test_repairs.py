@@ -205,9 +205,9 @@ def test_a_leader_checks_what_a_follower_keeps_rejecting(cluster: Cluster) -> No
 def test_every_replica_keeps_tombstones_while_one_is_out_of_sync(cluster: Cluster, role: str) -> None:
     away = next(id for id in (1, 2, 3) if (id == cluster.state.leader) == (role == "leader"))
     cluster.stop(away)
-    cluster.until(lambda: all(cluster.log(id).under_replicated for id in cluster.running()))
+    cluster.until(lambda: all(cluster.log(id).replica.under_replicated for id in cluster.running()))
     cluster.start(away)
-    cluster.until(lambda: not any(cluster.log(id).under_replicated for id in (1, 2, 3)))
+    cluster.until(lambda: not any(cluster.log(id).replica.under_replicated for id in (1, 2, 3)))
 
 
 @pytest.mark.parametrize("loss", ["directory", "segment", "bytes", "nothing"])

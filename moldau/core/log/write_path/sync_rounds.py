@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
@@ -53,7 +54,8 @@ class _SyncTarget(NamedTuple):
     epochs_version: int
 
 
-class SyncPlan(NamedTuple):
+@dataclass(slots=True)
+class SyncPlan:
     handles: list[int]
     directories: dict[str, Files]
     contents: list[tuple[Files, str, bytes]]
