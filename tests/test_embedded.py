@@ -90,7 +90,7 @@ def test_records_survive_a_restart_with_a_client_on_the_same_loop(tmp_path: Path
     assert asyncio.run(run()) == [b"a", b"b"]
 
 
-def test_only_an_ephemeral_broker_passes_over_syncs(tmp_path: Path) -> None:
+def test_only_an_ephemeral_broker_skips_syncs(tmp_path: Path) -> None:
     ephemeral = Broker()
     assert ephemeral.ephemeral
     assert type(ephemeral.files) is UnsyncedFiles
@@ -137,7 +137,7 @@ def test_an_ephemeral_broker_logs_that_it_does_not_sync(caplog: pytest.LogCaptur
     assert "not synced" in caplog.text
 
 
-def test_defaults_stand_below_what_is_given(tmp_path: Path) -> None:
+def test_given_settings_override_the_embedded_defaults(tmp_path: Path) -> None:
     async def delay(broker: Broker) -> tuple[int, str]:
         async with broker:
             configs = broker.server.configs
@@ -149,7 +149,7 @@ def test_defaults_stand_below_what_is_given(tmp_path: Path) -> None:
     assert asyncio.run(delay(given)) == (7, "synced")
 
 
-def test_the_environment_is_not_asked(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_environment_variables_are_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("MOLDAU_NUM_PARTITIONS", "nonsense")
     monkeypatch.setenv("KAFKA_BROKER_RACK", "from-the-environment")
 
@@ -180,7 +180,7 @@ def test_invalid_settings_are_rejected_before_a_directory_is_created(
     assert not (tmp_path / "data").exists()
 
 
-def test_a_taken_port_is_said_and_nothing_stays(temporary: Path) -> None:
+def test_a_port_in_use_raises_and_leaves_no_files(temporary: Path) -> None:
     async def run(port: int) -> None:
         async with Broker(port=port):
             pass
@@ -224,7 +224,7 @@ def test_the_directory_goes_even_when_the_block_fails(temporary: Path) -> None:
     assert folders(temporary) == []
 
 
-def test_unsynced_files_replace_whole(tmp_path: Path) -> None:
+def test_write_file_replaces_a_file_without_leftovers(tmp_path: Path) -> None:
     path = str(tmp_path / "file")
     files = UnsyncedFiles()
     for content in (b"one", b"two"):
@@ -233,7 +233,7 @@ def test_unsynced_files_replace_whole(tmp_path: Path) -> None:
     assert os.listdir(tmp_path) == ["file"]
 
 
-def test_the_package_imports_next_to_nothing() -> None:
+def test_importing_moldau_imports_no_other_module() -> None:
     code = "import sys; before = set(sys.modules); import moldau; print(sorted(set(sys.modules) - before))"
     out = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=60).stdout
     assert out.strip() == "['moldau']"

@@ -154,7 +154,7 @@ def test_metadata_is_what_an_index_takes(wheel: Path, sdist: Path) -> None:
 
 
 @pytest.mark.slow
-def test_nothing_is_in_them_that_should_not_be(wheel: Path, sdist: Path) -> None:
+def test_the_artifacts_contain_no_stray_files_or_private_data(wheel: Path, sdist: Path) -> None:
     with tarfile.open(sdist) as archive:
         members = archive.getmembers()
         base = f"moldau-{moldau.__version__}/"

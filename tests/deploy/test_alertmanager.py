@@ -97,7 +97,7 @@ def ready(address: str) -> bool:
 
 
 @pytest.mark.interop
-def test_the_cause_is_told_and_not_what_follows_from_it(tmp_path: Path) -> None:
+def test_an_alert_inhibits_those_that_follow_from_it(tmp_path: Path) -> None:
     with alertmanager(tmp_path) as (address, heard):
 
         def fire(name: str, **labels: str) -> None:

@@ -195,7 +195,7 @@ def test_brokers_export_what_the_rules_name() -> None:
     assert named <= exported
 
 
-def test_each_fires_and_stays_silent(tmp_path: Path) -> None:
+def test_each_alert_fires_only_in_its_failure_case(tmp_path: Path) -> None:
     """Each situation is a job of its own, so that one run of the rules is enough for all."""
     promtool = requirements.need("promtool")
     series: list[dict[str, str]] = []

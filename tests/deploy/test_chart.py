@@ -144,7 +144,7 @@ def test_the_chart_passes_helm_lint_and_kubernetes_validation(name: str) -> None
         ({"storage": {"class": "fast"}}, "'class' not allowed"),
     ],
 )
-def test_values_that_cannot_be_are_refused_with_words(values: dict[str, Any], said: str) -> None:
+def test_invalid_values_are_rejected_with_a_message(values: dict[str, Any], said: str) -> None:
     done = helm("template", "my", values=values)
     assert done.returncode != 0
     assert said in done.stderr

@@ -147,7 +147,7 @@ def test_process_1_waits_for_orphans(tmp_path: Path) -> None:
         container.process.wait(30)
 
 
-def test_a_setting_that_cannot_be_ends_it_with_words(tmp_path: Path) -> None:
+def test_an_invalid_setting_exits_with_2_and_names_its_variable(tmp_path: Path) -> None:
     environment = {**clean_environment(), "KAFKA_NUM_PARTITIONS": "none", "KAFKA_LOG_DIRS": str(tmp_path)}
     done = subprocess.run(as_process("ENTRYPOINT"), env=environment, capture_output=True, text=True, timeout=60)
     assert done.returncode == 2

@@ -54,7 +54,7 @@ def test_hadolint_has_nothing_to_say() -> None:
 
 
 @pytest.mark.slow
-def test_the_build_stage_builds_of_what_it_copies(tmp_path: Path) -> None:
+def test_the_build_stage_builds_a_wheel_from_the_files_that_it_copies(tmp_path: Path) -> None:
     """Without a container: the files that the stage copies, and its command, in this environment."""
     source = tmp_path / "source"
     source.mkdir()

@@ -81,7 +81,7 @@ def test_systemd_verifies_each_unit_without_complaint(tmp_path: Path, unit: Path
 
 
 @pytest.mark.parametrize("unit", SERVICES, ids=lambda unit: unit.name)
-def test_it_runs_as_nobody_in_particular_and_hides_its_secrets(unit: Path) -> None:
+def test_the_unit_runs_as_a_dynamic_user_and_hides_its_secrets(unit: Path) -> None:
     parser = configparser.RawConfigParser(strict=False)
     parser.optionxform = str  # type: ignore[assignment, method-assign]
     parser.read(unit)

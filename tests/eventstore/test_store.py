@@ -140,7 +140,7 @@ def test_a_command_needs_only_the_events_since_the_last_one(run: Run) -> None:
     run(case)
 
 
-def test_a_state_that_changes_where_it_lies_is_made_anew(run: Run) -> None:
+def test_mutating_a_loaded_state_does_not_affect_the_next_load(run: Run) -> None:
     def evolve(names: list[str], event: Any) -> list[str]:
         names.append(type(event).__name__)
         return names
@@ -193,7 +193,7 @@ def test_all_events_are_read_from_any_position_on(run: Run) -> None:
     run(case)
 
 
-def test_subscribers_get_what_comes(run: Run) -> None:
+def test_a_subscriber_gets_earlier_and_new_events(run: Run) -> None:
     async def case(logs: Logs) -> None:
         async with store_on(logs()) as store:
             found: list[Recorded] = []
@@ -217,7 +217,7 @@ def test_subscribers_get_what_comes(run: Run) -> None:
     run(case)
 
 
-def test_old_events_become_those_of_today(run: Run) -> None:
+def test_old_events_are_upcast_and_unknown_ones_raise(run: Run) -> None:
     class Paid(msgspec.Struct, tag="paid"):
         cents: int
 
@@ -349,7 +349,7 @@ def test_a_uuid_names_a_stream_or_an_append() -> None:
     asyncio.run(case())
 
 
-def test_an_index_that_another_topic_took_over_is_not_used(tmp_path: Path) -> None:
+def test_an_index_that_another_topic_took_over_raises(tmp_path: Path) -> None:
     async def case() -> None:
         async with (
             store_on(IndexedLog(tmp_path / "i")) as one,

@@ -47,7 +47,7 @@ def test_lines_move_on_a_quiet_machine_and_all_are_counted(tmp_path: Path) -> No
 
 
 @pytest.mark.prove
-def test_it_stops_by_itself(tmp_path: Path) -> None:
+def test_the_run_ends_by_itself_without_a_feedback_loop(tmp_path: Path) -> None:
     environment = {**clean_environment(), "PLATFORM_DATA": str(tmp_path)}
     command = [*COMMAND, "", *PORTS, f"--set=connectors.log-files.file={tmp_path}/logs"]
     done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=110)

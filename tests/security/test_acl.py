@@ -122,7 +122,7 @@ def test_the_decision_cache_is_bounded(monkeypatch: object) -> None:
     assert len(authorizer._cache) <= 3
 
 
-def test_a_question_without_a_name_is_not_the_one_about_some_resource() -> None:
+def test_an_empty_name_and_any_resource_are_cached_separately() -> None:
     """A request may well name a topic that is called nothing."""
     allow = entry("a", PatternType.LITERAL, AclPermissionType.ALLOW)
     for first in ("named", "some"):
@@ -139,7 +139,7 @@ def test_a_question_without_a_name_is_not_the_one_about_some_resource() -> None:
         assert {kind: ask() for kind, ask in asks.items()} == {"named": False, "some": True}
 
 
-def test_names_that_nothing_has_are_not_remembered() -> None:
+def test_very_long_names_are_not_cached() -> None:
     """A request may name what it likes, as long as it likes."""
     authorizer = Authorizer([entry("t", PatternType.PREFIXED, AclPermissionType.ALLOW)])
     for size in (10, 100_000):

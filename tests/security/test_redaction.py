@@ -36,7 +36,7 @@ def test_text_that_looks_like_a_secret_is_hidden(text: str) -> None:
     assert HIDDEN in shown
 
 
-def test_known_ones_go_wherever_they_stand() -> None:
+def test_known_secrets_are_redacted_anywhere_in_a_text() -> None:
     settings = {
         "listener.name.x.plain.sasl.jaas.config": f'{PLAIN} username="admin" password="a;b\\"c" user_eve="letmein";',
         "sasl.jaas.config": 'a.OAuthBearerLoginModule required clientId="me" clientSecret="hush-hush";',

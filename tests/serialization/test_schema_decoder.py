@@ -117,7 +117,7 @@ def test_unknown_ids_are_asked_for_again_later(decoder: SchemaDecoder, client: F
     assert cast(Any, decoder.decode(framed(9))).value == "hi"
 
 
-def test_a_registry_that_is_away_is_said_once(
+def test_an_unreachable_registry_is_logged_once_and_retried_later(
     decoder: SchemaDecoder, client: FakeClient, clock: Clock, caplog: pytest.LogCaptureFixture
 ) -> None:
     client.is_away = True

@@ -96,7 +96,7 @@ def by_aiokafka(bootstrap: str, topic: str) -> bytes | None:
 
 
 @pytest.mark.parametrize("go_round", [by_confluent, by_kafka_python, by_aiokafka])
-def test_a_record_goes_round_in_spite_of_everything(
+def test_each_client_produces_and_consumes_despite_retriable_faults(
     broker: ThreadedBroker, faults: Faults, topic: str, go_round: object
 ) -> None:
     assert callable(go_round)

@@ -80,7 +80,7 @@ def test_the_oldest_fault_goes_first(faults: Faults, wire: Wire, topic: str) -> 
     assert codes == [NOT_LEADER, ErrorCode.NOT_ENOUGH_REPLICAS, 0]
 
 
-def test_acks_0_has_no_answer_to_fail(faults: Faults, wire: Wire, topic: str) -> None:
+def test_a_failed_produce_with_acks_0_closes_the_connection(faults: Faults, wire: Wire, topic: str) -> None:
     faults.fail("Produce", NOT_LEADER)
     wire.send(produce_request(Topic(topic), BATCH, acks=0), 9)
     assert wire.closed_by_broker()
@@ -147,7 +147,9 @@ def test_an_answer_comes_late_and_those_behind_it_wait(faults: Faults, wire: Wir
     assert time.monotonic() - begun >= 0.14
 
 
-def test_an_answer_that_nobody_waits_for_any_more(faults: Faults, broker: ThreadedBroker, topic: str) -> None:
+def test_the_broker_serves_on_after_a_client_abandons_a_delayed_response(
+    faults: Faults, broker: ThreadedBroker, topic: str
+) -> None:
     """One that is there and holds slices of files, and one that is not."""
     with Wire("127.0.0.1", broker.port) as wire:
         produce(wire, Topic(topic), BATCH)
@@ -218,7 +220,7 @@ def test_a_connection_is_lost_before_or_after_the_request_took_effect(
 # -- freeze
 
 
-def test_a_frozen_partition_takes_records_and_tells_nobody(
+def test_a_frozen_partition_appends_but_responds_only_after_the_thaw(
     faults: Faults, broker: ThreadedBroker, wire: Wire, topic: str
 ) -> None:
     asked = Topic(topic)
@@ -249,7 +251,9 @@ def test_a_frozen_partition_can_be_deleted(faults: Faults, broker: ThreadedBroke
 # -- time
 
 
-def test_time_jumps_and_what_waits_expires(faults: Faults, broker: ThreadedBroker, wire: Wire, topic: str) -> None:
+def test_advancing_time_expires_a_waiting_request(
+    faults: Faults, broker: ThreadedBroker, wire: Wire, topic: str
+) -> None:
     partition = broker._embedded.server.replicas.by_name[topic][0]
     assert partition is not None
     with faults.freeze(topic):

@@ -19,7 +19,7 @@ def as_before() -> Iterator[None]:
         each.setLevel(known.get(name, 0))
 
 
-def test_a_level_holds_for_a_logger_and_all_below() -> None:
+def test_a_level_applies_to_a_logger_and_its_descendants() -> None:
     below, beside = logging.getLogger("levels.test.below"), logging.getLogger("levels.other")
     assert log_levels.set_level("levels.test", "debug") == ["levels.test", "levels.test.below"]
     assert below.level == logging.DEBUG
@@ -31,7 +31,7 @@ def test_a_level_holds_for_a_logger_and_all_below() -> None:
     assert "levels.other" not in log_levels.levels()
 
 
-def test_the_root_is_above_all() -> None:
+def test_the_root_level_applies_to_all_loggers() -> None:
     below = logging.getLogger("levels.test.below")
     assert {"root", "levels.test.below"} <= set(log_levels.set_level("root", "WARN"))
     assert below.level == logging.root.level == logging.WARNING

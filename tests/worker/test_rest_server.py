@@ -143,7 +143,7 @@ def test_web_pages_of_others_are_refused(listener: RestServer) -> None:
     assert ask(listener, "GET", "/text", None, Host="localhost:1")[0] == 200
 
 
-def test_no_more_requests_at_once_than_there_is_room_for(listener: RestServer, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_requests_beyond_the_limit_wait_for_a_slot(listener: RestServer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rest_server, "REQUESTS_MAX", 2)
     small = RestServer("127.0.0.1", 0, [route("GET", "/", lambda request: None)])
     small.start()

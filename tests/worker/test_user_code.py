@@ -9,7 +9,7 @@ import pytest
 from moldau.worker.user_code import describe_user_error
 
 
-def test_the_place_is_the_last_one_that_is_not_ours() -> None:
+def test_the_error_is_located_at_the_last_frame_of_user_code() -> None:
     from moldau.streams import App
 
     with pytest.raises(ValueError, match="is not a valid name for a topic") as raised:

@@ -78,7 +78,7 @@ def test_offsets_that_are_there_already_are_refused_and_gaps_are_not() -> None:
     assert refusal.code is ErrorCode.CORRUPT_MESSAGE
 
 
-def test_producers_go_on_where_they_were() -> None:
+def test_replicated_batches_restore_the_producer_state() -> None:
     batches = [make_batch([b"a", b"b"], sender=Sender(7, 1, 0)), make_batch(sender=Sender(7, 1, 2))]
     log = LogRig().log()
     assert append_replicated(log, b"".join(stored(leader_with(*batches))), 0) is None
@@ -143,7 +143,7 @@ def test_a_replicated_marker_whose_write_failed_is_rolled_back() -> None:
     assert not log.segments[-1].aborted.since(0)
 
 
-def test_a_refusal_of_the_log_is_given_back() -> None:
+def test_a_rejection_by_the_log_is_returned() -> None:
     (one,) = stored(leader_with(make_batch()))
     log = LogRig().log()
     full = Refusal(ErrorCode.KAFKA_STORAGE_ERROR, "full")

@@ -51,7 +51,7 @@ def test_only_newer_epochs_are_assigned() -> None:
     assert not known.saved
 
 
-def test_an_epoch_takes_the_place_of_those_that_began_behind_it() -> None:
+def test_a_new_epoch_replaces_those_that_start_at_or_after_it() -> None:
     known = epochs()
     known.assign(9, 20)
     assert known.entries == [(2, 10), (9, 20)]

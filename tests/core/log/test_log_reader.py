@@ -49,7 +49,7 @@ def test_a_read_at_the_end_is_empty_and_beyond_it_out_of_range() -> None:
     assert filled(LogRig(), 0).read(0, 100, upto=0, at_least_one=True) is None
 
 
-def test_bytes_end_within_a_batch_but_the_first_is_whole() -> None:
+def test_max_bytes_may_cut_a_batch_but_not_the_first() -> None:
     log = filled(LogRig(), 5)
     assert len(read(log, 0, SIZE + 7)) == SIZE + 7
     assert len(read(log, 0, 7)) == SIZE

@@ -161,7 +161,7 @@ def test_epochs_begin_with_their_first_batch() -> None:
     assert log.end_offset_for(6, 7) == (5, 4)
 
 
-def test_a_full_segment_is_followed_by_another() -> None:
+def test_a_full_segment_rolls() -> None:
     rig = LogRig()
     log = rig.log(config=SMALL)
     for n in range(10):
@@ -195,7 +195,7 @@ def test_a_batch_as_large_as_a_segment_does_not_leave_an_empty_one() -> None:
     assert bases(log) == [0, 1]
 
 
-def test_old_segments_are_followed_by_another() -> None:
+def test_a_segment_rolls_after_segment_ms() -> None:
     rig = LogRig()
     log = rig.log(config=LogConfig(segment_ms=1000))
     for timestamp in (TIMESTAMP, TIMESTAMP + 1000, TIMESTAMP + 1001, TIMESTAMP + 2001):
@@ -280,7 +280,7 @@ def test_a_failed_write_takes_everything_back() -> None:
     assert len(stored(log)) == 9
 
 
-def test_a_short_write_is_made_whole(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_short_write_is_completed(monkeypatch: pytest.MonkeyPatch) -> None:
     rig = LogRig()
     log = rig.log()
     append(log, [b"first"])
@@ -373,7 +373,7 @@ def test_truncation_removes_the_end_and_survives_a_crash() -> None:
     assert [RecordBatch(batch).epoch for batch in stored(rig.log(config=SMALL))] == [1, 1, 1, 1, 2, 9, 9]
 
 
-def test_places_behind_a_cut_are_not_remembered() -> None:
+def test_cached_positions_are_dropped_by_a_truncation() -> None:
     rig = LogRig()
     log = rig.log()
     for _ in range(4):

@@ -135,7 +135,7 @@ def test_the_active_segment_goes_too_and_an_empty_one_follows(durability: str) -
 
 
 @pytest.mark.parametrize("way", ["orderly", "kill", "power"])
-def test_an_emptied_log_does_not_begin_again(way: str) -> None:
+def test_an_emptied_log_keeps_its_offsets_across_a_restart(way: str) -> None:
     rig = LogRig()
     log = filled(rig, 6, retention_ms=0)
     delete_old_segments(log, TIMESTAMP + DAY)
@@ -201,7 +201,7 @@ def test_a_start_removes_what_waited() -> None:
     assert not [name for name in rig.disk.list(f"{ROOT}/orders-0") if name.startswith("00000000000000000000")]
 
 
-def test_a_directory_looks_at_the_logs_that_are_led_now_and_then() -> None:
+def test_retention_runs_periodically_and_only_on_led_logs() -> None:
     rig = LogRig()
     log = filled(rig, 6, retention_bytes=0)
     rig.clock.advance(rig.config.initial_task_delay_ms)
@@ -272,7 +272,7 @@ def changes_of_retention() -> int:
 
 
 @pytest.mark.parametrize("power", [False, True])
-def test_whatever_moment_the_machine_stops_at_the_log_goes_on_where_it_was(power: bool) -> None:
+def test_a_crash_at_any_step_of_retention_keeps_the_end_offset(power: bool) -> None:
     assert changes_of_retention() > 15
     for at in range(changes_of_retention()):
         rig = LogRig()

@@ -70,7 +70,7 @@ def test_the_largest_timestamp_is_found_without_reading_the_whole_index(monkeypa
     assert len(decoded) < 50
 
 
-def test_index_entries_of_batches_that_are_not_written_yet_are_passed_over(caplog: pytest.LogCaptureFixture) -> None:
+def test_index_entries_of_unwritten_batches_are_ignored(caplog: pytest.LogCaptureFixture) -> None:
     """Else all of the segment is searched, and the log says that its index is broken."""
     rig = LogRig()
     log = filled(rig, [[0], [1], [2]], LogConfig(index_interval_bytes=0))
@@ -125,7 +125,7 @@ def test_the_time_at_an_offset_comes_from_its_batch_and_leaves_no_file_open(segm
     assert [segment.file is not None for segment in log.segments] == open_before
 
 
-def test_a_log_that_is_broken_there_does_not_say_when() -> None:
+def test_timestamp_at_offset_raises_for_a_corrupt_batch() -> None:
     rig = LogRig()
     log = filled(rig, [[0], [10]])
     rig.files.pwrite(log.segments[0].opened().handle, b"\xff" * 20, 0)
@@ -143,7 +143,7 @@ def test_records_without_a_timestamp_are_not_found_by_time() -> None:
     assert found(log, 0) is None
 
 
-def test_a_time_index_entry_that_does_not_fit_is_passed_over(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_wrong_time_index_entry_is_logged_and_ignored(caplog: pytest.LogCaptureFixture) -> None:
     log = filled(LogRig(), [[n] for n in range(20)])
     log.segments[0].times.append(TIMESTAMP + 5, 12)
     assert found(log, 7) == (7, 7)

@@ -13,7 +13,7 @@ from tests.support.log.log_rig import LogRig, append
 SIZE = len(make_batch([b"x" * 50]))
 
 
-def test_files_become_shorter_and_fewer() -> None:
+def test_truncate_files_removes_later_segments_and_shortens_the_last() -> None:
     rig = LogRig(defaults=LogConfig(segment_bytes=4 * SIZE, index_interval_bytes=0))
     log = rig.log()
     for n in range(10):
@@ -48,7 +48,7 @@ def test_removing_a_missing_file_is_no_error() -> None:
     assert files.list("/") == []
 
 
-def test_index_entries_that_a_start_did_not_believe_do_not_come_back() -> None:
+def test_index_entries_that_recovery_dropped_do_not_return_after_a_truncation() -> None:
     """After a power loss the index has an entry of batches that are gone. It stays there until the file is written."""
     rig = LogRig(defaults=LogConfig(segment_bytes=2 * SIZE, index_interval_bytes=0))
     log = rig.log()

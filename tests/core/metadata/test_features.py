@@ -13,7 +13,7 @@ from moldau.core.protocol.stored.metadata import ControllerFeature, FeatureLevel
 from tests.support.metadata.images import EMPTY, replayed, with_brokers
 
 
-def test_a_new_cluster_gets_the_format_and_what_is_served() -> None:
+def test_a_new_cluster_enables_all_supported_features() -> None:
     image = replayed(EMPTY, features.decide_bootstrap(EMPTY).records)
     assert image.features == {
         "metadata.version": 30,
@@ -71,7 +71,7 @@ def test_every_node_has_to_understand_a_level() -> None:
     assert decide_update(image, [FeatureUpdate("transaction.version", 1)], 1).answer is None
 
 
-def test_a_cluster_with_other_features_is_told_what_lets_a_broker_in() -> None:
+def test_the_downgrade_hint_names_the_unsupported_features() -> None:
     levels = {"metadata.version": 30, "share.version": 1, "group.version": 1, "streams.version": 1}
     hint = downgrade_hint(MetadataImage(features=levels))
     assert "moldau cluster downgrade --feature share.version=0 --feature streams.version=0" in hint

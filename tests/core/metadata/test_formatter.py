@@ -117,7 +117,7 @@ def test_a_cluster_id_is_a_uuid(cluster_id: str) -> None:
         formatted(cluster_id=cluster_id)
 
 
-def test_somebodys_files_are_not_taken_over() -> None:
+def test_a_directory_with_foreign_files_is_not_formatted() -> None:
     files = MemoryFiles()
     files.make_directory("/home")
     files.write_file("/home/thesis.txt", b"x")
@@ -178,7 +178,7 @@ def test_a_bootstrap_file_of_another_metadata_version_is_rejected() -> None:
         read_bootstrap(files, "/d")
 
 
-def test_a_full_disk_is_told() -> None:
+def test_formatting_a_full_disk_raises() -> None:
     files = MemoryFiles()
     files.capacity = 10
     with pytest.raises(StorageError, match="/d cannot be formatted"):

@@ -32,7 +32,7 @@ def load(*batches: list[object]) -> MetadataLoader:
     return loader
 
 
-def test_an_image_knows_how_far_it_goes() -> None:
+def test_an_image_has_the_offset_epoch_and_time_of_its_last_record() -> None:
     image = load([LEVEL], []).image()
     assert (image.offset, image.epoch, image.timestamp_ms) == (1, 3, 100)
     assert image.features == {"group.version": 1}
@@ -62,7 +62,7 @@ def same(one: MetadataImage, other: MetadataImage) -> bool:
 
 @settings(max_examples=examples(15))
 @given(st.data())
-def test_topics_come_and_go_as_a_simple_model_says_and_any_dump_makes_the_same(data: st.DataObject) -> None:
+def test_topics_match_a_model_and_a_dump_restores_the_image(data: st.DataObject) -> None:
     image = with_brokers((1, 2))
     model: dict[str, tuple[int, int]] = {}
     epochs: dict[str, int] = {}

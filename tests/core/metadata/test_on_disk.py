@@ -34,7 +34,7 @@ def work(node: DiskNode) -> None:
 
 
 @pytest.mark.parametrize("orderly", [True, False], ids=["stopped", "killed"])
-def test_a_restart_finds_everything(tmp_path: Path, orderly: bool) -> None:
+def test_a_restart_restores_identity_topics_configs_and_producer_ids(tmp_path: Path, orderly: bool) -> None:
     node = DiskNode(tmp_path)
     work(node)
     before = node.controller.image

@@ -121,7 +121,7 @@ def test_an_unsupported_api_fails_only_its_request(rig: Rig) -> None:
     assert not rig.channel.closed
 
 
-def test_an_error_of_who_asked_does_not_end_the_connection(rig: Rig) -> None:
+def test_an_exception_in_a_callback_does_not_close_the_connection(rig: Rig) -> None:
     heard: list[RequestOutcome] = []
 
     def fail(_outcome: RequestOutcome) -> None:

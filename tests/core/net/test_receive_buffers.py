@@ -94,7 +94,7 @@ def begin(pool: ReceivePool, size: int, come: int) -> PartialFrame:
     return PartialFrame(pool, memoryview(SIZE.pack(size) + bytes(come)))
 
 
-def test_bytes_that_came_are_counted_even_beyond_the_budget() -> None:
+def test_received_bytes_are_counted_even_beyond_the_budget() -> None:
     pool = small_pool(64 * KIB, 32 * KIB)
     frames = [begin(pool, 32 * KIB, 10 * KIB) for _ in range(8)]
     assert pool.budget.used >= 80 * KIB
@@ -106,7 +106,7 @@ def test_bytes_that_came_are_counted_even_beyond_the_budget() -> None:
     assert len(pool.room) == len(pool.shared)
 
 
-def test_a_buffer_is_no_larger_than_what_came_when_the_budget_is_short() -> None:
+def test_a_buffer_holds_only_the_received_bytes_when_the_budget_is_short() -> None:
     pool = small_pool(64 * KIB, 32 * KIB)
     kept = begin(pool, 32 * KIB, 8 * KIB)
     before = pool.budget.used
@@ -140,7 +140,7 @@ def test_a_frame_larger_than_the_budget_comes_through_by_itself() -> None:
     assert pool.budget.used == 0
 
 
-def test_a_pooled_buffer_is_counted_as_what_it_is() -> None:
+def test_a_pooled_buffer_is_charged_at_its_full_size() -> None:
     pool = pool_of()
     pool.release(bytearray(POOLED_BYTES))
     frame = begin(pool, 10 * KIB, FIRST_BYTES - SIZE.size)
@@ -197,7 +197,7 @@ def test_a_budget_tells_when_it_is_exceeded() -> None:
     assert told == [101]
 
 
-def test_a_frame_that_drips_is_too_slow_only_while_others_wait() -> None:
+def test_a_slow_frame_times_out_only_while_others_wait() -> None:
     pool = pool_of()
     frame = begin(pool, MIB, 100)
     assert not frame.too_slow(0, 1000)

@@ -205,7 +205,7 @@ def test_a_slice_that_cannot_be_read_breaks_the_connection(content: tuple[int, b
     run(body)
 
 
-def test_a_cold_slice_is_read_elsewhere_first_and_stays_open_meanwhile(
+def test_an_uncached_slice_is_prefetched_by_a_worker_and_held_meanwhile(
     content: tuple[int, bytes], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     handle, data = content

@@ -115,7 +115,7 @@ def test_bytes_arrive_whole_though_the_reader_pauses(loop: str) -> None:
     run(loop, body)
 
 
-def test_a_large_request_comes_in_gulps_and_its_end_at_once(loop: str) -> None:
+def test_the_low_water_mark_is_raised_for_a_large_request_and_reset_at_its_end(loop: str) -> None:
     size = 1_000_000
 
     async def body(ear: Ear, far: socket.socket) -> None:
@@ -149,7 +149,7 @@ def test_a_large_request_that_is_sent_slowly_is_delivered(loop: str, monkeypatch
     run(loop, body)
 
 
-def test_each_end_says_goodbye(loop: str) -> None:
+def test_close_sends_close_notify(loop: str) -> None:
     async def body(ear: Ear, far: socket.socket) -> None:
         client = await secured(far)
         client.suppress_ragged_eofs = False  # an end without close_notify would raise

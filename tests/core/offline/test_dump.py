@@ -17,7 +17,7 @@ def test_an_unknown_kind_of_file_is_rejected(tmp_path: Path) -> None:
         dump_file(str(tmp_path / "notes.txt"), records=False, complain=print)
 
 
-def test_broken_batches_are_said_and_passed_over(tmp_path: Path) -> None:
+def test_a_corrupt_batch_is_reported_and_skipped(tmp_path: Path) -> None:
     batches = [build_batch([Record(n, 1, None, b"v", ())], base_offset=n) for n in range(2)]
     path = tmp_path / f"{0:020d}.log"
     path.write_bytes(batches[0][:-1] + b"?" + batches[1])

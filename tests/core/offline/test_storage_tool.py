@@ -45,7 +45,7 @@ def test_a_directory_is_described_before_and_after_formatting(tmp_path: Path) ->
     assert row["partitions"] == 1
 
 
-def test_the_first_user_gets_in_where_nobody_else_could_make_one(tmp_path: Path) -> None:
+def test_a_user_from_format_can_log_in(tmp_path: Path) -> None:
     directory = tmp_path / "a"
     format_directories({"log.dirs": str(directory)}, "", {"admin": "pencil"})
     settings = {"listeners": "SASL_PLAINTEXT://127.0.0.1:0", "sasl.enabled.mechanisms": "SCRAM-SHA-256,SCRAM-SHA-512"}

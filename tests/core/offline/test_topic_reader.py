@@ -36,7 +36,7 @@ def values(found: list[str], *directories: Path) -> list[str]:
     return [(record.value() or b"").decode() for batch in batches for record in batch]
 
 
-def test_only_what_a_consumer_would_get(tmp_path: Path) -> None:
+def test_only_records_that_a_consumer_would_get_are_read(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path / "data") as broker:
         bootstrap = f"127.0.0.1:{broker.port}"
         cluster = Admin(Connection.build(bootstrap, ""))

@@ -106,7 +106,7 @@ def test_a_broken_index_is_made_anew(tmp_path: Path, suffix: str, damage: str) -
     assert index.read_bytes() == before
 
 
-def test_segments_that_overlap_are_said_and_left_alone(tmp_path: Path) -> None:
+def test_overlapping_segments_are_reported_without_a_repair(tmp_path: Path) -> None:
     path = partition(tmp_path, segments=1)
     (path / f"{6:020d}.log").write_bytes(batch(8))
     found = verify_partition(str(path), FILES)
@@ -140,7 +140,7 @@ def test_a_directory_that_a_broker_holds_is_not_repaired(tmp_path: Path) -> None
         lock_log_directory(str(path), FILES)
 
 
-def test_room_for_more_is_no_damage(tmp_path: Path) -> None:
+def test_preallocated_zeros_are_not_damage(tmp_path: Path) -> None:
     path = partition(tmp_path)
     newest = path / f"{16:020d}.log"
     content = newest.read_bytes()

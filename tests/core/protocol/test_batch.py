@@ -148,7 +148,7 @@ def test_a_wrong_checksum_is_seen() -> None:
 
 
 @pytest.mark.parametrize("changed", [{"magic": 1}, {"magic": 3}, {"length": 48}, {"length": -1}, {"length": 1 << 30}])
-def test_a_header_that_cannot_be_is_corrupt(changed: dict[str, int]) -> None:
+def test_an_invalid_magic_or_length_is_corrupt(changed: dict[str, int]) -> None:
     with pytest.raises(CorruptData):
         RecordBatch(sealed(build_batch([Record(0, 1, None, b"a")]), **changed))
 

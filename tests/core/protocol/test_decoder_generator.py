@@ -98,7 +98,7 @@ def peak(decode: Callable[..., Any], frame: bytes) -> int:
 
 
 @pytest.mark.parametrize("cls", [ProduceRequest, FetchRequest, FetchResponse, MetadataRequest, Sample])
-def test_no_length_is_believed(cls: type[Any]) -> None:
+def test_a_huge_declared_length_allocates_no_memory(cls: type[Any]) -> None:
     for version in message_values.versions_of(cls)[:: 1 if cls is Sample else 8]:
         decode = codec.decoder(cls, version)
         frame = codec.encoder(cls, version)(message_values.arbitrary(cls, version, Random(5)))[:120]
@@ -107,7 +107,7 @@ def test_no_length_is_believed(cls: type[Any]) -> None:
                 assert peak(decode, frame[:place] + length + frame[place + len(length) :]) < 50_000
 
 
-def test_a_believed_length_would_be_seen() -> None:
+def test_the_memory_check_detects_a_large_allocation() -> None:
     assert peak(lambda buffer, start, end: ([0] * 100_000, start), b"") > 50_000
 
 

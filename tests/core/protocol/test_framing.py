@@ -70,7 +70,7 @@ def test_headers_that_break_off_are_corrupt(data: bytes) -> None:
             parse_request_header(buffer, 0, len(data), True)
 
 
-def test_a_reader_of_headers_says_what_parsing_says_whatever_came_before() -> None:
+def test_the_header_reader_equals_the_parser_for_any_previous_frame() -> None:
     reader = HeaderReader()
     frames = [
         (header(client, tags), flexible)

@@ -138,7 +138,7 @@ def test_hostile_tag_sections_are_refused() -> None:
         skip_tags(uvarint(10_001)[1:], 0, uvarint(10_001)[0], 100)
 
 
-def test_ready_readers_and_writers_agree() -> None:
+def test_precompiled_readers_and_writers_round_trip() -> None:
     pack, unpack = primitives.number_writers("i"), primitives.number_readers("i")
     numbers = (1, -2, 3)
     assert unpack[3](pack[3](*numbers), 0) == numbers

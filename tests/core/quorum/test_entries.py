@@ -27,7 +27,7 @@ def test_control_records_come_back_as_messages() -> None:
     assert not entry.has(ControlType.KRAFT_VOTERS)
 
 
-def test_control_records_of_others_say_nothing_here() -> None:
+def test_other_control_records_give_an_empty_entry() -> None:
     batch = build_batch([Record(0, 0, b"\0\0\0\1", b"x")], control=True)
     (entry,) = read_entries(batch)
     assert (entry.last_offset, entry.values, list(entry.control)) == (0, (), [])

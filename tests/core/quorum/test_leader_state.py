@@ -56,7 +56,7 @@ def test_a_static_voter_with_a_new_disk_counts_by_what_that_has() -> None:
     assert replicas.high_watermark == 14
 
 
-def test_a_replica_is_level_when_it_reaches_where_the_log_ended_when_it_last_asked() -> None:
+def test_a_replica_is_caught_up_at_the_log_end_of_its_previous_fetch() -> None:
     replicas = progress()
     replicas.fetched(KEYS[4], 3, 12, 100)
     replica = replicas.replica(KEYS[4])

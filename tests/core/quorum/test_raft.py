@@ -215,7 +215,7 @@ def test_a_lost_election_is_tried_again_after_a_while_that_grows() -> None:
     assert all(wait_ms < TIMING.election_timeout_ms for wait_ms in waits)
 
 
-def test_two_leaders_in_one_epoch_are_not_believed() -> None:
+def test_a_second_leader_in_one_epoch_is_ignored() -> None:
     raft = replica()
     assert raft.observe_leader(2, 3, HERE, 0)
     assert not raft.observe_leader(2, 2, HERE, 0)
@@ -230,7 +230,7 @@ def test_observers_follow_and_never_stand() -> None:
     assert (raft.role, raft.epoch) == (RaftRole.FOLLOWER, 2)
 
 
-def test_an_observer_that_becomes_a_voter_late_stands_all_the_same() -> None:
+def test_an_observer_that_becomes_a_voter_late_gets_an_election_timeout() -> None:
     """Its leader was gone before it had the record that says so."""
     raft = replica(me=4)
     raft.observe_leader(1, 1, (), 0)

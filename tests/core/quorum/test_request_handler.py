@@ -82,7 +82,7 @@ def test_a_vote_that_was_meant_for_another_directory_is_not_given() -> None:
     assert (partition.error_code, partition.vote_granted) == (ErrorCode.INVALID_VOTER_KEY, False)
 
 
-def test_nobody_hears_that_it_leads_when_it_does_not_know() -> None:
+def test_a_node_is_never_told_that_it_is_the_leader() -> None:
     """A voter whose disk was replaced has forgotten its epoch."""
     world = cluster()
     leader = leader_of(world)
@@ -92,7 +92,7 @@ def test_nobody_hears_that_it_leads_when_it_does_not_know() -> None:
     assert answer == (leader.quorum.epoch, -1, ())
 
 
-def test_nobody_hears_that_it_leads_the_epoch_that_it_has_just_heard_of() -> None:
+def test_a_node_is_not_told_that_it_leads_even_in_the_current_epoch() -> None:
     """So it goes on: the voter whose disk was replaced asks again, in the epoch of the last answer."""
     world = cluster()
     leader, other = leader_of(world), follower(world)
@@ -107,7 +107,7 @@ def test_nobody_hears_that_it_leads_the_epoch_that_it_has_just_heard_of() -> Non
         assert raft_messages.leadership_of(other.quorum.handle(request, version), "CONTROLLER") == (epoch, -1, ())
 
 
-def test_nobody_hears_of_a_leader_without_where_it_is() -> None:
+def test_a_leader_without_known_endpoints_is_not_named() -> None:
     """One that starts again names its epoch, which it must not lead any more."""
     world = cluster()
     leader = leader_of(world)
@@ -131,7 +131,7 @@ def fetch(node: Node, offset: int, epoch: int, wait_ms: int = 0) -> FetchRespons
     return answer
 
 
-def test_a_fetch_waits_for_news() -> None:
+def test_a_fetch_waits_for_new_records_or_its_timeout() -> None:
     world = cluster()
     leader = leader_of(world)
     quorum = leader.quorum
@@ -167,7 +167,7 @@ def test_a_fetch_that_completes_a_majority_commits_at_once() -> None:
     assert leader.machine.offset == quorum.end_offset
 
 
-def test_a_log_that_parts_is_told_where() -> None:
+def test_a_diverged_log_gets_the_diverging_epoch() -> None:
     leader = leader_of(cluster())
     answer = fetch(leader, leader.quorum.end_offset + 5, leader.quorum.epoch)
     assert isinstance(answer, FetchResponse)

@@ -20,7 +20,7 @@ def changed(world: World, id: int) -> tuple[int, str | None]:
     return answer.error_code, answer.error_message
 
 
-def test_voters_come_and_go() -> None:
+def test_voters_are_added_and_removed() -> None:
     world = cluster(4, logged=1)
     assert changed(world, 2) == (0, None)
     assert changed(world, 3) == (0, None)
@@ -57,7 +57,7 @@ def test_a_controller_with_a_new_disk_becomes_a_voter_by_itself() -> None:
     assert len(leader_of(world).quorum.voters.voters) == 3
 
 
-def test_a_leader_that_is_removed_makes_room() -> None:
+def test_a_removed_leader_hands_over_and_follows() -> None:
     world = cluster(3, logged=3)
     first = leader_of(world)
     assert changed(world, first.id) == (0, None)
@@ -168,7 +168,7 @@ def test_static_voters_that_were_not_heard_keep_the_level() -> None:
     assert refusal.message.endswith("support it: 3")
 
 
-def test_a_voter_that_has_moved_says_so() -> None:
+def test_a_moved_voter_updates_its_endpoints() -> None:
     world = cluster(3, logged=3)
     moved = next(node for node in world.nodes.values() if node is not world.leader)
     moved.stop(power=False)

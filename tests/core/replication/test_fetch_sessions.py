@@ -260,7 +260,7 @@ def test_a_cache_without_slots_creates_no_session() -> None:
     assert made(FetchSessionCache(0, 1 << 20, numbered()), 5, 0) is None
 
 
-def test_memory_is_bounded_whoever_asks() -> None:
+def test_a_session_beyond_the_memory_limit_is_rejected_or_removed() -> None:
     sessions = FetchSessionCache(100, 100_000, numbered())
     first = made(sessions, 50, 0)
     assert first is not None
@@ -306,7 +306,7 @@ def test_a_follower_is_told_a_watermark_that_moved_after_its_last_answer() -> No
     assert session.must_send(part, read(hosted, part.asked, 0))
 
 
-def test_ending_a_session_answers_who_waits_and_lets_go_of_the_partitions() -> None:
+def test_removing_a_session_responds_to_its_waiter_and_stops_watching() -> None:
     sessions, heard = FetchSessionCache(1, 1 << 20, numbered()), list[str]()
     session = made(sessions, 1, 0)
     assert session is not None

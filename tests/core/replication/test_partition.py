@@ -179,7 +179,7 @@ def test_only_an_expired_waiter_times_out() -> None:
     assert late.told == [("late", ErrorCode.NONE)]
 
 
-def test_a_partition_that_goes_away_tells_everyone() -> None:
+def test_closing_a_partition_fails_its_waiters() -> None:
     log = Log(durable=True)
     log.end_offset = 2
     partition = partition_over(log)

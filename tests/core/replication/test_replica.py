@@ -43,7 +43,7 @@ def test_readers_of_committed_records_stop_at_the_first_open_transaction() -> No
     assert replica.last_stable_offset == 0
 
 
-def test_one_broken_waiter_keeps_no_other_from_hearing() -> None:
+def test_a_failing_waiter_does_not_keep_others_from_being_notified() -> None:
     replica = LocalReplica(LogRig().log(), 0, internal=False)
     waiters = [Waiter(fails=True), Waiter()]
     for waiter in waiters:

@@ -349,7 +349,7 @@ def test_a_replica_that_moved_away_before_a_crash_is_deleted_after_it(node: Node
     assert node.replicas.directories.get("orders", 0) is None
 
 
-def test_followers_go_by_new_settings_too() -> None:
+def test_new_settings_reach_followers_too() -> None:
     simulation = Simulation(1)
     simulation.heal()
     simulation.config = LogConfig(retention_ms=77, durability=PAGE_CACHE)
@@ -362,7 +362,7 @@ def test_followers_go_by_new_settings_too() -> None:
     assert not any(follower.synced_only for follower in simulation.nodes[2].replicas.followed.values())
 
 
-def test_a_fenced_follower_holds_nothing_back_that_waits_already() -> None:
+def test_fencing_a_follower_releases_waiting_acknowledgements() -> None:
     """Its partitions change first: then it is nearly in sync, and counts. No record follows, since producers wait."""
     simulation = Simulation(1)
     simulation.heal()
@@ -414,7 +414,7 @@ def test_a_replica_without_records_keeps_its_place_over_a_restart(node: Node) ->
     assert node.rig.log().end_offset == 30
 
 
-def test_a_replica_that_stays_as_the_only_one_lets_its_old_records_go(node: Node) -> None:
+def test_a_follower_that_becomes_the_only_replica_commits_its_log(node: Node) -> None:
     """Its partition moved here from another broker. Retention and compaction stop at what is committed."""
     image = with_topics(NewTopic("orders", 1))
     alone = image.topics_by_name["orders"].partitions[0]

@@ -42,7 +42,7 @@ def ticking(*ticks: Callable[[int], None], due_ms: int | None = None) -> tuple[M
     return clock, loop, ticker
 
 
-def test_everyone_is_called_once_an_interval() -> None:
+def test_callbacks_run_once_per_interval() -> None:
     seen: list[int] = []
     clock, loop, _ = ticking(seen.append)
     for _ in range(3):

@@ -31,7 +31,7 @@ def lines_in(audit: Path) -> list[bytes]:
     return [line for path in sorted(audit.iterdir()) for line in path.read_bytes().splitlines(keepends=True)]
 
 
-def test_kills_cost_the_end_of_a_run_only(tmp_path: Path) -> None:
+def test_a_kill_loses_only_the_last_events_of_a_run(tmp_path: Path) -> None:
     audit = tmp_path / "audit"
     runs = amount("audit_kills", test=2, prove=50)
     with MoldauBroker(tmp_path / "broker", {"moldau.audit.dir": str(audit)}) as broker:

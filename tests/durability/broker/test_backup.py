@@ -142,7 +142,7 @@ def end_open_transactions(broker: MoldauBroker, names: Sequence[str]) -> None:
 
 
 @pytest.mark.timeout(7200)
-def test_a_restore_is_whole_whatever_went_on(tmp_path: Path, result: Result) -> None:
+def test_a_backup_under_load_restores_consistently(tmp_path: Path, result: Result) -> None:
     rounds = amount("backups", test=1, prove=20)
     seed = random.randrange(1 << 32)
     moments = random.Random(seed)

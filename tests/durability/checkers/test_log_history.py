@@ -22,7 +22,7 @@ def kinds(found: list[str]) -> list[str]:
 THREE = [sent(1, 0), sent(2, 1), sent(3, 2)]
 
 
-def test_a_log_that_holds_what_was_acknowledged_is_fine() -> None:
+def test_a_log_with_all_acknowledged_records_has_no_problems() -> None:
     assert problems(THREE, stored(1, 2, 3), [(0, 1, b"2")]) == []
 
 
@@ -53,7 +53,7 @@ def test_an_unacknowledged_value_may_be_stored_or_not() -> None:
     assert problems(sends, stored(1, 2, 3)) == []
 
 
-def test_a_producer_without_idempotence_may_store_twice_and_what_it_gave_up_may_stand_anywhere() -> None:
+def test_a_producer_without_idempotence_may_duplicate_but_not_reorder_acknowledged_values() -> None:
     sends = [
         sent(1, None, idempotent=False),
         sent(2, 0, idempotent=False),
@@ -67,7 +67,7 @@ def test_an_acknowledged_value_without_idempotence_may_not_be_lost() -> None:
     assert kinds(problems([sent(1, 0, idempotent=False)], {0: []})) == ["lost"]
 
 
-def test_an_acknowledgement_without_an_offset_says_that_the_value_is_there() -> None:
+def test_a_value_acknowledged_without_an_offset_must_be_stored() -> None:
     sends = [sent(1, 0), sent(2, ANYWHERE), sent(3, 2)]
     assert problems(sends, stored(1, 2, 3)) == []
     assert kinds(problems(sends, stored(1, 3))) == ["lost", "moved"]

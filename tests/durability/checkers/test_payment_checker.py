@@ -22,7 +22,7 @@ def log(records: list[tuple[int, int]]) -> dict[int, list[tuple[int, bytes]]]:
     }
 
 
-def test_whole_transactions_are_fine() -> None:
+def test_whole_transactions_have_no_problems() -> None:
     assert problems([PAYER], log(FINE)) == []
     assert problems([PAYER._replace(position=5)], log([*FINE, *((4, part) for part in range(EACH))])) == []
     assert problems([Payer("p", [UNKNOWN], -1)], {}) == []

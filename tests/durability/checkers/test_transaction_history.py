@@ -178,7 +178,7 @@ def kinds(model: type[Model]) -> set[str]:
     return {line.partition(":")[0] for seed in range(20) for line in problems(model(seed).history())}
 
 
-def test_a_right_history_is_fine() -> None:
+def test_a_correct_history_has_no_problems() -> None:
     assert kinds(Model) == set()
     history = Model(0).history()
     assert min(history.positions.values()) == RECORDS

@@ -19,7 +19,7 @@ def event(offset: int, stream: str, version: int, id: str = "") -> StoredEvent:
 EVENTS = [event(0, "a", 1, "x"), event(1, "a", 2, "x"), event(2, "b", 1), event(3, "a", 3, "y")]
 
 
-def test_streams_are_read_from_it() -> None:
+def test_versions_and_ranges_of_streams_are_read_from_the_index() -> None:
     index = StreamIndex("", "one")
     index.add(0, EventPage(EVENTS[:2], 2, 4))
     index.add(0, EventPage(EVENTS, 4, 4))  # another process was there meanwhile
@@ -112,7 +112,7 @@ def test_an_id_is_found_in_a_long_stream_without_reading_it() -> None:
     index.close()
 
 
-def test_a_log_that_begins_later_is_noted_once(tmp_path: Path) -> None:
+def test_an_unchanged_start_offset_is_not_written_again(tmp_path: Path) -> None:
     index = StreamIndex(str(tmp_path / "index"), "one")
     page = EventPage([event(4, "a", 1)], 5, 5, start_offset=4)
     index.add(0, page)

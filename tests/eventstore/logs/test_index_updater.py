@@ -28,7 +28,7 @@ class SlowLog(MemoryLog):
         return page
 
 
-def test_a_fetch_that_began_before_is_not_enough() -> None:
+def test_catch_up_does_not_rely_on_a_fetch_that_began_earlier() -> None:
     async def case() -> None:
         log, index = SlowLog(), StreamIndex("", "x")
         follower = IndexUpdater(log, index)
@@ -47,7 +47,7 @@ def test_a_fetch_that_began_before_is_not_enough() -> None:
 
 
 @pytest.mark.parametrize("cancelled", [True, False])
-def test_a_catch_up_that_does_not_complete_is_no_success_for_others(cancelled: bool) -> None:
+def test_a_failed_or_cancelled_catch_up_does_not_complete_its_waiters(cancelled: bool) -> None:
     class FailingLog(SlowLog):
         async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> EventPage:
             page = await super().fetch(partition, offset)

@@ -8,7 +8,7 @@ from moldau.eventstore.logs.log import EncodedEvent
 from moldau.eventstore.logs.memory_log import MemoryLog
 
 
-def test_time_is_given_and_nobody_waits_for_ever() -> None:
+def test_the_clock_can_be_injected_and_an_empty_fetch_times_out() -> None:
     async def case() -> None:
         log = MemoryLog(now_ms=lambda: 42)
         assert (await log.fetch(0, 0, wait_s=0.001)).events == []

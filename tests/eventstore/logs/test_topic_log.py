@@ -71,7 +71,7 @@ def test_an_append_whose_answer_was_lost_is_sent_again(broker: InProcessBroker) 
     asyncio.run(case())
 
 
-def test_a_broker_that_takes_any_version_is_found_out(broker: InProcessBroker) -> None:
+def test_a_broker_that_accepts_a_wrong_version_is_detected(broker: InProcessBroker) -> None:
     """As one that knows the setting from a directory, and does not act on it."""
 
     async def case() -> None:

@@ -89,7 +89,7 @@ def test_a_topic_is_created_listed_and_deleted(moldau: Shell, cluster: BrokerPro
     wait_until("the topic is gone", is_gone)  # only ever waits on the oracle
 
 
-def test_wrong_topics_are_refused_in_words(moldau: Shell) -> None:
+def test_invalid_topics_are_rejected_without_a_traceback(moldau: Shell) -> None:
     moldau.any("topic", "create", "a/b")
     assert (moldau.code, moldau.err.startswith("error: ")) == (1, True)
     moldau.any("topic", "create", "fine", "-X", "no.such.config=1")
@@ -98,7 +98,7 @@ def test_wrong_topics_are_refused_in_words(moldau: Shell) -> None:
 
 
 @pytest.mark.parametrize("codec", ["zstd", *only_in_prove("none", "gzip", "snappy", "lz4")])
-def test_lines_go_in_and_come_out(codec: str, moldau: Shell, topic: str) -> None:
+def test_produced_lines_are_consumed_unchanged(codec: str, moldau: Shell, topic: str) -> None:
     lines = [b"line %d" % number for number in range(5000)]
     moldau("produce", topic, "-z", codec, "-p", "1", stdin=b"\n".join(lines))
     assert moldau.err == f"5000 records to {topic}\n"
@@ -189,7 +189,7 @@ def test_a_missing_topic_or_group_exits_with_not_found(moldau: Shell) -> None:
         assert (moldau.code, "Traceback" in moldau.err) == (3, False)
 
 
-def test_nobody_there_is_said_at_once() -> None:
+def test_an_unreachable_broker_exits_with_5() -> None:
     shell = Shell(f"127.0.0.1:{free_port()}")
     for arguments in (["topic", "list"], ["produce", "x"], ["consume", "x"], ["group", "list"]):
         shell.any(*arguments, stdin=b"x\n")

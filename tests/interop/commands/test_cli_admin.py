@@ -68,7 +68,7 @@ def test_a_group_with_members_is_not_reset(moldau: Shell, topic: str) -> None:
             reader.terminate()
 
 
-def test_the_cluster_is_looked_at(moldau: Shell) -> None:
+def test_cluster_commands_report_brokers_health_log_dirs_and_settings(moldau: Shell) -> None:
     info = moldau.json("cluster", "info")
     assert [broker["id"] for broker in info["brokers"]] == [1]
     health = moldau.json("cluster", "health", "-w", "--exit-when-healthy")

@@ -131,7 +131,7 @@ def test_the_java_tools_describe_the_cluster_and_its_quorum(broker: BrokerProces
     assert [row[-1] for row in rows(replication, "1 ")] == ["Leader"]
 
 
-def test_features_are_described_and_stay(run: Tools) -> None:
+def test_kafkas_feature_tool_describes_and_upgrades_features(run: Tools) -> None:
     described = {row[1]: row for row in rows(run("FeatureCommand", "describe"), "Feature:")}
     assert "FinalizedVersionLevel:" in described["metadata.version"]
     said = run("FeatureCommand", "upgrade", "--feature", "metadata.version=30")

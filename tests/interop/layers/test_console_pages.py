@@ -36,7 +36,7 @@ pytestmark = pytest.mark.interop
 
 LOOK_PAIRS = [pytest.param(LOOKS[:2], id="usual"), pytest.param(LOOKS[2:], id="swapped", marks=pytest.mark.prove)]
 
-# Every view, by its route. A page that is not here fails `test_no_page_is_forgotten`.
+# Every view, by its route. A page that is not here fails `test_every_page_route_has_a_view_in_this_test`.
 VIEWS = {
     "/map": "map",
     "/overview": "overview",
@@ -110,7 +110,7 @@ def window(world: World) -> Iterator[Tab]:
         yield tab
 
 
-def test_no_page_is_forgotten() -> None:
+def test_every_page_route_has_a_view_in_this_test() -> None:
     routes = {route.path for page in PAGES for route in page.routes if route.method == "GET"}
     assert routes - NO_PAGES - PROGRAM_PAGES - EVENT_PAGES - TENANT_PAGES == VIEWS.keys()
 

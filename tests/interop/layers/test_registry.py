@@ -208,7 +208,7 @@ def test_serializers_of_other_languages_read_each_other(
     }
 
 
-def test_a_login_is_the_brokers(broker: BrokerProcess, tmp_path: Path) -> None:
+def test_the_registry_checks_logins_against_the_broker(broker: BrokerProcess, tmp_path: Path) -> None:
     listener = sasl_of(broker)
     options = [part for key, value in listener.librdkafka().items() for part in ("-X", f"{key}={value}")]
     with RegistryProcess(tmp_path, listener.bootstrap, "--topic", "guarded", "--group", "guarded", *options) as guarded:

@@ -248,7 +248,7 @@ REFUSED: list[tuple[Asked, int, str]] = [
 ]
 
 
-def test_refusals_are_kafkas_word_by_word(wire: Wire) -> None:
+def test_rejections_have_the_codes_and_texts_of_kafka(wire: Wire) -> None:
     for asked, code, text in REFUSED:
         assert (asked, alter(wire, asked)) == (asked, [(code, text)])
     twice = Asked(TOPIC, "nope", (("foo", SET, "1"),))

@@ -39,7 +39,7 @@ def test_only_import_mode_accepts_given_ids(topic: MemoryTopic) -> None:
     assert topic.state.mode("new") == "IMPORT"
 
 
-def test_a_setting_is_written_under_the_key_that_is_there(topic: MemoryTopic) -> None:
+def test_a_setting_is_rewritten_under_its_existing_key(topic: MemoryTopic) -> None:
     old = b'{"keytype":"CONFIG","subject":null,"magic":0}'
     topic.put({"keytype": "CONFIG", "subject": None, "magic": 0}, {"compatibilityLevel": "FULL"})
     decision = config_changes.set_level(topic.state, None, {"compatibility": "NONE"})
@@ -67,7 +67,7 @@ def test_null_takes_a_setting_away(topic: MemoryTopic) -> None:
     assert topic.state.mode("s") == "READWRITE"
 
 
-def test_a_contexts_mode_can_end_with_those_of_its_subjects(topic: MemoryTopic) -> None:
+def test_a_recursive_delete_removes_the_modes_of_a_contexts_subjects(topic: MemoryTopic) -> None:
     for scope in (":.lab:a", ":.lab:b", ":.other:a", "a"):
         done(topic, config_changes.set_mode(topic.state, scope, "READONLY", force=False))
     with refused(40401):

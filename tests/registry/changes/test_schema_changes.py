@@ -45,7 +45,7 @@ def test_ids_are_never_used_again(topic: MemoryTopic) -> None:
     assert register(compacted, "c", '"long"').id == 3
 
 
-def test_metadata_stay_until_somebody_gives_others(topic: MemoryTopic) -> None:
+def test_metadata_is_inherited_until_it_is_replaced(topic: MemoryTopic) -> None:
     register(topic, "s", '"int"', metadata={"properties": {"owner": "ann"}}, rule_set={"domainRules": []})
     assert register(topic, "s", '"int"').version == 1
     assert register(topic, "s", '"long"').metadata == {"properties": {"owner": "ann"}}
@@ -119,7 +119,7 @@ def test_a_schema_stored_in_another_formatting_is_recognized(topic: MemoryTopic)
     assert found.text == text
 
 
-def test_a_schema_with_a_mistake_is_found_where_it_is_there(topic: MemoryTopic) -> None:
+def test_an_invalid_schema_that_is_already_stored_is_still_found(topic: MemoryTopic) -> None:
     """Producers of a registry that was taken over go on."""
     text = '{"type":"record","name":"R","fields":[{"name":"a","type":"int","default":"none"}]}'
     with refused(42201):
@@ -162,7 +162,7 @@ def test_fields_we_do_not_know_are_kept(topic: MemoryTopic) -> None:
     }
 
 
-def test_new_contexts_are_said_first(topic: MemoryTopic) -> None:
+def test_a_new_context_is_recorded_before_its_first_schema(topic: MemoryTopic) -> None:
     register(topic, ":.lab:s", '"int"')
     assert [each.key for each in topic.records] == [
         SchemasKey(KeyType.CONTEXT, ".lab").encode(),

@@ -15,7 +15,7 @@ from tests.support.brokers.ports import refusing_port
 from tests.support.registry.memory_registry import joined_as
 
 
-def test_only_members_of_their_kind_count(connection: Connection) -> None:
+def test_only_registry_members_make_the_group_active(connection: Connection) -> None:
     group = ConfluentGroup(connection, "theirs")
     assert not group.is_active()
     with joined_as(connection, "theirs", "consumer"):

@@ -74,7 +74,7 @@ def test_the_registry_is_read_only_while_a_confluent_registry_is_in_its_group(
         assert register(guest, "a") == 1
 
 
-def test_a_leader_that_another_registry_wrote_beside_begins_anew(connection: Connection) -> None:
+def test_a_leader_rejects_writes_beside_another_registry_and_then_resumes(connection: Connection) -> None:
     with member(connection, "beside", "http://beside") as leader:
         wait_until("it leads", lambda: leader.leads)
         register(leader, "a")

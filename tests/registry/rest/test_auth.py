@@ -96,7 +96,7 @@ def test_invalid_credentials_get_401(guarded: Connection, authorization: str | N
     assert "wrong" not in str(refused.value)
 
 
-def test_answers_hold_for_some_seconds(guarded: Connection) -> None:
+def test_authorization_results_are_cached_for_some_seconds(guarded: Connection) -> None:
     clock = Clock()
     access = logins(guarded, clock)
     with pytest.raises(RegistryError):

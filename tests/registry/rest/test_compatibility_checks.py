@@ -23,7 +23,7 @@ def test_compatibility_is_checked_against_stored_versions(api: Api) -> None:
     assert api.ask("POST", "/subjects/s/versions", {"schema": '"string"'}) == (409, 40901)
 
 
-def test_a_schema_that_is_none_is_explained_to_those_who_ask(api: Api) -> None:
+def test_an_invalid_schema_is_explained_with_verbose(api: Api) -> None:
     path = "/compatibility/subjects/s/versions"
     assert api.ask("POST", path, {"schema": "{"}) == (422, 42201)
     status, found = api.ask("POST", f"{path}?verbose=true", {"schema": "{"})

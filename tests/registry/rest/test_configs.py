@@ -32,6 +32,6 @@ def test_the_default_context_has_the_settings_of_all(api: Api) -> None:
     assert api.ask("PUT", "/mode", {}) == (422, 42204)
 
 
-def test_the_strongest_mode_is_that_of_every_subject(api: Api) -> None:
+def test_readonly_override_applies_to_every_subject(api: Api) -> None:
     api.ask("PUT", "/mode", {"mode": "READONLY_OVERRIDE"})
     assert api.get("/mode/s") == {"mode": "READONLY_OVERRIDE"}

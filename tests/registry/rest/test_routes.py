@@ -103,7 +103,7 @@ class Guarded:
         raise RegistryError(40301, "no")
 
 
-def test_every_route_asks_who_may() -> None:
+def test_every_route_checks_authorization() -> None:
     topic = MemoryTopic()
     leader = Api(topic)
     for subject in ("a-value", "b-value"):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.support.registry.registry_api import Api
 
 
-def test_later_fields_are_for_those_who_ask(api: Api) -> None:
+def test_newer_fields_are_returned_to_clients_that_accept_them(api: Api) -> None:
     status, found = api.ask(
         "POST", "/subjects/s/versions", {"schema": '"int"'}, Confluent_Accept_Unknown_Properties="true"
     )

@@ -90,7 +90,7 @@ def test_levels_and_modes_are_inherited_and_overridden() -> None:
     assert state.mode("a") == "READONLY_OVERRIDE"
 
 
-def test_records_that_are_broken_are_passed_over() -> None:
+def test_malformed_records_are_skipped() -> None:
     topic = MemoryTopic()
     put(topic, "a", 1, 1)
     for value in ({}, {"id": "x", "schema": ""}, {"id": 1, "schema": "", "references": [1]}, [], 7):
@@ -118,7 +118,7 @@ def test_a_guid_is_confluents() -> None:
     assert [each.subject for each in topic.state.with_guid(bytes(16))] == ["c"]
 
 
-def test_subjects_that_share_a_schema_are_not_copied_for_each_more() -> None:
+def test_the_subjects_of_a_shared_schema_are_updated_in_place() -> None:
     """A registry has thousands of keys with the schema "string": replaying them took time for their number squared."""
     topic = MemoryTopic()
     put(topic, "a", 1, 1)

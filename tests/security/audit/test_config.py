@@ -15,6 +15,6 @@ def test_auditing_is_off_without_a_topic_or_a_directory() -> None:
     assert parse(AuditConfig, {"moldau.audit.dir": "/a"}).enabled
 
 
-def test_levels_are_words_of_their_kind() -> None:
+def test_an_invalid_authorization_level_is_rejected() -> None:
     with pytest.raises(ConfigError, match=r"moldau\.audit\.authorization"):
         parse(AuditConfig, {"moldau.audit.authorization": "changes"})

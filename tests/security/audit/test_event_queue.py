@@ -38,7 +38,7 @@ def test_audit_levels_select_the_queued_events() -> None:
     assert none.take(10) == []
 
 
-def test_refusals_leave_room_for_the_others() -> None:
+def test_denials_use_at_most_half_of_the_queue() -> None:
     some, _ = trail(queue_bytes_max=1 << 16, refusals_per_minute_max=10_000)
     for number in range(1000):
         some.denied("h", {**WHO, "number": number})
@@ -54,7 +54,7 @@ def test_refusals_leave_room_for_the_others() -> None:
     assert some.waiting_bytes == 0
 
 
-def test_one_address_fills_no_disk() -> None:
+def test_failed_logins_are_rate_limited_per_address() -> None:
     some, _ = trail(refusals_per_minute_max=3)
     some.tick(0)
     for _ in range(10):

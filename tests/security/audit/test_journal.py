@@ -43,5 +43,5 @@ def test_the_end_of_a_file_is_found_also_after_a_torn_line() -> None:
     assert end_of(file_name(5), 9, b"nonsense\n") == AuditFileEnd(13, GENESIS_HASH, 0, False)
 
 
-def test_other_files_are_none_of_ours() -> None:
+def test_other_file_names_have_no_sequence() -> None:
     assert first_sequence("audit.jsonl") is None

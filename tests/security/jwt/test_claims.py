@@ -22,7 +22,7 @@ def test_valid_claims_give_the_subject_and_expiry() -> None:
     assert validate_claims(found.claims, WANTED, NOW_MS) == ValidatedToken("alice", NOW_MS + HOUR_S * 1000)
 
 
-def test_nothing_is_expected_but_a_time_and_a_name() -> None:
+def test_by_default_only_expiry_and_subject_are_required() -> None:
     bare = claims(NOW_S, iss=None, aud=None, sub=None, preferred_username="bob")
     assert validate_claims(bare, ExpectedClaims(subject_claim="preferred_username"), NOW_MS).subject == "bob"
     with pytest.raises(InvalidToken, match="another audience"):  # it is for somebody, and nobody said that we are that
@@ -63,7 +63,7 @@ def test_unsigned_tokens_are_accepted_only_in_unsigned_mode() -> None:
         parse(token(claims(NOW_S)), unsigned=True)
 
 
-def test_an_unsigned_token_needs_less() -> None:
+def test_an_unsigned_token_needs_no_issuer_or_issue_time() -> None:
     """As Kafka's OAuthBearerUnsecuredValidatorCallbackHandler has it."""
     bare = claims(NOW_S, iat=None, iss=None)
     assert validate_claims(bare, ExpectedClaims(), NOW_MS, unsigned=True).subject == "alice"
@@ -81,7 +81,7 @@ def test_the_usual_typ_headers_are_accepted(kind: str | None) -> None:
     st.text(max_size=60)
     | st.lists(st.binary(max_size=20), min_size=3, max_size=3).map(lambda p: ".".join(map(encoded, p)))
 )
-def test_anything_else_is_refused_and_never_quoted(text: str) -> None:
+def test_a_malformed_token_is_rejected_and_never_quoted(text: str) -> None:
     with pytest.raises(InvalidToken) as caught:
         parse(text)
     assert len(text) < 8 or text not in str(caught.value)

@@ -39,7 +39,7 @@ def test_comments_are_skipped() -> None:
     assert plain_users(text) == {"a": "x", "b": "b"}
 
 
-def test_clients_need_no_more_than_options() -> None:
+def test_jaas_options_are_parsed_without_a_full_section() -> None:
     assert jaas_options('X username="u" password=p') == {"username": "u", "password": "p"}
     with pytest.raises(ConfigError, match="not closed"):
         jaas_options('username="u')

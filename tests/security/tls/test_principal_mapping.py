@@ -28,7 +28,7 @@ def test_the_first_rule_that_matches_the_whole_name_decides(rules: str, user: st
 
 
 @pytest.mark.parametrize("rules", ["", "RULE:^CN=Bob.*$/bob/", "RULE:CN=Alice/alice/", "RULE:^CN=.*$/$1/"])
-def test_nobody_is_let_in_without_a_rule(rules: str) -> None:
+def test_a_name_without_a_matching_rule_is_rejected(rules: str) -> None:
     with pytest.raises(NoRuleMatches):
         SslPrincipalMapper(rules).user(ALICE)
 

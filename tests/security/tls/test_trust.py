@@ -25,7 +25,7 @@ def test_a_trusted_certificate_need_not_sign_itself() -> None:
     shake_hands(client_context(ca_text=f"# délivré par\n{server.certificate.decode()}"), server, "localhost")
 
 
-def test_names_and_strangers_are_still_checked() -> None:
+def test_wrong_names_and_untrusted_issuers_are_still_rejected() -> None:
     server = issued_by(bare_authority(), "broker", "localhost")
     with pytest.raises(ssl.SSLCertVerificationError):
         shake_hands(client_context(ca_text=bare_authority().certificate.decode()), server, "elsewhere")

@@ -6,7 +6,7 @@ from moldau.serialization.schemas.errors import SchemaError
 from moldau.serialization.schemas.json_text import java_double, read, write
 
 
-def test_comments_and_byte_order_marks_are_read_over() -> None:
+def test_comments_and_byte_order_marks_are_skipped() -> None:
     assert read('\ufeff{"a": "// no comment", /* one\n */ "b": 1} // two') == {"a": "// no comment", "b": 1}
 
 
@@ -23,7 +23,7 @@ def test_comments_and_byte_order_marks_are_read_over() -> None:
         ('"\ud800"', "surrogate"),
     ],
 )
-def test_bad_text_is_named(text: str, message: str) -> None:
+def test_invalid_text_raises_with_the_reason(text: str, message: str) -> None:
     with pytest.raises(SchemaError, match=message):
         read(text)
 

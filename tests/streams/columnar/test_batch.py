@@ -32,7 +32,7 @@ def test_an_integer_beyond_64_bits_is_an_overflow() -> None:
         batch(Row(1 << 63)).with_fields(["size"])
 
 
-def test_rows_may_be_made_when_somebody_asks() -> None:
+def test_rows_are_built_lazily_and_once() -> None:
     made = []
 
     def make() -> list[Row]:

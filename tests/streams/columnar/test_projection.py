@@ -128,14 +128,14 @@ def test_projected_columns_equal_the_values_that_msgspec_decodes(lines: list[byt
         '{"x": null, "known": false, "share": -2, "at": -999999999999999999, "user": "ü"}'.encode(),
     ],
 )
-def test_plain_objects_are_taken(line: bytes) -> None:
+def test_plain_json_objects_are_projected(line: bytes) -> None:
     PROJECTION._paused = 0
     columns = PROJECTION.read(spans(line))
     assert columns is not None
     assert columns["at"].to_list() == [DECODER.decode(line).at]
 
 
-def test_values_of_another_kind_are_tried_less_often() -> None:
+def test_a_value_that_cannot_be_projected_pauses_the_projection() -> None:
     found = projection()
     strange, good = b'{"user" :"a","at":1,"share":1.5,"known":true}\n', GOOD + b"\n"
     assert [found.read(spans(lines.rstrip())) is None for lines in (strange, good, good)] == [True, True, False]
@@ -154,7 +154,7 @@ def test_other_values_are_decoded_as_a_whole(value: Any) -> None:
     assert projection_of(root(value)) is None
 
 
-def test_steps_that_take_whole_values_have_them() -> None:
+def test_a_step_that_needs_whole_values_disables_the_projection() -> None:
     app = App("test")
     views = app.stream("views", value=View)
     views.filter(col("at") > 0).to("copies", format="msgpack")

@@ -14,7 +14,7 @@ from moldau.streams.state.formats.internal_formats import SourceTimes
 SECONDS = Grouping({}, {}, tumbling(timedelta(seconds=1)), 500)
 
 
-def test_times_are_told_where_they_close_a_window() -> None:
+def test_stream_time_is_broadcast_when_it_closes_a_window() -> None:
     told: list[tuple[int, int]] = []
     heard = SourceTimes()
 

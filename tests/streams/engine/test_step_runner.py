@@ -20,7 +20,7 @@ def pieces(row: Row) -> Iterator[str]:
     yield from row.name
 
 
-def test_filters_and_functions_follow_each_other() -> None:
+def test_filters_and_functions_are_applied_in_order() -> None:
     app = App("test")
     rows = app.stream("rows", value=Row).filter(col("size") > 1)
     rows.filter(lambda row: row.name != "no").map(lambda row: Row(row.name, row.size * 2), value=Row).filter(
@@ -68,7 +68,7 @@ def test_undecodable_values_stop_the_program_or_are_skipped() -> None:
     assert skipping.dropped == {"null-value": 1, "broken": 1}
 
 
-def test_many_broken_values_are_read_once_or_twice() -> None:
+def test_the_work_for_many_broken_values_is_linear() -> None:
     def worked(count: int) -> int:
         app = App("test")
         app.stream("rows", value=Row, errors="skip").to("results")

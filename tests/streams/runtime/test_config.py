@@ -9,7 +9,7 @@ from moldau.core.base.errors import ConfigError
 from moldau.streams.runtime.config import StreamsConfig, split_settings
 
 
-def test_own_settings_are_taken_out() -> None:
+def test_stream_settings_are_separated_from_client_settings() -> None:
     given = {"state.dir": "/state", "moldau.snapshot.interval.ms": "0", "linger.ms": "5"}
     options, connection = split_settings(Connection.build("localhost:1", "", "", given))
     assert (options.directory("app", {}), options.snapshot_interval_ms) == ("/state/app", 0)

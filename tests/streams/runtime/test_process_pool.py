@@ -45,7 +45,7 @@ def is_alive(pid: int) -> bool:
 
 
 @pytest.mark.prove
-def test_two_processes_act_as_one(tmp_path: Path) -> None:
+def test_two_processes_share_the_work_one_status_and_one_exit(tmp_path: Path) -> None:
     (tmp_path / "words.py").write_text(PROGRAM)
     with InProcessBroker(tmp_path / "broker") as broker:
         address, http = f"127.0.0.1:{broker.port}", f"127.0.0.1:{free_port()}"

@@ -40,7 +40,7 @@ def test_records_below_the_committed_offset_are_purged(tmp_path: Path) -> None:
         assert cluster.offsets(everything, latest=False) == {**expected, ("moving", 0): 5}
 
 
-def test_a_refusal_is_said_once(caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_repeated_failure_is_logged_once(caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch) -> None:
     tries = Semaphore(0)
 
     def away(*_: object) -> None:

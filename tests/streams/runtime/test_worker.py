@@ -387,7 +387,7 @@ def test_parts_are_fed_in_pieces_without_cutting_batches() -> None:
     ]  # markers only
 
 
-def test_once_ends_where_no_broker_comes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_once_raises_if_no_broker_is_reachable(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(worker, "_LONGEST_WAIT_S", 0.001)
     with refusing_port() as port, pytest.raises(Unreachable, match=str(port)):
         StreamWorker(program().plan(), Connection.build(f"127.0.0.1:{port}", ""), ShutdownFlag(), once=True).run()

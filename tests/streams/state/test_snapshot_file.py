@@ -86,7 +86,7 @@ class Crashing(MemoryFiles):
 
 
 @pytest.mark.parametrize("power_loss", [None, 1, 2, 3])
-def test_a_crash_at_any_step_leaves_one_of_them_whole(power_loss: int | None) -> None:
+def test_a_crash_at_any_step_leaves_the_old_or_the_new_snapshot(power_loss: int | None) -> None:
     seen = set()
     for at in range(1, 40):
         files = Crashing(at)

@@ -110,7 +110,7 @@ def test_a_damaged_snapshot_is_not_used(caplog: pytest.LogCaptureFixture) -> Non
     assert "it is corrupt: it is truncated" in caplog.text
 
 
-def test_a_full_disk_is_said_and_stops_nothing(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_full_disk_is_logged_and_the_next_snapshot_succeeds(caplog: pytest.LogCaptureFixture) -> None:
     rig = Rig()
     rig.files.capacity = 10
     with caplog.at_level(logging.WARNING):

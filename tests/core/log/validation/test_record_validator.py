@@ -110,7 +110,7 @@ def test_a_batch_is_packed_by_the_topics_codec(came: str, codec: str) -> None:
         assert packed.data() == batch
 
 
-def test_a_header_that_lies_about_the_newest_timestamp_is_put_right() -> None:
+def test_a_wrong_max_timestamp_in_the_header_is_corrected() -> None:
     batch = build_batch([record(0), record(1, timestamp=NOW + 9), record(2)], compression="lz4")
     for rules in (KEYED, PACKED):
         packed = stored(record_validator.validate_records(rules, changed(batch, ">q", 35, NOW - 5), NOW, "t-0"))
@@ -186,7 +186,7 @@ def test_a_producer_does_not_set_the_type_of_timestamps(codec: str, kind: str, l
     )
 
 
-def test_no_refusal_names_more_than_a_thousand() -> None:
+def test_a_rejection_lists_at_most_1000_records() -> None:
     batch = build_batch([record(n, None) for n in range(1200)])
     assert len(refused(record_validator.validate_records(KEYED, batch, NOW, "t-0")).records) == 1000
 
@@ -221,7 +221,7 @@ def test_undecodable_data_and_compression_bombs_are_rejected() -> None:
 
 @settings(max_examples=examples(40), deadline=None)
 @given(st.data())
-def test_any_change_of_a_batch_is_taken_whole_or_refused(data: st.DataObject) -> None:
+def test_a_mutated_batch_is_accepted_whole_or_rejected(data: st.DataObject) -> None:
     batch = bytearray(build_batch([record(n, value=b"v" * n) for n in range(4)]))
     for _ in range(data.draw(st.integers(1, 3))):
         batch[data.draw(st.integers(61, len(batch) - 1))] = data.draw(st.integers(0, 255))

@@ -65,7 +65,7 @@ def test_the_wrong_records_of_a_large_batch_are_not_named(values: list[bytes]) -
     assert (found.code, found.records) == (ErrorCode.INVALID_TIMESTAMP, ())
 
 
-def test_a_batch_gets_another_time() -> None:
+def test_rewrite_header_sets_the_append_time_and_a_valid_checksum() -> None:
     batch = make_batch([b"a", b"b"])
     crc, tail = timestamp_validator.rewrite_header(batch[21:], APPEND_TIME, 123)
     renewed = RecordBatch(batch[:17] + crc.to_bytes(4, "big") + bytes(tail))

@@ -33,7 +33,7 @@ OUTCOMES: list[ValidationResult] = [
 ]
 
 
-def test_claims_come_with_the_batch() -> None:
+def test_claims_round_trip_with_their_batch() -> None:
     claims = [VersionClaim(b"\xff\x00", 3, b"id", ((b"\xfe:", 2),)), VersionClaim(b"", 1, b"")]
     (outcome,) = ValidationResultReader().feed(encode_result(BatchWithClaims.of(BATCH, claims)))
     assert (outcome, claims_of(outcome)) == (BATCH, claims)  # type: ignore[arg-type]

@@ -92,7 +92,7 @@ def test_listeners_hear_of_writes_and_syncs() -> None:
     assert heard.calls == [("written", 2), ("synced", 2)]
 
 
-def test_much_is_written_by_the_worker_in_order() -> None:
+def test_a_large_write_goes_to_the_worker_and_keeps_the_order() -> None:
     rig = LogRig()
     log = rig.log(config=LogConfig(max_message_bytes=MIB))
     append(log, [b"first"])
@@ -115,7 +115,7 @@ def test_much_is_written_by_the_worker_in_order() -> None:
     assert [len(batch) > 1000 for batch in stored(log)] == [False, True, False]
 
 
-def test_one_large_write_does_not_take_the_small_ones_along() -> None:
+def test_a_large_write_does_not_delay_small_writes_of_other_logs() -> None:
     rig = LogRig()
     small, large = rig.log("small", config=LAZY), rig.log("large", config=LAZY)
     append(small, [b"v"])
@@ -243,7 +243,7 @@ def test_a_file_that_cannot_be_cut_back_takes_the_directory_offline(on_worker: b
     assert log.append(make_batch(), 0) == Refusal(ErrorCode.KAFKA_STORAGE_ERROR)
 
 
-def test_a_stalled_disk_is_refused_more() -> None:
+def test_appends_are_rejected_while_the_disk_is_stalled() -> None:
     rig = LogRig(DirectoryConfig(pending_bytes_max=2 * MIB))
     rig.eager = False
     log, other = rig.log(config=LogConfig(max_message_bytes=MIB)), rig.log("bills")
@@ -261,7 +261,7 @@ def test_a_stalled_disk_is_refused_more() -> None:
     assert log.written_offset == len(taken)
 
 
-def test_the_writer_is_behind_long_before_it_refuses() -> None:
+def test_backpressure_starts_before_appends_are_rejected() -> None:
     rig = LogRig(DirectoryConfig(pending_bytes_max=4 * MIB))
     rig.eager = False
     writer, told = rig.directory.writer, list[bool]()
@@ -324,7 +324,7 @@ def test_writes_wait_for_a_checkpoint_before_a_crash_would_cost_too_much() -> No
     assert not log.writes.held
 
 
-def test_a_start_that_scanned_more_than_that_can_be_written_to() -> None:
+def test_writes_proceed_after_a_recovery_that_exceeded_the_scan_limit() -> None:
     """As after a power loss: nothing but the writes that wait asks for the checkpoint that they wait for."""
     rig = LogRig(defaults=LAZY)
     log = rig.log()

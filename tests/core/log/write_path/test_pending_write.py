@@ -43,7 +43,7 @@ def test_the_first_run_makes_the_directory_with_its_topics_id() -> None:
 
 @pytest.mark.parametrize(("count", "size"), [(3, 10), (JOIN_PIECES, 10), (700, 1000)])
 @pytest.mark.parametrize("most", [7, 100_000])
-def test_short_writes_go_on(count: int, size: int, most: int) -> None:
+def test_short_writes_are_completed(count: int, size: int, most: int) -> None:
     rig = LogRig()
     _, run = gathered(rig, count, size)
 

@@ -72,7 +72,7 @@ def test_segments_that_are_full_end_where_their_batches_end() -> None:
 
 
 @pytest.mark.parametrize("end", ["kill", "crash", "shut_down"])
-def test_the_next_start_finds_what_was_written(end: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_restart_finds_all_records_and_trims_the_preallocation(end: str, caplog: pytest.LogCaptureFixture) -> None:
     rig = LogRig()
     busy(rig, rig.log(), 2 * APPENDS_FIRST)
     if end == "shut_down":
@@ -149,7 +149,7 @@ def test_a_file_that_cannot_be_cut_to_its_size_takes_the_directory_offline() -> 
     assert "broken" in rig.directory.problem
 
 
-def test_no_more_files_are_opened_for_it_than_so_many() -> None:
+def test_the_number_of_preallocated_logs_is_bounded() -> None:
     rig = LogRig()
     logs = [rig.log(f"t{number}") for number in range(LOGS_MAX + 2)]
     for log in logs:

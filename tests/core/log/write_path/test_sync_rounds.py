@@ -48,7 +48,7 @@ def test_a_round_covers_what_was_written_before_it_began() -> None:
     assert rig.directory.writer.durable_rounds.idle
 
 
-def test_after_a_small_round_the_next_waits_for_those_who_were_answered() -> None:
+def test_after_a_small_round_the_next_lingers_for_acknowledged_producers() -> None:
     rig = LogRig()
     log = rig.log()
     append(log, [b"v"])
@@ -64,7 +64,7 @@ def test_after_a_small_round_the_next_waits_for_those_who_were_answered() -> Non
     assert log.synced_offset == 3
 
 
-def test_nobody_waits_for_those_who_do_not_come_back() -> None:
+def test_the_linger_ends_after_its_timeout() -> None:
     rig = LogRig()
     log = rig.log()
     append(log, [b"v"])
@@ -167,7 +167,7 @@ def run_work(worker: ManualWorker) -> Callable[[], None]:
     return lambda: done(result, failure)
 
 
-def test_no_round_takes_an_error_that_another_heard_for_its_own_success() -> None:
+def test_a_syncfs_error_seen_by_one_round_fails_the_other_too() -> None:
     rig = LogRig(DirectoryConfig(sync_method="syncfs"))
     durable, cached = rig.log(), rig.log("clicks", config=LogConfig(durability=PAGE_CACHE, flush_messages=2))
     heard = Heard(durable)
@@ -182,7 +182,7 @@ def test_no_round_takes_an_error_that_another_heard_for_its_own_success() -> Non
     assert heard.calls[-1] == ("KAFKA_STORAGE_ERROR", 1)
 
 
-def test_a_checkpoint_hears_of_lost_pages_itself() -> None:
+def test_a_checkpoint_detects_lost_pages_and_takes_the_directory_offline() -> None:
     rig = LogRig(DirectoryConfig(sync_method="syncfs"))
     append(rig.log(), [b"v"])
     rig.settle()
@@ -229,7 +229,7 @@ def test_a_log_that_waited_for_the_other_round_is_synced_after_it() -> None:
     assert log.synced_offset == 3
 
 
-def test_after_a_start_that_heard_of_lost_pages_the_next_one_scans() -> None:
+def test_lost_pages_at_a_start_discard_the_written_points() -> None:
     rig = LogRig(DirectoryConfig(checkpoint_bytes=1024))
     for _ in range(20):
         append(rig.log(), [b"v" * 100])
@@ -367,7 +367,7 @@ def test_a_log_that_was_cut_meanwhile_is_left_alone() -> None:
     assert log.synced_offset == synced <= 1
 
 
-def test_a_plan_brings_its_files_to_the_disk() -> None:
+def test_the_files_of_a_sync_plan_survive_a_power_loss() -> None:
     files = FaultyFiles(MemoryFiles())
     files.make_directory("/d")
     files.sync_directory("/")

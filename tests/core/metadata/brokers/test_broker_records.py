@@ -42,13 +42,13 @@ def test_a_broker_that_comes_back_raises_the_epoch_of_all_it_leads() -> None:
             assert (new.leader, new.leader_epoch, new.partition_epoch) == (1, old.leader_epoch + 1, 1)
 
 
-def test_claims_come_in_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_startup_leader_changes_are_chunked(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(leader_changes, "CHUNK", 2)
     image = with_topics(NewTopic("a", 5))
     assert [len(decision.records) for decision in broker_records.decide_startup_leaders(image, 1)] == [2, 2, 1]
 
 
-def test_nothing_of_others_is_claimed() -> None:
+def test_a_starting_broker_claims_only_the_partitions_that_it_leads() -> None:
     image = with_topics(NewTopic("a", 2), image=with_brokers((1, 2)))
     led = {index for index, partition in enumerate(image.topics_by_name["a"].partitions) if partition.leader == 2}
     after = claimed(image, 2)
@@ -104,6 +104,6 @@ def test_a_change_in_another_epoch_is_corrupt() -> None:
         replayed(with_brokers(), [FenceBrokerRecord(id=1, epoch=99)])
 
 
-def test_a_dump_makes_the_brokers_again() -> None:
+def test_a_dump_restores_the_brokers() -> None:
     image = with_brokers((1, 2))
     assert replayed(EMPTY, list(broker_records.dump(image))).brokers == image.brokers

@@ -44,7 +44,7 @@ def test_a_fenced_broker_serves_once_it_has_its_registration() -> None:
     assert beat(fenced, epoch, want_shut_down=True) is BrokerControlState.SHUTDOWN_NOW
 
 
-def test_a_live_broker_leaves_when_others_lead_what_it_led() -> None:
+def test_a_broker_shuts_down_once_its_leadership_has_moved() -> None:
     image = cluster()
     assert beat(image) is BrokerControlState.UNFENCED
     assert beat(image, want_fence=True) is BrokerControlState.FENCED
@@ -71,7 +71,7 @@ def test_a_broker_that_leads_nothing_may_go_at_once() -> None:
 
 
 @pytest.mark.parametrize("state", [BrokerControlState.FENCED, BrokerControlState.SHUTDOWN_NOW])
-def test_a_fenced_broker_is_in_sync_with_nothing(state: BrokerControlState) -> None:
+def test_fencing_removes_a_broker_from_the_isr_and_leadership(state: BrokerControlState) -> None:
     image = become(cluster(), state)
     partition = image.topics_by_name["t"].partitions[0]
     assert (partition.leader, partition.isr) == (2, (2,))
@@ -80,7 +80,7 @@ def test_a_fenced_broker_is_in_sync_with_nothing(state: BrokerControlState) -> N
     assert become(image, BrokerControlState.UNFENCED).brokers[1].live
 
 
-def test_only_the_registered_start_of_a_broker_is_heard() -> None:
+def test_a_stale_or_unknown_broker_epoch_is_rejected() -> None:
     image = cluster()
     assert broker_state.epoch_problem(image, 1, image.brokers[1].epoch) is None
     for broker_id, epoch in ((1, 999), (9, 1)):
@@ -89,7 +89,7 @@ def test_only_the_registered_start_of_a_broker_is_heard() -> None:
         assert refused.code == ErrorCode.STALE_BROKER_EPOCH
 
 
-def test_heartbeats_tell_of_directories() -> None:
+def test_heartbeats_report_offline_and_cordoned_directories() -> None:
     image = cluster()
     request = BrokerHeartbeatRequest(1, image.brokers[1].epoch, offline_log_dirs=[DIRECTORY, OTHER])
     lost = replayed(image, list(broker_state.directory_records(image, request, default_settings)))

@@ -35,7 +35,7 @@ def test_another_start_of_a_broker_has_no_session_yet() -> None:
     assert not sessions.valid(BrokerEpoch(1, 11), 0)
 
 
-def test_time_in_which_nobody_looked_counts_for_nobody() -> None:
+def test_a_pause_of_the_controller_does_not_expire_sessions() -> None:
     """The process was stopped: the heartbeats of those 60 seconds are still in the sockets."""
     sessions = BrokerHeartbeatManager(9000)
     sessions.record_heartbeat(ONE, 5, 0)

@@ -51,7 +51,7 @@ def test_a_process_that_is_just_ending_is_asked_again() -> None:
     assert not links.sent
 
 
-def test_an_address_that_refuses_while_its_broker_lives_counts_no_more() -> None:
+def test_a_rejecting_address_is_not_probed_again_once_its_broker_proves_alive() -> None:
     evidence, links, _ended = looking()
     assert evidence.heartbeat_proves_alive(TWO)
     evidence.check_address(broker())

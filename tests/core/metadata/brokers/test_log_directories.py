@@ -121,7 +121,7 @@ def test_partitions_without_a_directory_are_named() -> None:
     assert leaderless_in_offline_dirs(image, 9) == [], "it was unregistered while it started"
 
 
-def test_decisions_come_in_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_directory_decisions_are_chunked(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_directories, "CHUNK", 2)
     image = with_topics(NewTopic("a", 3), image=registered(ONE, TWO))
     id = image.topics_by_name["a"].id

@@ -86,7 +86,7 @@ def test_a_whole_alteration_replaces_all_settings() -> None:
     assert decided(whole._replace(changes=[]))[0].config(TOPIC, "t") == {}
 
 
-def test_a_refused_resource_changes_as_little_as_it_stops_others() -> None:
+def test_a_rejected_resource_stays_unchanged_and_the_others_are_altered() -> None:
     after, outcomes = decided(
         topic(("retention.ms", AlterConfigOp.SET, "1"), ("foo", AlterConfigOp.SET, "1")),
         topic(("retention.ms", AlterConfigOp.SET, "2"), name="other"),
@@ -176,7 +176,7 @@ def test_a_batch_has_a_bound_in_bytes_too(monkeypatch: pytest.MonkeyPatch) -> No
     assert after.configs == IMAGE.configs
 
 
-def test_too_much_at_once_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_too_many_operations_are_rejected_as_a_whole(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(config_alteration, "OPERATIONS_MAX", 1)
     after, outcomes = decided(topic(("retention.ms", AlterConfigOp.SET, "1"), ("segment.ms", AlterConfigOp.SET, "1")))
     assert outcomes[0] is not None

@@ -93,7 +93,7 @@ def test_dynamic_settings_count_the_brokers_own_before_the_clusters() -> None:
     assert told.settings(EMPTY) == {"log.segment.bytes": "4194304", "log.retention.hours": "5"}
 
 
-def test_dynamic_settings_that_cannot_be_count_for_nothing() -> None:
+def test_invalid_dynamic_settings_are_ignored() -> None:
     image = image_with(
         (4, "1", "num.partitions", "2"), (4, "1", "log.segment.bytes", "x"), (4, "1", "nobody.knows", "1")
     )
@@ -117,7 +117,7 @@ def test_rows_say_where_a_value_comes_from() -> None:
     ]
 
 
-def test_a_value_in_another_unit_alone_is_not_named() -> None:
+def test_a_setting_in_another_unit_alone_is_not_listed_as_a_synonym() -> None:
     found = row(view(), EMPTY, "retention.ms")
     assert (found.value, found.source, found.synonyms) == ("604800000", ConfigSource.DEFAULT, [])
     hours = row(view(log_retention_hours="5"), EMPTY, "retention.ms")
@@ -158,7 +158,7 @@ def test_broker_configs_are_described_with_sources_and_hidden_secrets() -> None:
     assert (rows["x.y"].value, rows["x.y"].sensitive, rows["x.y"].type) == (None, True, ConfigType.UNKNOWN)
 
 
-def test_cluster_rows_are_what_was_set() -> None:
+def test_cluster_rows_list_only_the_settings_that_were_set() -> None:
     rows = view().cluster_rows(
         image_with((4, "", "log.segment.bytes", "1048576"), (4, "", "num.fish", "3"), (4, "", "x.y", "1"))
     )

@@ -23,7 +23,7 @@ def test_groups_name_the_brokers_defaults() -> None:
     assert rows["share.auto.offset.reset"].source == ConfigSource.DEFAULT
 
 
-def test_groups_have_what_the_broker_was_told() -> None:
+def test_group_defaults_show_the_static_broker_setting() -> None:
     name = "group.consumer.session.timeout.ms"
     synonyms = [ConfigSynonym(name, "50000", ConfigSource.STATIC), ConfigSynonym(name, "45000", ConfigSource.DEFAULT)]
     broker = ConfigEntry(name, "50000", ConfigSource.STATIC, True, ConfigType.INT, synonyms, "")

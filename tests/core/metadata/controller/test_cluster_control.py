@@ -133,7 +133,7 @@ def test_two_brokers_never_register_one_directory() -> None:
     assert answer(node, waiting).error_code == ErrorCode.INVALID_REGISTRATION
 
 
-def test_a_broker_that_starts_again_gives_up_first() -> None:
+def test_a_restarted_broker_loses_its_leadership_at_registration() -> None:
     """It may have lost records: what it led is led by who has them, at once."""
     node = cluster()
     before = node.controller.image.brokers[2].epoch
@@ -323,7 +323,7 @@ def watched() -> tuple[Node, FakeLinks]:
     return node, links
 
 
-def test_a_broker_that_hangs_is_relieved_and_stays() -> None:
+def test_a_hung_broker_loses_leadership_but_is_not_fenced() -> None:
     node, links = watched()
     wait(node, 2000, 3)
     assert not links.sent
@@ -335,7 +335,7 @@ def test_a_broker_that_hangs_is_relieved_and_stays() -> None:
     assert node.controller.image.brokers[2].live
 
 
-def test_a_new_controller_gives_brokers_time_to_answer_where_nobody_is_relieved() -> None:
+def test_a_new_controller_probes_brokers_even_if_the_silence_limit_is_off() -> None:
     """Who ended together with the last controller is found by that."""
     node, links = watched()
     membership = node.controller.membership
@@ -348,7 +348,7 @@ def test_a_new_controller_gives_brokers_time_to_answer_where_nobody_is_relieved(
     assert partition(node).leader == 2
 
 
-def test_a_late_heartbeat_is_early_enough() -> None:
+def test_a_heartbeat_during_the_probe_keeps_the_leader() -> None:
     node, links = watched()
     wait(node, 2500, 3)
     beat(node, 2)

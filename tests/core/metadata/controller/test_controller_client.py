@@ -30,7 +30,7 @@ def test_producer_ids_come_from_the_active_controller() -> None:
     assert [other.controller.allocate_producer_ids().value for _ in range(2)] == [range(1000), range(1000, 2000)]
 
 
-def test_topics_are_made_there() -> None:
+def test_topics_are_created_on_the_active_controller() -> None:
     active, other, _channel = cluster()
     assert other.controller.ensure_topic("t").value is True
     assert other.controller.ensure_topic("t").value is True  # it exists
@@ -52,7 +52,7 @@ def test_the_log_says_once_which_right_the_nodes_lack(
     assert caplog.text.count("__consumer_offsets: give the user of the nodes Create on the cluster") == 1
 
 
-def test_directories_are_assigned_there() -> None:
+def test_directories_are_assigned_on_the_active_controller() -> None:
     active, other, _channel = cluster()
     answer(active, active.controller.create_topics([NewTopic("t", assignments=[(0, [2]), (1, [2])])]))
     topic = active.controller.image.topics_by_name["t"].id

@@ -53,7 +53,7 @@ def test_a_transaction_of_another_leader_takes_effect_as_a_whole() -> None:
     assert node.controller.image.features["some.version"] == 1
 
 
-def test_a_transaction_is_ended_by_who_leads_again_before_that_was_committed() -> None:
+def test_a_new_leader_aborts_an_open_transaction_until_the_abort_is_committed() -> None:
     """Else all that it writes is held back at the others, as a part of that transaction."""
     node = started()
     writer = node.controller.writer

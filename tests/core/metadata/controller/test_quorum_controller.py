@@ -139,7 +139,7 @@ def test_topics_are_ensured_once() -> None:
     assert refused.code == ErrorCode.INVALID_TOPIC_EXCEPTION
 
 
-def test_internal_topics_are_made_as_they_must_be() -> None:
+def test_the_offsets_topic_is_created_with_its_required_settings() -> None:
     node = started()
     committed(node, node.controller.ensure_topic("__consumer_offsets"))
     image = node.controller.image
@@ -169,7 +169,7 @@ def test_producer_id_blocks_are_not_reused_after_a_restart() -> None:
     assert committed(again, again.controller.allocate_producer_ids()) == range(1000, 2000)
 
 
-def test_settings_that_change_nothing_yet_are_told(caplog: pytest.LogCaptureFixture) -> None:
+def test_settings_without_effect_are_logged(caplog: pytest.LogCaptureFixture) -> None:
     node = started()
     committed(node, node.controller.create_topics([NewTopic("a", configs=[("preallocate", "true")])]))
     assert "topic a: accepted but not acted on in this release: preallocate" in caplog.text
@@ -188,7 +188,7 @@ def test_a_restart_finds_everything_and_raises_the_leader_epochs() -> None:
     assert image.brokers[1].epoch > node.controller.broker_epoch
 
 
-def test_a_failed_append_is_as_if_it_never_was() -> None:
+def test_a_failed_append_leaves_no_trace_in_the_image() -> None:
     node = started()
     kept = node.controller.create_topics([NewTopic("kept")])
     end = node.log.end_offset
@@ -263,7 +263,7 @@ def replay_of(node: Node) -> MetadataImage:
 
 @settings(max_examples=examples(10), deadline=None)
 @given(st.data())
-def test_whatever_happens_the_log_says_what_the_controller_says(data: st.DataObject) -> None:
+def test_the_image_equals_the_replayed_log_after_any_operations(data: st.DataObject) -> None:
     """Creations, deletions, failures and restarts in any order, with snapshots every few records."""
     node = started(Node(config=QuorumConfig(snapshot_bytes=data.draw(st.sampled_from([1, 600, 1 << 20])))))
     names = st.sampled_from(["a", "b", "c.d", "c_d"])

@@ -12,7 +12,7 @@ ID = b"t" * 16
 PARTITION = PartitionImage(1, 0, 0, (1,), (1,))
 
 
-def test_an_overlay_that_was_not_written_is_its_base() -> None:
+def test_an_unmodified_overlay_freezes_to_its_base() -> None:
     base = {"a": 1}
     overlay = CopyOnWriteMap(base)
     assert overlay.get("a") == 1
@@ -66,7 +66,7 @@ def test_a_topic_made_again_under_its_name_survives_the_removal_of_the_old_one()
     assert list(after.topics_by_id) == [b"u" * 16]
 
 
-def test_broken_histories_are_told() -> None:
+def test_inconsistent_changes_raise_corrupt_data() -> None:
     draft = MetadataDelta(MetadataImage())
     draft.add_topic("orders", ID)
     with pytest.raises(CorruptData, match="id that is in use"):

@@ -50,7 +50,7 @@ def test_a_new_cluster_has_a_minimum() -> None:
     assert eligible_leader_replicas.bootstrap_with_min_isr(without, 2) == without
 
 
-def test_a_broker_that_asks_for_another_minimum_hears_of_it() -> None:
+def test_a_cluster_minimum_that_overrides_the_brokers_is_reported() -> None:
     image = started().controller.latest
     assert [eligible_leader_replicas.overriding_min_isr(image, given) for given in (None, "1", "2")] == [
         None,
@@ -66,7 +66,7 @@ def test_the_feature_gives_the_cluster_one_minimum() -> None:
     assert node.controller.latest.config(BROKER, "7") == {}
 
 
-def test_another_minimum_makes_nobody_eligible() -> None:
+def test_changing_min_isr_clears_the_eligible_replicas() -> None:
     for kind, name in ((TOPIC, "t"), (BROKER, "")):
         node = keeping()
         assert node.controller.latest.topics_by_name["t"].partitions[0].eligible == (5,)

@@ -64,7 +64,7 @@ def test_leadership_leaves_a_hanging_broker_where_another_replica_is_in_sync() -
     assert (partition(new).leader, partition(new).isr) == (2, (1, 2, 3))
 
 
-def test_a_broker_takes_up_only_what_it_may() -> None:
+def test_an_unfenced_broker_leads_only_where_it_was_in_sync() -> None:
     image = fenced(fenced(fenced(cluster([1, 2, 3]), 1), 2), 3)
     assert (partition(image).leader, partition(image).isr) == (NO_LEADER, (3,))
     assert list(leader_changes.elect_for_unfenced(image, 1, default_settings)) == []

@@ -90,7 +90,7 @@ def test_an_unclean_election_prefers_in_sync_replicas() -> None:
     assert (partition.leader, partition.isr, partition.eligible) == (2, (2,), ())
 
 
-def test_all_partitions_are_answered_where_something_happened() -> None:
+def test_an_election_of_all_partitions_reports_only_those_that_changed() -> None:
     both = with_topics(NewTopic("u", 3, 1), image=image(leader=2))
     after, told = elected(both, ElectionType.PREFERRED, None)
     assert sorted(told) == [("t", [PartitionElectionResult(0, None)]), ("u", [])]

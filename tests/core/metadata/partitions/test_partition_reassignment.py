@@ -65,7 +65,7 @@ def test_a_new_broker_copies_the_partition_first() -> None:
     assert (moving.isr, moving.leader) == ((2, 1, 3), 2)
 
 
-def test_a_change_of_mind_drops_what_was_begun() -> None:
+def test_a_new_reassignment_replaces_the_one_in_progress() -> None:
     image = with_brokers((4, 5), cluster())
     image = after(image, [4, 1, 3])
     again = partition(after(image, [5, 1, 3]))

@@ -44,7 +44,7 @@ def test_a_duplicate_acl_is_stored_once() -> None:
     assert acls.decide_creation(image, [WRITE], RANDOM).records == []
 
 
-def test_a_snapshot_gives_them_back() -> None:
+def test_a_dump_restores_the_acls() -> None:
     image = created(EMPTY, READ, GROUP)
     assert replayed(EMPTY, list(acls.dump(image))).acls == image.acls
 
@@ -105,7 +105,7 @@ def test_a_filter_only_value_fails_the_whole_creation(change: dict[str, int]) ->
         (AclFilter(permission=99), "Unknown entryFilter."),
     ],
 )
-def test_nothing_is_deleted_by_what_nobody_knows(unknown: AclFilter, text: str) -> None:
+def test_a_filter_with_an_unknown_code_is_rejected_and_deletes_nothing(unknown: AclFilter, text: str) -> None:
     image = created(EMPTY, READ, GROUP)
     decision = acls.decide_deletion(image, [unknown, AclFilter(resource=AclResourceType.GROUP)])
     assert decision.answer == [Refusal(ErrorCode.INVALID_REQUEST, text), [GROUP]]
@@ -119,6 +119,6 @@ def test_too_many_acls_in_one_request_are_rejected() -> None:
     assert {refusal.code for refusal in decision.answer if refusal} == {ErrorCode.POLICY_VIOLATION}
 
 
-def test_a_removal_of_nothing_is_corrupt() -> None:
+def test_removing_an_unknown_acl_is_corrupt_data() -> None:
     with pytest.raises(CorruptData):
         replayed(EMPTY, [RemoveAccessControlEntryRecord(id=b"x" * 16)])

@@ -89,7 +89,7 @@ def test_invalid_quota_keys_and_values_are_rejected() -> None:
     assert problem(ALICE, **{PRODUCE: math.nan}) is None
 
 
-def test_a_dump_makes_them_again() -> None:
+def test_a_dump_restores_the_quotas() -> None:
     image = altered(
         EMPTY,
         QuotaAlteration(ALICE, {PRODUCE: 1024.0, FETCH: 7.0}),

@@ -44,7 +44,7 @@ def test_new_partitions_go_where_the_settings_are_known(node: Node) -> None:
     assert replicas(node, "ours") == {1}
 
 
-def test_nobody_puts_them_elsewhere(node: Node) -> None:
+def test_a_topic_with_moldau_settings_cannot_be_placed_on_a_kafka_broker(node: Node) -> None:
     placed, copied = create(
         node, NewTopic("a", configs=[OWN], assignments=[(0, [1, 3])]), NewTopic("b", 1, 2, configs=[OWN])
     )
@@ -59,7 +59,7 @@ def test_nobody_puts_them_elsewhere(node: Node) -> None:
     assert grown == {"ours": placed}
 
 
-def test_a_topic_elsewhere_gets_no_such_setting(node: Node) -> None:
+def test_a_topic_on_a_kafka_broker_rejects_moldau_settings(node: Node) -> None:
     create(node, NewTopic("there", assignments=[(0, [3])]), NewTopic("here", assignments=[(0, [1])]))
     alterations = [
         ConfigAlteration(ResourceType.TOPIC, name, [ConfigChange(OWN[0], AlterConfigOp.SET, OWN[1])])

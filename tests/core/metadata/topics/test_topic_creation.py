@@ -163,7 +163,7 @@ def test_the_bound_counts_the_whole_request() -> None:
     assert image.topics_by_name == {}
 
 
-def test_an_impossible_count_makes_no_room_for_others() -> None:
+def test_a_negative_count_does_not_offset_the_partition_limit() -> None:
     image, answers = created(with_brokers(), NewTopic("less", -(1 << 31), 1), NewTopic("more", (1 << 31) - 1, 1))
     assert [answer.code for answer in answers.values() if isinstance(answer, Refusal)] == [
         ErrorCode.POLICY_VIOLATION

@@ -74,7 +74,7 @@ def test_a_deletion_needs_either_a_name_or_an_id() -> None:
     }
 
 
-def test_similar_names_outlive_one_of_them() -> None:
+def test_removing_a_topic_keeps_the_other_similar_name() -> None:
     image = replayed(EMPTY, [TopicRecord(name="p.q", topic_id=b"1" * 16), TopicRecord(name="p_q", topic_id=b"2" * 16)])
     assert image.similar_names == {"p_q": {"p.q", "p_q"}}
     assert replayed(image, [RemoveTopicRecord(topic_id=b"1" * 16)]).similar_names == {"p_q": {"p_q"}}
@@ -133,7 +133,7 @@ def test_changes_of_partitions_that_never_were_are_corrupt() -> None:
         replayed(IMAGE, [PartitionRecord(partition_id=1 << 30, topic_id=A)])
 
 
-def test_a_dump_makes_the_topics_again() -> None:
+def test_a_dump_restores_the_topics() -> None:
     again = replayed(EMPTY, list(topic_records.dump(IMAGE)))
     assert again.topics_by_id == IMAGE.topics_by_id
     assert again.topics_by_name == IMAGE.topics_by_name

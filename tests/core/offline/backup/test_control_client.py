@@ -10,7 +10,7 @@ from moldau.core.offline.backup.control_client import connect_to_broker
 from tests.support.brokers.control_socket import controlled
 
 
-def test_the_one_that_answers_is_found(tmp_path: Path) -> None:
+def test_the_directory_with_a_running_broker_is_found(tmp_path: Path) -> None:
     with controlled(tmp_path / "data"):
         found = connect_to_broker([str(tmp_path), str(tmp_path / "data")])
         assert found is not None
@@ -18,7 +18,7 @@ def test_the_one_that_answers_is_found(tmp_path: Path) -> None:
         found.close()
 
 
-def test_the_socket_of_a_killed_one_is_nobody(tmp_path: Path) -> None:
+def test_a_stale_socket_file_is_not_taken_for_a_broker(tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as listening:
         listening.bind(str(tmp_path / CONTROL_FILE))
     assert connect_to_broker([str(tmp_path)]) is None

@@ -56,7 +56,7 @@ def test_a_stopped_broker_is_copied_as_it_is(tmp_path: Path) -> None:
         assert restored.broker.directories.metadata.clean
 
 
-def test_only_what_nobody_will_cut_is_shared(tmp_path: Path) -> None:
+def test_only_segments_below_the_high_watermark_are_hard_linked(tmp_path: Path) -> None:
     data = tmp_path / "data"
     with InProcessBroker(data):
         pass
@@ -100,7 +100,9 @@ def test_a_broker_that_is_started_again_meanwhile_is_named(tmp_path: Path) -> No
         back_up([f"{tmp_path}/data"], Restarting(f"{tmp_path}/backup"))
 
 
-def test_partitions_that_change_all_the_time_end_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_backup_gives_up_and_cleans_up_if_partitions_keep_changing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(module, "PAUSE_S", 0)
     ask = BrokerControlClient.ask
 

@@ -40,7 +40,7 @@ def contents(root: str) -> dict[str, bytes]:
 
 
 @pytest.mark.parametrize("archive", [False, True])
-def test_each_directory_gets_its_own(tmp_path: Path, data: list[str], archive: bool) -> None:
+def test_each_log_directory_is_restored_to_its_own_target(tmp_path: Path, data: list[str], archive: bool) -> None:
     targets = [f"{tmp_path}/x", f"{tmp_path}/y"]
     if archive:
         with open(tmp_path / "backup.tar", "wb") as writing:
@@ -54,7 +54,7 @@ def test_each_directory_gets_its_own(tmp_path: Path, data: list[str], archive: b
     assert contents(targets[1]) == contents(data[0])
 
 
-def test_nothing_is_overwritten_and_nothing_half_is_restored(tmp_path: Path, data: list[str]) -> None:
+def test_restore_rejects_used_targets_and_incomplete_backups(tmp_path: Path, data: list[str]) -> None:
     backup = f"{tmp_path}/backup"
     back_up(data, FolderTarget(backup))
     with pytest.raises(StorageError, match="overwrites nothing"):
@@ -77,7 +77,7 @@ class Killed(BaseException):
     """Stands for SIGKILL: nothing tidies up."""
 
 
-def test_a_killed_restore_is_nobodys_data_and_is_repeated(
+def test_a_killed_restore_cannot_be_started_from_and_can_be_repeated(
     tmp_path: Path, data: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     backup, targets = f"{tmp_path}/backup", [f"{tmp_path}/x", f"{tmp_path}/y"]

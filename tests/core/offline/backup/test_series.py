@@ -14,7 +14,7 @@ from moldau.core.offline.backup.targets import MANIFEST
 DAY_S = 86400.0
 
 
-def test_the_last_ones_stay_and_nothing_else_goes(tmp_path: Path) -> None:
+def test_keep_deletes_only_the_oldest_backups(tmp_path: Path) -> None:
     (tmp_path / "notes").mkdir()
     with BackupSeries(f"{tmp_path}/backups") as series:
         assert series.newest() is None
@@ -31,7 +31,7 @@ def test_the_last_ones_stay_and_nothing_else_goes(tmp_path: Path) -> None:
     assert names == ["1970-01-03T000000Z", "1970-01-04T000000Z", "by hand"]
 
 
-def test_two_do_not_work_in_one_folder(tmp_path: Path) -> None:
+def test_a_second_backup_in_the_same_folder_is_rejected(tmp_path: Path) -> None:
     with BackupSeries(str(tmp_path)), pytest.raises(StorageError, match="another backup is running"):
         BackupSeries(str(tmp_path))
     BackupSeries(str(tmp_path)).close()

@@ -64,7 +64,7 @@ def test_a_partition_with_missing_files_is_named(tmp_path: Path) -> None:
     staging.close()
 
 
-def test_indexes_do_not_speak_of_what_came_later(tmp_path: Path) -> None:
+def test_indexes_are_cut_at_the_snapshot_offset(tmp_path: Path) -> None:
     partition(tmp_path, f"{FIRST}.log")
     offsets = b"".join(number.to_bytes(4, "big") for number in (4, 100, 9, 200, 14, 300))
     (tmp_path / "orders-0" / f"{FIRST}.index").write_bytes(offsets)

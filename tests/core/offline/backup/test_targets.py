@@ -54,7 +54,7 @@ def test_closed_segments_come_from_an_earlier_backup(tmp_path: Path, monkeypatch
     assert (tmp_path / "wednesday/orders-0/a.log").read_bytes() == b"others"
 
 
-def test_nothing_is_mixed_or_left(tmp_path: Path) -> None:
+def test_a_target_must_be_empty_and_discard_removes_it(tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"x")
     with pytest.raises(StorageError, match="is not empty"):
         FolderTarget(str(tmp_path))
@@ -81,7 +81,7 @@ def test_an_archive_holds_plain_files(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["../outside", "/etc/passwd"])
-def test_archives_do_not_lead_out(name: str) -> None:
+def test_archive_paths_outside_the_target_are_rejected(name: str) -> None:
     stream = io.BytesIO()
     with tarfile.open(fileobj=stream, mode="w") as tar:
         tar.addfile(tarfile.TarInfo(name))

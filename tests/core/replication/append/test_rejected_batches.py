@@ -97,7 +97,7 @@ def test_an_unrelated_sequence_error_does_not_inherit_the_rejection() -> None:
     assert cause(batches, batch(7), known) is NONE
 
 
-def test_only_what_comes_again_is_waited_for() -> None:
+def test_only_retriable_rejections_of_idempotent_batches_are_remembered() -> None:
     assert not refused(0, code=ErrorCode.INVALID_RECORD)
     batches = RejectedBatches()
     batches.note("t", 0, build_batch([Record(0, 0, None, b"v")]), ErrorCode.NOT_LEADER_OR_FOLLOWER, None)

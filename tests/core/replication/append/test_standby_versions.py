@@ -60,7 +60,7 @@ def test_a_former_follower_accepts_appends_without_a_replay() -> None:
     assert copied.standby.keeper.replayed == 0
 
 
-def test_only_what_is_committed_counts() -> None:
+def test_only_committed_records_count_toward_versions() -> None:
     copied = Copied()
     copied.follow(0)
     copied.follow(6)
@@ -74,7 +74,7 @@ def test_only_what_is_committed_counts() -> None:
     assert copied.version() == 4
 
 
-def test_a_log_that_cannot_be_read_is_left_to_who_takes_over(caplog: pytest.LogCaptureFixture) -> None:
+def test_an_unreadable_log_is_logged_once_and_read_at_takeover(caplog: pytest.LogCaptureFixture) -> None:
     copied = Copied()
     copied.rig.files.before("pread", _fail)
     for _ in range(5):

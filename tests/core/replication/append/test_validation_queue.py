@@ -65,7 +65,7 @@ class Case:
             self.passed.append(int((record.value or b"").strip(b"\0")))
 
 
-def test_small_batches_pass_at_once_large_ones_elsewhere() -> None:
+def test_small_batches_are_validated_inline_and_large_ones_in_the_pool() -> None:
     case = Case()
     assert RecordBatch(case.take(1)).codec == 1
     assert case.take(2, large=True) is None
@@ -96,7 +96,7 @@ def test_later_batches_wait_for_earlier_ones() -> None:
 
 @settings(max_examples=examples(15), deadline=None)
 @given(st.lists(st.sampled_from(["small", "large", "work"]), max_size=30), st.randoms())
-def test_the_order_is_kept(steps: list[str], random: Any) -> None:
+def test_batches_pass_in_the_order_of_arrival(steps: list[str], random: Any) -> None:
     case, brought = Case(), 0
     for step in [*steps, *["work"] * len(steps)]:
         if step != "work":
@@ -120,7 +120,7 @@ def test_a_rejected_batch_does_not_hold_up_later_ones() -> None:
     assert taken.code == ErrorCode.INVALID_RECORD
 
 
-def test_too_much_is_not_held_back() -> None:
+def test_a_full_queue_rejects_further_batches() -> None:
     case = Case(bytes_max=6000)
     assert case.take(1, large=True) is None
     assert case.take(2, large=True) is QUEUE_FULL
@@ -139,7 +139,7 @@ def test_a_batch_past_its_deadline_times_out_and_is_not_appended() -> None:
     assert case.passed == [ErrorCode.REQUEST_TIMED_OUT, 2]
 
 
-def test_a_partition_that_goes_answers_all() -> None:
+def test_closing_fails_all_waiting_batches() -> None:
     case = Case()
     for number in range(3):
         case.take(number, large=True)
@@ -191,7 +191,7 @@ def test_only_topics_that_look_at_records_have_a_gate() -> None:
     assert partition_of(LogConfig(cleanup_policy=("compact",)))[0].gate is not None
 
 
-def test_settings_that_change_change_the_gate_and_overtake_nobody() -> None:
+def test_reconfiguring_changes_the_rules_and_keeps_the_order() -> None:
     partition, recoder = partition_of(LogConfig())
     partition.reconfigure(PACKED)
     gate, passed = partition.gate, list[ValidationResult]()

@@ -64,7 +64,7 @@ KEYS = [(ORDERS, 0), (ORDERS, 1), (PAYMENTS, 0)]
 
 
 @given(st.lists(st.tuples(st.sampled_from(["want", "forget", "ask", "fail"]), st.sampled_from(KEYS)), max_size=40))
-def test_the_leader_always_knows_what_is_wanted(steps: list[tuple[str, Key]]) -> None:
+def test_the_session_on_the_leader_equals_the_wanted_partitions(steps: list[tuple[str, Key]]) -> None:
     numbers = iter(range(1, 1000))
     sessions = FetchSessionCache(100, 1 << 20, lambda size: next(numbers).to_bytes(size, "big"))
     asked, wanted = FetchSessionClient(), set[Key]()

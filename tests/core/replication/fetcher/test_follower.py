@@ -148,7 +148,7 @@ def test_waits_double_up_to_a_limit() -> None:
     assert follower.backoff_ms == 0
 
 
-def test_once_closed_it_hears_no_more_of_its_log() -> None:
+def test_a_closed_follower_stops_listening_to_its_log() -> None:
     copy = Copy()
     copy.follower.close()
     assert copy.follower.log.listener is None
@@ -158,7 +158,7 @@ def test_once_closed_it_hears_no_more_of_its_log() -> None:
     assert copy.settled == 0
 
 
-def test_a_log_that_begins_behind_what_both_have_begins_anew() -> None:
+def test_a_log_that_starts_after_the_diverging_offset_is_reset() -> None:
     copy = Copy()
     copy.follower.take(data(b"".join(batches(3)), committed=6))
     copy.rig.settle()

@@ -179,7 +179,7 @@ def test_a_new_partition_does_not_wait_for_the_request_that_is_out() -> None:
     assert copies.asked() == {0: 0, 1: 0, 2: 0, 3: 0}
 
 
-def test_the_answer_to_a_request_ahead_of_the_one_that_named_a_position_is_dropped() -> None:
+def test_a_response_for_a_replaced_follower_is_dropped() -> None:
     """A replica was taken away and given back: its log is empty, and the leader still answers the old question."""
     copies = Copies()
     copies.follow(0)
@@ -219,7 +219,7 @@ def test_the_answer_to_an_older_position_is_dropped() -> None:
 
 
 @pytest.mark.parametrize("failure", [RequestFailure.REFUSED, RequestFailure.TIMED_OUT, ErrorCode.UNKNOWN_SERVER_ERROR])
-def test_after_a_failure_it_waits_and_names_everything(failure: RequestFailure | ErrorCode) -> None:
+def test_after_a_failure_it_backs_off_and_sends_a_full_fetch(failure: RequestFailure | ErrorCode) -> None:
     copies = Copies()
     copies.follow()
     copies.answer(data())
@@ -351,7 +351,7 @@ def test_closing_a_follower_finishes_its_pending_truncation(monkeypatch: pytest.
 
 
 @pytest.mark.parametrize("outcome", [RequestFailure.LOST, offsets(-1), offsets(5, ErrorCode.FENCED_LEADER_EPOCH)])
-def test_where_the_leaders_log_is_may_be_asked_again(outcome: Any) -> None:
+def test_a_failed_offset_lookup_is_followed_by_a_new_fetch(outcome: Any) -> None:
     copies = Copies()
     copies.follow()
     copies.answer(data(code=ErrorCode.OFFSET_OUT_OF_RANGE))
@@ -379,7 +379,7 @@ def test_a_log_whose_first_write_has_to_wait_is_asked_for_all_the_same() -> None
     assert copies.asked() == {0: 0}
 
 
-def test_a_log_that_loses_its_oldest_records_is_copied_on() -> None:
+def test_copying_continues_after_retention_drops_segments() -> None:
     """Retention comes while a request is out. What the leader sends then follows the log all the same."""
     copies = Copies()
     follower = copies.follow()
@@ -408,7 +408,7 @@ def test_the_leader_hears_where_an_idle_log_begins_now() -> None:
     assert (part.fetch_offset, part.log_start_offset) == (1, 1)
 
 
-def test_a_position_that_the_leader_has_by_now_is_asked_for_again() -> None:
+def test_an_offset_that_is_in_range_by_now_is_fetched_again() -> None:
     """It was beyond the leader's end, and more was written since."""
     copies = Copies()
     copies.follow()

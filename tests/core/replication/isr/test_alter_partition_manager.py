@@ -122,7 +122,7 @@ def test_a_request_that_fails_is_sent_again() -> None:
     assert world.isr(0) == (1, 2)
 
 
-def test_a_refused_change_is_given_up_and_one_that_is_out_of_date_is_not_sent() -> None:
+def test_rejected_and_outdated_changes_are_dropped() -> None:
     world = World()
     world.join(0)
     world.join(1)

@@ -71,7 +71,7 @@ def test_a_follower_joins_when_it_has_what_is_committed_and_what_was_there_when_
     assert replicas.shrink_lagging(9, 99_999, LAG_MS) is None
 
 
-def test_laggards_go_after_a_while_and_count_until_the_controller_agrees() -> None:
+def test_a_lagging_follower_counts_until_the_controller_accepts_the_shrink() -> None:
     replicas = in_sync()
     fetched(replicas, 2, 9, 9, 100)
     fetched(replicas, 3, 4, 9, 100)
@@ -138,7 +138,7 @@ def test_the_error_of_an_isr_change_decides_whether_it_is_retried(
     assert replicas.maximal == ({1, 2, 3} if pending else {1, 2})
 
 
-def test_newer_metadata_settles_everything_and_older_nothing() -> None:
+def test_only_newer_metadata_replaces_a_pending_change() -> None:
     replicas = in_sync(STATE._replace(isr=(1, 2)))
     fetched(replicas, 3, 9, 9)
     change = replicas.expansion(0)

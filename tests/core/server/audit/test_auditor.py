@@ -133,7 +133,7 @@ def test_a_directory_that_cannot_be_used_stops_the_start(tmp_path: Path) -> None
         InProcessBroker(tmp_path / "data", {"moldau.audit.dir": str(tmp_path / "file")}).start()
 
 
-def test_nothing_stands_before_the_handlers_without_one(tmp_path: Path) -> None:
+def test_without_an_auditor_the_handlers_are_not_wrapped(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker:
         assert broker.broker.handling.auditor is None
         assert broker.broker.handling.table.handler(3).__module__ == "moldau.core.server.handlers.metadata"
@@ -200,7 +200,7 @@ def test_many_events_reach_a_topic_that_takes_few_at_once() -> None:
     assert topic.lines == lines
 
 
-def test_an_event_that_no_batch_may_hold_stays_with_whoever_can_change_that() -> None:
+def test_an_event_larger_than_any_batch_raises() -> None:
     topic: Any = SmallTopic(100)
     with pytest.raises(KafkaError):
         _append(topic, [b"x" * 100], 0)

@@ -39,7 +39,7 @@ def test_successful_and_failed_logins_are_audited() -> None:
     login_events.login_failed(ctx, "PLAIN", "wrong")
 
 
-def test_nobody_comes_by_a_certificate_that_nobody_could_tell_of() -> None:
+def test_a_tls_login_is_denied_while_the_audit_log_is_failing() -> None:
     config = AuditConfig(topic="t", when_full="refuse")
     trail = AuditEventQueue(config, AuditEventFactory("c", 1, "r"), ManualClock(), lambda: None)
     ctx: Any = SimpleNamespace(

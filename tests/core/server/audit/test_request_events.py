@@ -36,7 +36,7 @@ def context() -> Any:
     return SimpleNamespace(**client, denials=None, services=SimpleNamespace(controller=SimpleNamespace(image=image)))
 
 
-def test_a_denial_counts_if_the_answer_refuses() -> None:
+def test_a_denial_is_audited_only_if_the_response_is_an_error() -> None:
     answers = [HeartbeatResponse(error_code=0), HeartbeatResponse(error_code=ErrorCode.GROUP_AUTHORIZATION_FAILED)]
 
     def handler(ctx: Any, _request: Any, _version: int) -> Any:

@@ -35,7 +35,7 @@ def test_a_key_set_over_tls_needs_a_trusted_server_and_a_bounded_size(
             fetch_jwks(server.url, 60_000, server.ca_path)
 
 
-def test_a_server_that_never_ends_is_left(tmp_path: Path) -> None:
+def test_an_endless_response_times_out(tmp_path: Path) -> None:
     with KeyServer(tmp_path, b"") as server:
 
         def left_after(timeout_ms: int) -> str:

@@ -123,7 +123,7 @@ def test_the_number_of_waiting_validations_is_bounded(tmp_path: Path, monkeypatc
     assert isinstance(rig.check().value, ValidatedToken)
 
 
-def test_made_up_keys_keep_nobody_out_whose_key_we_have(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unknown_key_ids_do_not_block_tokens_with_a_known_key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """They wait for a fetch, which a slow key server may make long."""
     monkeypatch.setattr(oauth_validator, "WAITING_MAX", 2)
     rig = Rig(tmp_path)

@@ -74,7 +74,7 @@ def test_a_login_without_a_session_limit_sets_no_timer() -> None:
     assert (rig.gate, rig.ctx.principal, rig.timers) == (["open"], "User:alice", [])
 
 
-def test_nobody_waits_until_it_is_too_late_to_renew_a_session() -> None:
+def test_waits_are_capped_so_that_a_session_can_be_renewed() -> None:
     rig = Rig()
     rig.prove()
     assert rig.one.cap_wait_ms(500) == 500
@@ -171,7 +171,7 @@ def test_no_token_is_checked_after_a_failure() -> None:
         rig.one.step(b"\0alice\0secret")
 
 
-def test_a_proof_that_ended_while_it_was_checked_proves_nothing() -> None:
+def test_a_token_that_expires_during_validation_is_rejected() -> None:
     rig = Rig()
     outcome = rig.offer_token()
     rig.now_ms = 5000

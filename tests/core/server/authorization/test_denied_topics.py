@@ -18,7 +18,7 @@ from moldau.core.protocol.messages.heartbeat import HeartbeatRequest
 from moldau.core.server.authorization.denied_topics import add_denied_topics, remove_denied_topics, topic_fields
 
 
-def test_rows_go_from_the_request_into_the_answer() -> None:
+def test_denied_topics_are_removed_from_the_request_and_added_as_errors() -> None:
     request = DeleteRecordsRequest(
         [DeleteRecordsTopic(name, [DeleteRecordsPartition(0, 5), DeleteRecordsPartition(3, 5)]) for name in "ab"]
     )

@@ -34,7 +34,9 @@ def test_topics_are_hidden_or_refused(me: Wire, stranger: Wire) -> None:
     assert {topic.name: topic.error_code for topic in parts.topics} == {"open": 0, "secret": 29}
 
 
-def test_answers_are_kept_for_all_who_see_the_same(broker: InProcessBroker, me: Wire, stranger: Wire) -> None:
+def test_cached_responses_are_shared_by_users_with_the_same_view(
+    broker: InProcessBroker, me: Wire, stranger: Wire
+) -> None:
     def names(wire: Wire) -> list[str | None]:
         return [topic.name for topic in wire.call(MetadataRequest(None), MetadataResponse, 13).topics]
 

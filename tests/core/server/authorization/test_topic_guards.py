@@ -70,7 +70,7 @@ def test_a_right_that_was_used_and_is_taken_away_is_gone_at_once(me: Wire, stran
     assert [codes(12), codes(13)] == [TOPIC_DENIED, TOPIC_DENIED]
 
 
-def test_only_what_is_plainly_allowed_goes_past_the_guards(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_plainly_allowed_produce_requests_take_the_fast_path(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(api_registry._HANDLERS[ListenerKind.BROKER], PRODUCE, lambda *_: "straight")
     table = DispatchTable()
     table.set_handler(PRODUCE, lambda *_: "guarded")

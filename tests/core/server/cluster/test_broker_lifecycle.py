@@ -82,7 +82,7 @@ def test_a_registration_that_is_refused_is_tried_again() -> None:
     assert rig.lifecycle.epoch == 1
 
 
-def test_a_controller_that_waits_for_an_ended_process_is_told() -> None:
+def test_a_duplicate_registration_asks_once_to_fence_the_ended_process() -> None:
     """As Apache Kafka's does, until the session is over: others are to lead its partitions meanwhile."""
     rig = Rig()
     rig.lifecycle.register(REGISTRATION)
@@ -107,7 +107,7 @@ def test_a_broker_that_leaves_waits_for_its_release() -> None:
     assert not rig.asked
 
 
-def test_a_broker_that_stands_aside_wants_to_be_fenced_meanwhile() -> None:
+def test_request_fencing_sets_want_fence_until_it_is_withdrawn() -> None:
     rig = running()
     rig.lifecycle.request_fencing(True)
     assert rig.answer(heartbeat(is_fenced=True), INTERVAL_MS - 1).want_fence
@@ -133,7 +133,7 @@ def test_a_broker_that_never_served_has_nothing_to_hand_over() -> None:
     assert rig.lifecycle.released.done
 
 
-def test_news_do_not_wait_for_the_next_heartbeat() -> None:
+def test_directory_changes_send_a_heartbeat_at_once() -> None:
     rig = running()
     rig.lifecycle.offline.append(b"d" * 16)
     rig.lifecycle.run_now()

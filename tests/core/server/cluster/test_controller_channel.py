@@ -62,14 +62,14 @@ def test_the_next_controller_is_found(problem: RequestOutcome) -> None:
 
 
 @pytest.mark.parametrize("problem", [RequestFailure.TIMED_OUT, RequestFailure.LOGIN, RequestFailure.UNSUPPORTED])
-def test_some_failures_are_final(problem: RequestFailure) -> None:
+def test_timeout_login_and_version_failures_are_not_retried(problem: RequestFailure) -> None:
     rig = Rig()
     rig.ask()
     rig.links.answer(problem)
     assert rig.heard == [problem]
 
 
-def test_nobody_leads_until_the_time_is_up() -> None:
+def test_a_request_times_out_without_an_active_controller() -> None:
     rig = Rig()
     rig.active = None
     rig.ask(120)

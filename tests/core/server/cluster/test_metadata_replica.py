@@ -31,5 +31,5 @@ def test_bootstrap_addresses_come_from_the_bootstrap_setting() -> None:
     assert nodes.bootstrap == (NodeAddress("a", 1, "INSIDE"), NodeAddress("::1", 2, "INSIDE"))
 
 
-def test_a_node_on_its_own_knows_nobody() -> None:
+def test_a_single_node_knows_no_other_nodes() -> None:
     assert known_nodes(parse_node_config({"log.dirs": "/x"}), "the id") == QuorumNodes("the id")

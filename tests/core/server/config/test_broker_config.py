@@ -73,7 +73,7 @@ def test_a_role_has_its_listeners_only() -> None:
     controller.check()
 
 
-def test_controllers_listeners_are_plain_while_nobody_asks_for_more() -> None:
+def test_a_controller_listener_defaults_to_plaintext_only_without_secured_listeners() -> None:
     assert broker(controller_listener_names="CONTROLLER").protocol("CONTROLLER") == "PLAINTEXT"
     with pytest.raises(ConfigError, match="No security protocol is defined for listener CONTROLLER"):
         broker(controller_listener_names="CONTROLLER", listeners="SSL://:1").protocol("CONTROLLER")
@@ -92,7 +92,7 @@ def test_conflicting_listener_settings_are_rejected(settings: dict[str, str], sa
 
 
 @pytest.mark.parametrize("name", ["INSIDE", "SASL_SLL"])
-def test_names_without_a_protocol_open_nothing(name: str) -> None:
+def test_a_listener_without_a_security_protocol_is_rejected(name: str) -> None:
     with pytest.raises(ConfigError, match=f"No security protocol is defined for listener {name}"):
         kafkas({"listeners": f"{name}://:1", "listener.security.protocol.map": "OTHER:SSL"}).endpoints()
 

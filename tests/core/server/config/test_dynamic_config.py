@@ -160,7 +160,7 @@ def test_listeners_hear_of_changes_once() -> None:
     assert live.current.broker.max_connections == 7
 
 
-def test_settings_that_cannot_be_together_are_not_taken_over(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_invalid_combination_keeps_the_current_config(monkeypatch: pytest.MonkeyPatch) -> None:
     static = parse_node_config({"log.dirs": "/data"})
     live = DynamicBrokerConfig(static, ConfigView(1, OPTIONS, {}))  # a view that has lost log.dirs
     live.image_changed(with_settings(("1", "max.connections", "8")))

@@ -11,7 +11,7 @@ from moldau.core.server.config import kafka_keys
 from tests.support import peer
 
 
-def test_names_stand_in_one_set_only() -> None:
+def test_the_key_sets_are_disjoint() -> None:
     sets = (kafka_keys.PUBLIC, kafka_keys.INTERNAL, kafka_keys.PLUGINS, kafka_keys.REMOVED)
     assert sum(map(len, sets)) == len(frozenset().union(*sets))
 

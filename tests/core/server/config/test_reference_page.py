@@ -25,7 +25,7 @@ def test_every_setting_is_on_it() -> None:
     assert "`log.retention.ms`<br>`log.retention.minutes`<br>`log.retention.hours`" in page
 
 
-def test_families_never_name_a_key_that_does_something() -> None:
+def test_the_families_without_effect_contain_no_working_setting() -> None:
     page = reference_page.page().partition("## Settings of Kafka without effect")[2]
     beginnings = [part[:-1] for part in page.split("`") if part.endswith(".*")]
     assert "remote." in beginnings

@@ -53,7 +53,7 @@ def test_invalid_sasl_settings_are_rejected_without_showing_secrets(change: dict
     assert "hidden" not in str(caught.value)
 
 
-def test_a_start_checks_the_listeners_that_ask() -> None:
+def test_only_sasl_listeners_are_validated() -> None:
     texts = {
         "log.dirs": "/x",
         "listeners": "A://:1,INSIDE://:2",

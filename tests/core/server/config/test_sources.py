@@ -105,7 +105,7 @@ def test_latin_1_and_byte_order_marks_are_accepted_in_files(tmp_path: Path, cont
     assert loaded(files=[str(file)]) == LoadedSettings({"node.id": "2"}, [], {"node.id": str(file)})
 
 
-def test_values_may_stand_elsewhere(tmp_path: Path) -> None:
+def test_values_are_resolved_through_config_providers(tmp_path: Path) -> None:
     file = tmp_path / "server.properties"
     provider = "org.apache.kafka.common.config.provider.EnvVarConfigProvider"
     file.write_text(f"config.providers=env\nconfig.providers.env.class={provider}\nnode.id=${{env:ID}}\n")
@@ -140,7 +140,7 @@ def test_keys_of_kafkas_that_do_nothing_here_warn() -> None:
     assert loaded({"compression.type": "producer"}).warnings == []
 
 
-def test_an_allowed_value_that_is_hardly_meant_is_warned_of() -> None:
+def test_a_doubtful_value_is_accepted_with_a_warning() -> None:
     doubting = Option("a", "a", str, "", "", doubt=lambda text: f"{text}?" if text else None)
     warned = load({"a": doubting}, flags={"a": RawSetting("b", "-X")}, environment={}, files=(), mode={})
     assert (warned.values, warned.warnings) == ({"a": "b"}, ["-X: a: b?"])
@@ -194,7 +194,7 @@ def test_a_missing_file_is_a_config_error(tmp_path: Path) -> None:
         loaded(files=[str(tmp_path / "absent")])
 
 
-def test_everything_wrong_is_said_at_once_and_sources_are_kept() -> None:
+def test_all_errors_are_reported_at_once_with_their_sources() -> None:
     with pytest.raises(ConfigError) as caught:
         loaded({"num.partitions": "x", "no.such.key": "1"}, {"MOLDAU_NODE_ID": "y"})
     assert [line.partition(":")[0] for line in str(caught.value).splitlines()] == [

@@ -63,7 +63,7 @@ def test_invalid_tls_settings_are_rejected_without_showing_secrets(change: dict[
     assert "hidden" not in str(caught.value)
 
 
-def test_a_start_reads_those_of_the_listeners_that_speak_tls() -> None:
+def test_only_tls_listeners_get_a_tls_config() -> None:
     texts = {"log.dirs": "/x", "listeners": "PLAINTEXT://:1,SSL://:2,SASL_SSL://:3", **GIVEN}
     texts |= {"sasl.enabled.mechanisms": "SCRAM-SHA-256"}
     configs = parse_node_config(texts)

@@ -67,7 +67,7 @@ def test_a_handler_can_be_exchanged_for_one_table_alone() -> None:
     assert (seen.handle, later.handle) == (own, own)
 
 
-def test_a_handler_may_read_its_requests_in_its_own_way() -> None:
+def test_a_handler_can_have_its_own_decoder() -> None:
     """What is put in its place gets whole requests, and so does one that is timed: its answer is to be encoded."""
 
     def decoder(_cls: type[object], version: int) -> Decoder:
@@ -89,7 +89,7 @@ def test_a_handler_may_read_its_requests_in_its_own_way() -> None:
     assert endpoint.decode is usual_decode
 
 
-def test_how_long_a_client_is_held_back_is_told_in_encoded_answers_too() -> None:
+def test_throttle_time_is_set_in_encoded_responses_too() -> None:
     endpoint = DispatchTable().resolve(PRODUCE, 9)
     assert endpoint is not None
     assert endpoint.encode is not None

@@ -141,7 +141,7 @@ def test_groups_fail_as_a_whole() -> None:
     assert (join.error_code, join.member_id, join.generation_id) == (ErrorCode.UNKNOWN_MEMBER_ID, "m", -1)
 
 
-def test_entries_say_whom_they_are_about() -> None:
+def test_error_entries_name_their_user_or_entity() -> None:
     users = AlterUserScramCredentialsRequest([ScramCredentialDeletion("a")], [ScramCredentialUpsertion("b")])
     assert [row.user for row in error_response(APIS[51], users, 0, CODE).results] == ["a", "b"]
     quotas = AlterClientQuotasRequest([AlterEntryData([AlterEntityData("user", "a")])])

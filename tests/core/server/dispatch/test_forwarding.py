@@ -74,7 +74,7 @@ def test_a_request_is_decided_by_the_active_controller(version: int) -> None:
     assert channel.asked[0].client_host_address == bytes([10, 0, 0, 7])
 
 
-def test_the_active_controller_hands_nothing_on() -> None:
+def test_the_active_controller_does_not_forward() -> None:
     active, _client, channel = cluster()
     own = context(active)
     own.services.to_controller = channel
@@ -178,7 +178,7 @@ def test_a_malformed_envelope_gets_its_error_code() -> None:
     assert handle_envelope(there, unmarked, table) == EnvelopeResponse(error_code=ErrorCode.INVALID_REQUEST)
 
 
-def test_a_controller_that_lost_its_office_leaves_the_request_to_the_next() -> None:
+def test_a_controller_that_loses_leadership_responds_not_controller() -> None:
     node = started()
     there = context(node)
     assert there.services.controller_table is not None

@@ -14,7 +14,7 @@ from tests.support.metadata.images import created, with_topics
 IMAGE = with_topics(NewTopic("t"))
 
 
-def test_an_answer_holds_while_topics_and_brokers_do() -> None:
+def test_a_cached_response_is_valid_until_topics_or_brokers_change() -> None:
     cache = ResponseCache()
     assert cache.get(IMAGE, None, "q") is None
     cache.put("q", b"answer", popular=False)

@@ -38,7 +38,7 @@ def test_an_unknown_partition_keeps_the_others_out(wire: Wire) -> None:
     assert me.describe().transaction_state == "Empty"
 
 
-def test_a_broker_asks_whether_partitions_are_in(wire: Wire) -> None:
+def test_verify_only_reports_partitions_outside_the_transaction(wire: Wire) -> None:
     topic, me = new_topic(wire, 2), Producer(wire.call, new_name())
     me.begin()
     me.add(topic.name, 0)

@@ -62,6 +62,6 @@ def test_every_resource_is_answered(node: Node) -> None:
 
 
 @pytest.mark.parametrize("version", range(3))
-def test_answers_fit_every_version(node: Node, version: int) -> None:
+def test_the_response_encodes_in_every_version(node: Node, version: int) -> None:
     response = altered(node, AlterConfigsResource(TOPIC, "nope", []))
     assert codec.encoder(AlterConfigsResponse, version)(response)

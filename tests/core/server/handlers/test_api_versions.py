@@ -69,7 +69,7 @@ def test_an_unknown_version_with_a_broken_header_closes(wire: Wire) -> None:
 
 
 @pytest.mark.parametrize("name", ["", "-a", "a-", "a_b", "a b", "ä", ".a", "a."])
-def test_names_that_are_no_softwares_are_refused_and_the_connection_goes_on(wire: Wire, name: str) -> None:
+def test_an_invalid_software_name_is_rejected_and_the_connection_stays_open(wire: Wire, name: str) -> None:
     for answer in (ask(wire, 3, name=name), ask(wire, 4, software=name)):
         assert answer.error_code == ErrorCode.INVALID_REQUEST
         assert answer.api_keys == []

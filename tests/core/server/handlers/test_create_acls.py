@@ -16,6 +16,6 @@ def test_creation_needs_an_authorizer(wire: Wire, version: int) -> None:
     assert [result.error_code for result in answer.results] == [ErrorCode.SECURITY_DISABLED] * 2
 
 
-def test_an_unknown_number_closes(wire: Wire) -> None:
+def test_an_unknown_enum_code_closes_the_connection(wire: Wire) -> None:
     with pytest.raises(Closed):
         wire.call(CreateAclsRequest([AclCreation(0, "t", 3, "User:alice", "*", 3, 3)]), CreateAclsResponse, 3)

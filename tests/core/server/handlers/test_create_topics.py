@@ -37,7 +37,7 @@ def test_a_topic_is_made_and_its_settings_are_told() -> None:
     assert settings["segment.ms"] == ("604800000", 5)
 
 
-def test_refusals_carry_kafkas_numbers() -> None:
+def test_rejected_topics_have_the_error_codes_of_kafka() -> None:
     node = started()
     request = CreateTopicsRequest([wanted("a b"), wanted("ok"), wanted("twice"), wanted("twice")])
     results = answer(node, create_topics(context(node), request, 7)).topics
@@ -66,7 +66,7 @@ def test_validate_only_creates_nothing_and_a_zero_timeout_times_out() -> None:
 
 
 @pytest.mark.parametrize("version", range(2, 8))
-def test_answers_fit_every_version(version: int) -> None:
+def test_the_response_encodes_in_every_version(version: int) -> None:
     node = started()
     response = answer(node, create_topics(context(node), CreateTopicsRequest([wanted("a"), wanted("b c")]), version))
     assert codec.encoder(CreateTopicsResponse, version)(response)

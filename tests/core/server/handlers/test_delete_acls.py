@@ -17,6 +17,6 @@ def test_deletion_needs_an_authorizer(wire: Wire, version: int) -> None:
     assert answer.filter_results[0].matching_acls == []
 
 
-def test_an_unknown_number_closes(wire: Wire) -> None:
+def test_an_unknown_enum_code_closes_the_connection(wire: Wire) -> None:
     with pytest.raises(Closed):
         wire.call(DeleteAclsRequest([DeleteAclsFilter(2, None, 3, None, None, 0, 1)]), DeleteAclsResponse, 3)

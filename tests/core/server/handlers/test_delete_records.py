@@ -115,7 +115,7 @@ def test_deleted_records_stay_deleted_after_a_crash(tmp_path: Path) -> None:
         assert fetch_one(wire, topic, 2).error_code == ErrorCode.OFFSET_OUT_OF_RANGE
 
 
-def test_a_disk_that_cannot_be_told_refuses(held: Held) -> None:
+def test_a_failed_checkpoint_write_gives_a_storage_error(held: Held) -> None:
     topic = filled(held.wire, 2)
     directory = held.broker.broker.controller.quorum.log.directory.rpartition("/")[0]
     (Path(directory) / (START_OFFSETS_FILE + ".tmp")).mkdir()

@@ -52,7 +52,7 @@ def test_a_zero_timeout_times_out_and_deletes_nothing() -> None:
 
 
 @pytest.mark.parametrize("version", range(1, 7))
-def test_answers_fit_every_version(version: int) -> None:
+def test_the_response_encodes_in_every_version(version: int) -> None:
     node = with_topics()
     request = DeleteTopicsRequest(
         topics=[DeleteTopicState("a"), DeleteTopicState("z")], topic_names=["a", "z"], timeout_ms=1000

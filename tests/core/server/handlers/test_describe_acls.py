@@ -15,6 +15,6 @@ def test_describing_needs_an_authorizer(wire: Wire, version: int) -> None:
     assert (answer.error_code, answer.resources) == (ErrorCode.SECURITY_DISABLED, [])
 
 
-def test_an_unknown_number_closes(wire: Wire) -> None:
+def test_an_unknown_enum_code_closes_the_connection(wire: Wire) -> None:
     with pytest.raises(Closed):
         wire.call(DescribeAclsRequest(0, None, 1, None, None, 1, 1), DescribeAclsResponse, 3)

@@ -105,7 +105,7 @@ def test_unknown_and_invalid_resources_get_their_error_codes(
 
 
 @pytest.mark.parametrize("version", range(1, 5))
-def test_answers_fit_every_version(node: Node, version: int) -> None:
+def test_the_response_encodes_in_every_version(node: Node, version: int) -> None:
     request = DescribeConfigsRequest([DescribeConfigsResource(TOPIC, "t", None)], True)
     response = describe_configs(context(node), request, version)
     assert codec.encoder(DescribeConfigsResponse, version)(response)

@@ -34,7 +34,7 @@ def ask(
 
 
 @pytest.mark.parametrize(("version", "kind"), [(0, PREFERRED), (1, PREFERRED), (1, UNCLEAN), (2, UNCLEAN)])
-def test_on_one_node_nothing_is_to_be_elected(wire: Wire, version: int, kind: int) -> None:
+def test_a_single_node_responds_election_not_needed(wire: Wire, version: int, kind: int) -> None:
     topic, nothing = new_topic(wire, 2).name, new_name()
     assert ask(wire, [(topic, [0, 9]), (nothing, [0]), (topic, [1]), (topic, [])], kind, version=version) == (
         0,

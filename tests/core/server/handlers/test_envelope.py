@@ -8,7 +8,7 @@ from moldau.core.server.handlers.envelope import envelope
 from tests.support.metadata.handler_context import context, started
 
 
-def test_only_the_active_controller_opens_it() -> None:
+def test_only_the_active_controller_accepts_an_envelope() -> None:
     node = started()
     request = EnvelopeRequest(b"", b"\0\0\x05User\x02a\0\0", bytes(4))
     assert envelope(context(node), request, 0).error_code == ErrorCode.UNSUPPORTED_VERSION

@@ -420,7 +420,7 @@ def test_a_leaderless_partition_gets_not_leader(held: Held) -> None:
     assert (part.error_code, part.current_leader.leader_id) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, 1)
 
 
-def test_nobody_waits_at_a_disk_that_failed(held: Held) -> None:
+def test_a_disk_failure_ends_a_waiting_fetch(held: Held) -> None:
     topic = new_topic(held.wire)
     with held.broker.connect() as reader:
         sent = reader.send(fetch_request(topic, max_wait_ms=LONG_MS), 12)

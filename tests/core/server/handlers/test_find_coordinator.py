@@ -45,7 +45,7 @@ def test_new_versions_find_the_coordinator_of_each_key(version: int) -> None:
 
 
 @pytest.mark.parametrize("key_type", [2, 9])
-def test_other_kinds_are_refused(key_type: int) -> None:
+def test_unsupported_key_types_are_rejected(key_type: int) -> None:
     request = FindCoordinatorRequest(key_type=key_type, coordinator_keys=["k"])
     assert told(made().ask(find_coordinator, request, 6)) == [("k", ErrorCode.INVALID_REQUEST, NOBODY, "")]
     old = made().ask(find_coordinator, FindCoordinatorRequest("k", key_type), 3)

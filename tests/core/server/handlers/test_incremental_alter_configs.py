@@ -66,7 +66,7 @@ def test_broker_group_and_logger_configs_are_altered(node: Node) -> None:
 
 
 @pytest.mark.parametrize("version", range(2))
-def test_answers_fit_every_version(node: Node, version: int) -> None:
+def test_the_response_encodes_in_every_version(node: Node, version: int) -> None:
     response = altered(node, AlterConfigsResource(TOPIC, "nope", []))
     assert response.responses[0].error_code == 3
     assert codec.encoder(IncrementalAlterConfigsResponse, version)(response)

@@ -26,7 +26,7 @@ def request(**how: Any) -> JoinGroupRequest:
 
 
 @pytest.mark.parametrize("version", range(4))
-def test_older_clients_are_in_at_once(version: int) -> None:
+def test_before_version_4_one_request_joins_the_group(version: int) -> None:
     answer = Broker().ask(join_group, request(), version)
     assert (answer.error_code, answer.generation_id, answer.protocol_name) == (0, 1, "range")
     assert answer.leader == answer.member_id == "client-1"
@@ -34,7 +34,7 @@ def test_older_clients_are_in_at_once(version: int) -> None:
 
 
 @pytest.mark.parametrize("version", range(4, 10))
-def test_newer_clients_come_twice(version: int) -> None:
+def test_from_version_4_a_join_needs_a_member_id_first(version: int) -> None:
     broker = Broker()
     first = broker.ask(join_group, request(), version)
     assert (first.error_code, first.generation_id, first.leader, first.members) == (79, -1, "", [])

@@ -159,7 +159,7 @@ def test_unknown_topics_and_partitions_get_their_error_code(wire: Wire, topic: T
     }
 
 
-def test_a_timestamp_that_is_none_is_told_first(wire: Wire, topic: Topic) -> None:
+def test_an_invalid_timestamp_is_reported_before_other_errors(wire: Wire, topic: Topic) -> None:
     unsupported = refused(ErrorCode.UNSUPPORTED_VERSION)
     assert offset_at(wire, Topic("absent"), -7) == unsupported
     assert offset_at(wire, topic, -7, epoch=9) == unsupported

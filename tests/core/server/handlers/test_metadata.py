@@ -94,7 +94,7 @@ def test_null_asks_for_all_topics_and_an_empty_list_for_none_after_version_0(wir
         assert (answer.topics, len(answer.brokers)) == ([], 1)
 
 
-def test_null_where_version_0_has_none_closes(wire: Wire) -> None:
+def test_a_null_topic_list_in_version_0_closes_the_connection(wire: Wire) -> None:
     wire.send_frame(bytes.fromhex("0003 0000 00000001 ffff ffffffff"))
     assert wire.closed_by_broker()
 
@@ -199,7 +199,7 @@ def test_no_topic_is_made_against_the_clients_will(wire: Wire) -> None:
         assert ask(wire, named(name)) == [Seen(3, name)]
 
 
-def test_nobody_makes_a_topic_by_its_id(wire: Wire) -> None:
+def test_a_topic_requested_by_id_is_not_auto_created(wire: Wire) -> None:
     name, unknown = new_name(), bytes(range(16))
     assert ask(wire, [by_id(unknown, name)], allow_auto_topic_creation=True) == [Seen(100, None, unknown)]
     assert ask(wire, named(name)) == [Seen(3, name)]
@@ -233,7 +233,7 @@ def test_a_topic_that_cannot_be_stored_is_not_made(held: Held) -> None:
     assert ask(held.wire, named(name), allow_auto_topic_creation=True) == [Seen(3, name)]
 
 
-def test_topics_of_what_is_not_served_are_not_made(held: Held) -> None:
+def test_unsupported_internal_topics_are_not_auto_created(held: Held) -> None:
     for name in ("__share_group_state", "__cluster_metadata"):
         (found,) = ask(held.wire, named(name), allow_auto_topic_creation=True)
         assert found.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION

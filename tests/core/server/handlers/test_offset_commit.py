@@ -65,7 +65,7 @@ def test_version_4_can_bring_a_retention() -> None:
 
 
 @pytest.mark.parametrize(("version", "error"), [(8, 22), (9, 69), (10, 69)])
-def test_a_refused_group_refuses_what_was_left_to_refuse(version: int, error: int) -> None:
+def test_a_group_error_applies_only_to_partitions_that_exist(version: int, error: int) -> None:
     broker = Broker()
     ask = request(broker, version, [("t", [0, 2])], generation_id_or_member_epoch=1, member_id="m")
     assert errors(broker.ask(offset_commit, ask, version))[0][1] == [(0, error), (2, 3)]

@@ -117,7 +117,7 @@ def test_offsets_of_subscribed_topics_cannot_be_deleted(story: Story) -> None:
     assert story.committed(group) == {}
 
 
-def test_groups_of_others_and_of_rubbish_are_left_alone(story: Story) -> None:
+def test_groups_of_other_types_or_with_unreadable_subscriptions_keep_their_offsets(story: Story) -> None:
     teller, connect, rubbish = story.teller, new_group(), new_group()
     member = teller.enter(5, connect, kind="connect").member_id
     assert story.delete(connect, (story.t, [0]), ("nothing", [1])) == (ErrorCode.NON_EMPTY_GROUP, [])

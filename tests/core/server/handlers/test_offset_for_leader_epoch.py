@@ -42,12 +42,12 @@ def topic(wire: Wire) -> Topic:
 
 
 @pytest.mark.parametrize("version", [2, 3, 4])
-def test_the_epoch_that_goes_on_ends_with_the_log(wire: Wire, topic: Topic, version: int) -> None:
+def test_the_current_epoch_ends_at_the_log_end(wire: Wire, topic: Topic, version: int) -> None:
     assert ask(wire, topic, 0, version=version) == (0, 0, 2)
     assert ask(wire, new_topic(wire), 0, version=version) == (0, 0, 0)
 
 
-def test_nothing_is_known_of_epochs_to_come(wire: Wire, topic: Topic) -> None:
+def test_future_and_negative_epochs_are_unknown(wire: Wire, topic: Topic) -> None:
     assert [ask(wire, topic, epoch) for epoch in (-1, 1, 7)] == [UNKNOWN] * 3
 
 
@@ -63,7 +63,7 @@ def test_unknown_topics_and_partitions_get_their_error_code(wire: Wire, topic: T
     assert [ask(wire, topic, 0, index=index) for index in (1, -1)] == [missing] * 2
 
 
-def test_every_mention_is_answered(wire: Wire, topic: Topic) -> None:
+def test_a_repeated_partition_gets_a_result_each_time(wire: Wire, topic: Topic) -> None:
     parts = [OffsetForLeaderPartition(partition=0, leader_epoch=epoch) for epoch in (0, 7, 0)]
     request = OffsetForLeaderEpochRequest(topics=[OffsetForLeaderTopic(topic.name, parts)])
     (answer,) = wire.call(request, OffsetForLeaderEpochResponse, 4).topics

@@ -343,7 +343,7 @@ def test_the_retry_of_a_batch_that_is_not_synced_waits_for_it(held: Held) -> Non
     assert fetch_one(held.wire, topic).high_watermark == 1
 
 
-def test_time_is_up_for_an_answer_whose_batch_stays(held: Held) -> None:
+def test_a_timed_out_batch_stays_in_the_log(held: Held) -> None:
     topic = new_topic(held.wire)
     held.files.hold()
     asked = held.wire.send(produce_request(topic, BATCH, timeout_ms=1), 9)
@@ -459,7 +459,7 @@ def test_a_version_conflict_uses_an_error_code_that_the_client_knows(
     assert fetch_one(wire, topic).high_watermark == 2
 
 
-def test_large_conditional_batches_go_the_same_way(wire: Wire, versioned: Topic) -> None:
+def test_large_conditional_batches_are_checked_and_deduplicated_too(wire: Wire, versioned: Topic) -> None:
     topic = versioned
     claims = [("a", version) for version in range(1, 101)]
     assert sent(wire, topic, versioned_batch(claims, "x", value=bytes(100))).code == 0

@@ -122,7 +122,7 @@ def test_batches_are_packed_by_the_topics_codec(wire: Wire, codec: str) -> None:
 
 
 @pytest.mark.parametrize("acks", [1, -1])
-def test_the_order_of_requests_is_kept(wire: Wire, acks: int) -> None:
+def test_recompressed_requests_keep_their_order(wire: Wire, acks: int) -> None:
     topic = new_topic(wire, compression_type="zstd", compression_zstd_level="1")
     sent = [b"%d" % n + LARGE * (n % 3 == 0) for n in range(20)]
     asked = [

@@ -48,7 +48,7 @@ def test_markers_of_one_producer_are_answered_together(wire: Wire) -> None:
     }
 
 
-def test_the_late_end_of_an_earlier_transaction_ends_nothing(wire: Wire) -> None:
+def test_a_late_marker_does_not_end_the_next_transaction(wire: Wire) -> None:
     """By KIP-890 that one's end has the epoch in which the next transaction is written."""
     topic, me = new_topic(wire), Producer(wire.call, new_name())
     me.begin()

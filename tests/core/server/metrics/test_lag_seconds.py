@@ -63,7 +63,7 @@ def test_a_stalled_position_is_looked_up_once_and_one_without_lag_never(monkeypa
     assert lookups.asked == [0, 3, 0, 0]
 
 
-def test_of_many_that_move_some_are_looked_up_and_all_have_their_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_lookups_per_scrape_are_bounded_and_rotate_over_all_partitions(monkeypatch: pytest.MonkeyPatch) -> None:
     lookups, ages = Lookups(monkeypatch), LagSecondsMetrics(NoLeaders())
     count = 3 * LOOK_UPS_MAX - 10
     for page in range(1, 4):

@@ -97,7 +97,7 @@ def test_a_refusal_is_logged_once_and_names_the_way_out(caplog: pytest.LogCaptur
     assert "super.users" in caplog.text
 
 
-def test_times_come_one_after_the_other() -> None:
+def test_timestamps_are_fetched_one_at_a_time_from_each_leader() -> None:
     cluster = Cluster()
     asked = cluster.leaders.times([(place(1), 5), (place(0), 1), (place(2), 6), (place(3), 7)])
     assert [each[0] for each in cluster.sent] == [1]

@@ -11,7 +11,7 @@ from moldau.core.server.metrics.process_metrics import ProcessMetrics, open_file
 from tests.support.deploy.metrics_scrape import Samples
 
 
-def test_the_process_says_what_it_is_and_uses() -> None:
+def test_process_metrics_report_build_cpu_and_memory() -> None:
     page = Samples("".join(ProcessMetrics("uvloop").pieces()))
     (build,) = page.labels_of("moldau_build_info")
     assert (build["version"], build["loop"]) == (__version__, "uvloop")

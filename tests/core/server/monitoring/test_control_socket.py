@@ -20,7 +20,7 @@ from tests.support.brokers.control_socket import controlled
 from tests.support.clients.group_members import wait_until
 
 
-def test_a_cut_holds_files_until_it_is_released_or_its_owner_went(tmp_path: Path) -> None:
+def test_a_snapshot_holds_files_until_release_or_disconnect(tmp_path: Path) -> None:
     with controlled(tmp_path / "data") as (running, _):
         removals = running.broker.directories.metadata.deleter
         mode = os.stat(tmp_path / "data" / CONTROL_FILE).st_mode

@@ -103,7 +103,7 @@ def test_only_a_lagging_replica_of_this_broker_counts_as_out_of_sync(partition: 
 
 
 @pytest.mark.slow
-def test_a_broker_that_was_away_first_catches_up(tmp_path: Path) -> None:
+def test_a_restarted_broker_is_ready_only_after_catching_up(tmp_path: Path) -> None:
     cluster, leaders_port = Cluster(tmp_path), free_port()
     cluster.nodes[1].configs["moldau.metrics.listener"] = f"127.0.0.1:{leaders_port}"
 

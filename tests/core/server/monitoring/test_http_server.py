@@ -183,7 +183,7 @@ def test_an_oversized_request_head_gets_431(running: Running) -> None:
         ],
     )
 )
-def test_whatever_it_is_sent_it_answers_and_goes_on(running: Running, head: bytes) -> None:
+def test_a_malformed_request_does_not_stop_the_server(running: Running, head: bytes) -> None:
     try:
         said = talk("127.0.0.1", running.port, [head + b"\r\n\r\n"])
     except ConnectionResetError:

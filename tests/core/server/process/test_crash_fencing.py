@@ -16,7 +16,7 @@ def test_no_crash_note_is_made_without_an_epoch_and_a_controller() -> None:
     assert crash_note(-1, NodeAddress("here", 9093, "CONTROLLER")) == crash_note(7, None) == ""
 
 
-def test_a_controller_that_is_gone_too_is_tried_once(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_an_unreachable_controller_is_logged_and_not_retried(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.INFO, "moldau"):
         fence_crashed_broker(
             {"log.dirs": str(tmp_path)}, crash_note(7, NodeAddress("127.0.0.1", free_port(), "PLAINTEXT"))

@@ -73,7 +73,7 @@ def processes() -> Iterator[list[Process]]:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_signal_ends_it_in_order(tmp_path: Path, processes: list[Process], number: int) -> None:
+def test_a_signal_stops_the_broker_cleanly(tmp_path: Path, processes: list[Process], number: int) -> None:
     broker = Process(tmp_path)
     processes.append(broker)
     broker.ready()
@@ -85,7 +85,7 @@ def test_a_signal_ends_it_in_order(tmp_path: Path, processes: list[Process], num
     assert "stopping" in broker.said
 
 
-def test_a_hang_up_is_for_certificates_and_ends_nothing(tmp_path: Path, processes: list[Process]) -> None:
+def test_sighup_reloads_certificates_and_does_not_stop_the_broker(tmp_path: Path, processes: list[Process]) -> None:
     site = Site(tmp_path / "site")
     listeners = f"SSL://127.0.0.1:{free_port()}"
     running = Process(tmp_path / "data", **{**site.keys(), "listeners": listeners, "moldau.log.level": "INFO"})
@@ -145,7 +145,7 @@ def test_a_service_manager_hears_why_a_start_failed(
         assert broker.end() == 1
 
 
-def test_a_broker_says_that_one_which_ran_beside_it_is_missing(tmp_path: Path, processes: list[Process]) -> None:
+def test_a_missing_sibling_broker_is_named_with_the_flag_to_start_it(tmp_path: Path, processes: list[Process]) -> None:
     for id, name in ((1, "data"), (3, "data-3")):
         (tmp_path / name).mkdir()
         meta = MetaProperties("MkU3OEVBNTcwNTJENDM2Qk", id, bytes([id] * 16))
@@ -185,7 +185,7 @@ def test_the_requested_event_loop_is_used(name: str) -> None:
         loop.close()
 
 
-def test_without_uvloop_auto_takes_what_is_there_and_uvloop_says_what_is_missing(
+def test_without_uvloop_auto_falls_back_and_uvloop_is_an_error(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setitem(sys.modules, "uvloop", None)
@@ -205,7 +205,7 @@ async def _at_once() -> None:
     return None
 
 
-def test_the_first_of_two_is_told_and_the_other_let_go() -> None:
+def test_first_reports_which_of_two_awaitables_finished() -> None:
     async def main() -> list[bool]:
         return [await module._first(_at_once(), _never()), await module._first(_never(), _at_once())]
 

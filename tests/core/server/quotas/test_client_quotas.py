@@ -75,7 +75,7 @@ def test_requests_count_their_bytes_and_their_time() -> None:
     assert bob.record_request_time(0, 10**9) == 1000
 
 
-def test_most_requests_are_done_with_once_they_are_counted() -> None:
+def test_begin_counts_a_request_and_returns_nothing_to_finish() -> None:
     quotas = with_quotas({frozenset({("user", "alice")}): {PRODUCE: 10.0}})
     alice = client(quotas, *WHO)
     assert alice.begin(ProduceRequest(), 50, 0) is None
@@ -94,7 +94,7 @@ def test_a_client_near_the_limit_is_throttled_by_the_current_time() -> None:
     assert held_ms(alice, 60, 10_900) == 900, "at the last tick the first 50 counted still"
 
 
-def test_a_limit_is_looked_up_again_once_there_are_others() -> None:
+def test_updating_quotas_changes_the_epoch() -> None:
     quotas = with_quotas({frozenset({("user", None)}): {PRODUCE: 10.0}})
     before = client(quotas, *WHO).epoch
     quotas.update({frozenset({("user", None)}): {PRODUCE: 20.0}})
@@ -122,7 +122,7 @@ def test_limits_that_are_no_numbers_limit_nobody(limit: float) -> None:
     assert all(addresses.may_connect("10.0.0.1", 0) for _ in range(100))
 
 
-def test_a_batch_larger_than_the_rate_allows_is_given_to_who_read_nothing_lately() -> None:
+def test_an_idle_reader_gets_a_batch_larger_than_its_rate() -> None:
     quotas = with_quotas({frozenset({("user", None)}): {FETCH: 10.0}})
     assert quotas.read(WHO, 10**6, 0, 0) == 0
     assert quotas.read(WHO, 1, 0, 10_999) > 0

@@ -64,7 +64,7 @@ def test_a_producer_beyond_its_rate_is_told_and_not_read_from() -> None:
     assert asking.muted_ms == [90_000]
 
 
-def test_an_answer_that_waits_says_so_when_it_comes() -> None:
+def test_a_pending_response_carries_the_throttle_time() -> None:
     asking = Asking()
     pending: Pending[ProduceResponse] = Pending()
     pending.weight = 5000

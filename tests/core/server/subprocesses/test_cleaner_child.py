@@ -51,14 +51,14 @@ def test_a_failed_job_is_reported_and_the_next_one_runs(tmp_path: Path) -> None:
     assert [report.corrupt for report in reports if isinstance(report, RoundFailed)] == [True, True, False]
 
 
-def test_it_does_not_go_on_without_its_broker(tmp_path: Path) -> None:
+def test_the_child_stops_when_its_parent_is_gone(tmp_path: Path) -> None:
     rig = rig_of(tmp_path)
     with pytest.raises(BrokenPipeError):
         answers(encode_job(rig.job()), parent=1 << 30)
     assert os.listdir(rig.directory) == [f"{0:020d}.log"]
 
 
-def test_signals_to_all_processes_are_the_brokers_business(tmp_path: Path) -> None:
+def test_the_child_ignores_sigint_and_sigterm(tmp_path: Path) -> None:
     rig = rig_of(tmp_path)
     job = encode_job(rig.job())
     with subprocess.Popen(COMMAND, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
@@ -74,7 +74,7 @@ def test_signals_to_all_processes_are_the_brokers_business(tmp_path: Path) -> No
         assert process.wait(60) == 0
 
 
-def test_as_a_process_it_ends_with_its_input(tmp_path: Path) -> None:
+def test_the_child_exits_when_its_input_ends(tmp_path: Path) -> None:
     rig = rig_of(tmp_path)
     done = subprocess.run(COMMAND, input=encode_job(rig.job()), capture_output=True, timeout=60, check=True)
     assert done.stderr == b""

@@ -58,7 +58,7 @@ async def until(true: Callable[[], Any]) -> None:
         await asyncio.sleep(0.01)
 
 
-def test_jobs_are_done_elsewhere_and_no_process_lives_before_there_are_any() -> None:
+def test_processes_start_on_the_first_job_and_run_the_jobs() -> None:
     async def test() -> None:
         pool = made()
         assert pool.started == 0
@@ -127,7 +127,7 @@ def test_an_idle_process_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
     on_loop(test)
 
 
-def test_a_process_that_ends_while_it_is_started() -> None:
+def test_a_process_that_exits_during_its_start_fails_the_job() -> None:
     async def test() -> None:
         loop: Any = asyncio.get_running_loop()
         execute = loop.subprocess_exec
@@ -160,7 +160,7 @@ def test_a_loop_that_is_closed_afterwards_has_no_process_left(begun: bool) -> No
     assert [str(each.message) for each in said] == []
 
 
-def test_a_closed_pool_does_nothing() -> None:
+def test_a_closed_pool_runs_no_jobs() -> None:
     async def test() -> None:
         pool = made()
         answer = asked(pool)  # its process is being started

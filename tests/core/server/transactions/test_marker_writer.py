@@ -79,7 +79,7 @@ def test_housekeeping_forgets_ended_transactions_of_unread_partitions(tmp_path: 
         assert partition.log.producers.unstable == {}
 
 
-def test_a_group_coordinator_that_is_not_ready_answers_as_a_partition_does(tmp_path: Path) -> None:
+def test_a_group_coordinator_that_is_not_ready_responds_not_leader(tmp_path: Path) -> None:
     """Apache Kafka's coordinators never send a marker again that was refused with a coordinator's error."""
     with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         Producer(wire.call, "pay").group_ready("group")

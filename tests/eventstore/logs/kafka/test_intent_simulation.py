@@ -21,7 +21,7 @@ PROTOCOLS = {"queued": QUEUED, "unqueued": UNQUEUED, "fenced": FENCED}
 
 @pytest.mark.parametrize("seeds", [3, pytest.param(100, marks=pytest.mark.prove)])
 @pytest.mark.parametrize("scenario", [*PROTOCOLS.values(), SKEWED], ids=[*PROTOCOLS, "skewed"])
-def test_promises_hold_under_faults(scenario: Scenario, seeds: int) -> None:
+def test_the_invariants_hold_under_faults(scenario: Scenario, seeds: int) -> None:
     assert sum(sum(simulate(scenario, seed).successes()) for seed in range(seeds)) > seeds
 
 

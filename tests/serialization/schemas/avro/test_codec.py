@@ -25,7 +25,7 @@ ORDER = {
 }
 
 
-def test_values_go_out_and_come_back() -> None:
+def test_values_round_trip() -> None:
     order = parse("AVRO", json.dumps(ORDER))
     value = {
         "id": -5,
@@ -109,7 +109,7 @@ def test_a_union_names_its_branch_only_where_json_does_not_tell() -> None:
         ('{"type":"record","name":"L","fields":[{"name":"next","type":["null","L"]}]}', b"\x02" * 1_000_000),
     ],
 )
-def test_data_of_another_kind_is_refused_quickly(text: str, data: bytes) -> None:
+def test_malformed_data_is_rejected_quickly(text: str, data: bytes) -> None:
     schema = AvroSchema(text)
     with pytest.raises(SchemaError):
         schema.decode(data)

@@ -36,7 +36,7 @@ def test_a_default_becomes_a_value_of_its_type() -> None:
     assert repr(typed(type_of('["null",{"type":"array","items":"double"}]'), [1, 2.5])) == "[1.0, 2.5]"
 
 
-def test_many_ways_to_fail_are_not_all_tried() -> None:
+def test_nested_unions_are_checked_without_exponential_work() -> None:
     """Each level could be either record: without memory this would take 2^60 steps."""
     other = '{"name":"x","type":["int","A","B"]}'
     text = (

@@ -83,6 +83,6 @@ def test_logical_types_convert_to_and_from_text() -> None:
         (logical("bytes", "decimal", precision=4, scale=2), True),
     ],
 )
-def test_other_texts_are_refused(conversion_, text: object) -> None:
+def test_invalid_dates_times_and_decimals_are_rejected(conversion_, text: object) -> None:
     with pytest.raises(ValueError, match=r"a (date|time|decimal)"):
         conversion_.store(text)

@@ -72,7 +72,7 @@ def test_a_broken_reference_is_named() -> None:
         parse("AVRO", '"int"', [ReferencedText("City", "{}")])
 
 
-def test_a_definition_may_stand_there_twice() -> None:
+def test_an_identical_definition_may_be_repeated() -> None:
     fixed = {"type": "fixed", "name": "F", "size": 2}
     text = record(field(fixed), field({"type": "array", "items": fixed}, name="g"))
     assert '{"name":"g","type":{"type":"array","items":"F"}}' in parse("AVRO", text).text

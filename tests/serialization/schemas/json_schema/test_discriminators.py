@@ -34,7 +34,7 @@ def test_a_property_with_disjoint_values_tells_branches_apart(data: dict, reader
     assert discriminators.differ(marks, discriminators.of_reader(nodes({"properties": {"p": reader}}))) is differs
 
 
-def test_where_more_may_hold_nothing_is_told() -> None:
+def test_open_or_non_object_schemas_have_no_discriminators() -> None:
     assert discriminators.of_writer(nodes(PAID, {"type": "object", "required": ["type"]})).properties
     for other in ({"properties": {}}, {"patternProperties": {}}, {"type": "string"}, {"not": {}}):
         assert discriminators.of_writer(nodes(PAID, other)) == ({}, None)

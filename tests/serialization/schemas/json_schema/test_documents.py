@@ -31,7 +31,7 @@ def test_references_are_found_by_their_name(order: dict) -> None:
         schema.encode({"product": {"price": "x"}})
 
 
-def test_a_schema_can_be_had_with_all_it_refers_to() -> None:
+def test_the_resolved_format_includes_all_references() -> None:
     schema = parse("JSON", '{"properties":{"product":{"$ref":"product.json"}}}', [PRODUCT])
     alone = parse("JSON", schema.formatted("resolved"))
     with pytest.raises(SchemaError, match="is not of type 'number'"):

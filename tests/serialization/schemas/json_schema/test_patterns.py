@@ -45,7 +45,7 @@ def test_categories_of_characters_are_known() -> None:
 @pytest.mark.parametrize(
     "source", [r"(a)\1", "(?<=a)b", "(", "a++", "*", "(a", "a)", "[a", "(?i)a", "((a{999}){999}){999}"]
 )
-def test_other_syntax_is_not_known(source: str) -> None:
+def test_unsupported_syntax_does_not_compile(source: str) -> None:
     assert compiled(source) is None
 
 

@@ -28,7 +28,7 @@ def test_values_that_do_not_fit_are_named_with_their_place(schema: dict, value: 
     assert message in str(refused.value)
 
 
-def test_values_go_out_and_come_back() -> None:
+def test_values_round_trip() -> None:
     schema = parse("JSON", '{"type":"object"}')
     assert schema.decode(schema.encode({"ü": [1, None, 2.5]})) == {"ü": [1, None, 2.5]}
     assert exact_json.dumps(schema.decode(b"[1e999, NaN]")) == b'[1e999,"NaN"]'

@@ -18,7 +18,7 @@ enum State { NEW = 0; DONE = 1; }
 """
 
 
-def test_messages_go_out_and_come_back() -> None:
+def test_messages_round_trip() -> None:
     schema = parse("PROTOBUF", TEXT)
     value = {
         "id": 2**60,
@@ -86,7 +86,7 @@ def test_values_that_do_not_fit_are_refused(value: object, message: str) -> None
         b"\x00" + b"\x0b" * 100_000,
     ],
 )
-def test_data_of_another_kind_is_refused(data: bytes) -> None:
+def test_malformed_data_is_rejected(data: bytes) -> None:
     with pytest.raises(SchemaError, match="the data"):
         parse("PROTOBUF", TEXT).decode(data)
 

@@ -40,7 +40,7 @@ def test_an_unresolvable_name_or_import_is_reported(text: str, message: str) -> 
         ("confluent/types/decimal.proto", "confluent.type.Decimal"),
     ],
 )
-def test_files_that_everybody_has_need_no_reference(file: str, name: str) -> None:
+def test_well_known_imports_need_no_reference(file: str, name: str) -> None:
     assert parse("PROTOBUF", f'{HEAD} import "{file}"; message A {{ {name} a = 1; }}').text
 
 

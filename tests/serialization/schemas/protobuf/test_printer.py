@@ -113,7 +113,7 @@ message A {
 
 
 @pytest.mark.parametrize("text", [PROTO3, PROTO2, EDITION])
-def test_a_serialized_descriptor_says_the_same(text: str) -> None:
+def test_a_serialized_descriptor_parses_to_the_same_schema(text: str) -> None:
     schema = parse("PROTOBUF", text, [OTHER])
     serialized = parse("PROTOBUF", schema.formatted("serialized"), [OTHER])
     assert serialized.normalized() == schema.normalized()

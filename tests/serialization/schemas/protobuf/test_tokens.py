@@ -6,7 +6,7 @@ from moldau.serialization.schemas.errors import SchemaError
 from moldau.serialization.schemas.protobuf.tokens import ProtoTokens
 
 
-def test_strings_belong_together_and_have_escapes() -> None:
+def test_adjacent_strings_are_joined_and_unescaped() -> None:
     assert ProtoTokens(r""""a\n" /* x */ 'b\x41\101\u00fc' // end""").data() == b"a\nbAA\xc3\xbc"
 
 

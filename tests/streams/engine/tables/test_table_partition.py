@@ -15,7 +15,7 @@ class Sale(msgspec.Struct):
     amount: int
 
 
-def test_a_table_without_windows_tells_each_change() -> None:
+def test_a_table_without_windows_emits_each_change() -> None:
     app = App("test")
     app.stream("sales", value=Sale).group_by("shop").aggregate("totals", total=sum("amount")).to("totals")
     driver = TestDriver(app)
@@ -49,7 +49,7 @@ def test_a_reduce_keeps_whole_values() -> None:
     assert driver.read("best")[-1].json() == {"shop": "x", "amount": 7}
 
 
-def test_a_window_is_told_once_and_its_state_goes() -> None:
+def test_a_window_is_emitted_once_and_its_state_is_deleted() -> None:
     app = App("test")
     sales = app.stream("sales", value=Sale).group_by("shop").window(tumbling(timedelta(seconds=1)))
     sales.aggregate("counts", n=count()).to("counts")

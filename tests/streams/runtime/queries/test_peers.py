@@ -50,7 +50,7 @@ def process() -> Iterator[Process]:
     found.listener.close()
 
 
-def test_only_who_has_a_partition_is_asked(process: Process) -> None:
+def test_only_owners_of_a_partition_are_queried(process: Process) -> None:
     peers = QueryPeers(process.members, lambda: "a")
     path = local_query_path("a table/1", {"key": "ü&x"})
     assert peers.shares(TOPIC, [0, 1], path) == [QueryResponse("b", [1], [0], 0, [{"key": "ü&x"}])]
@@ -79,7 +79,7 @@ def test_an_unreachable_peer_gives_503_with_a_reason(process: Process) -> None:
     assert "is not HOST:PORT" in refused()
 
 
-def test_a_wrong_question_stays_one(process: Process) -> None:
+def test_a_client_error_of_a_peer_is_passed_on(process: Process) -> None:
     def refuse(_: RestRequest) -> Any:
         raise RestError(400, "no column 'm'")
 

@@ -72,7 +72,7 @@ def test_validate_only_changes_no_config() -> None:
     assert node.controller.image.config(TOPIC, "t") == {}
 
 
-def test_a_log_that_cannot_be_written_refuses_what_was_left_to_it() -> None:
+def test_a_failed_metadata_write_gives_a_storage_error() -> None:
     node = started()
     node.controller.create_topics([NewTopic("t")])
     node.log.sync()

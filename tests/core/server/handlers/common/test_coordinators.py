@@ -11,7 +11,7 @@ def respond(answer: int | ErrorCode | Pending[int | ErrorCode]) -> str | Pending
     return to_response(answer, str, lambda error: error.name)
 
 
-def test_an_answer_and_a_refusal_become_a_response_each() -> None:
+def test_results_and_errors_both_become_responses() -> None:
     assert respond(3) == "3"
     assert respond(ErrorCode.NOT_COORDINATOR) == "NOT_COORDINATOR"
 

@@ -38,7 +38,7 @@ def test_each_partition_is_named_once_with_its_last_position() -> None:
     ] == [("a", [(0, 2), (1, 4)]), ("b", [(0, 3)])]
 
 
-def test_a_topic_that_comes_in_pieces_stays_in_pieces() -> None:
+def test_deduplication_keeps_the_order_of_a_split_topic() -> None:
     names = [("a", 1), ("b", 0), ("b", 2), ("a", 0), ("a", 1), ("a", 2)]
     request = FetchRequest(topics=[FetchTopic(name, partitions=[FetchPartition(index)]) for name, index in names])
     deduplicate_partitions(request)
@@ -66,7 +66,7 @@ def test_a_closed_offline_or_fenced_partition_ends_the_wait(
     assert ends_wait(cast(Any, partition), FetchPartition(0, epoch)) == ends
 
 
-def test_a_refusal_knows_no_offsets() -> None:
+def test_a_partition_error_has_no_offsets() -> None:
     part = partition_error(3, ErrorCode.OFFSET_OUT_OF_RANGE)
     assert (part.partition_index, part.error_code, part.high_watermark, part.log_start_offset) == (3, 1, -1, -1)
     assert (part.records, part.aborted_transactions) == (b"", None)

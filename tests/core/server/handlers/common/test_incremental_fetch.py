@@ -144,7 +144,7 @@ def test_partitions_come_and_are_forgotten(wire: Wire, topic: Topic) -> None:
     assert reader.ask(fetch_partition(0, 0), fetch_partition(0, 1)) == [], "the last position counts"
 
 
-def test_an_error_is_told_each_time_and_its_end_too(wire: Wire, topic: Topic) -> None:
+def test_an_error_is_repeated_until_the_partition_recovers(wire: Wire, topic: Topic) -> None:
     reader = Reader(wire, topic, 1, 1)
     refused = (0, int(ErrorCode.OFFSET_OUT_OF_RANGE), -1, 0)
     assert reader.ask(fetch_partition(0, 5)) == [refused]
@@ -361,7 +361,7 @@ def test_quiet_partitions_are_not_looked_at(held: Held, monkeypatch: pytest.Monk
         assert looked == [7]
 
 
-def test_a_session_that_has_to_go_answers_who_waits(held: Held) -> None:
+def test_removing_a_session_responds_to_its_waiting_fetch(held: Held) -> None:
     topic = new_topic(held.wire)
     with held.broker.connect() as connection:
         reader = Reader(connection, topic)
@@ -417,7 +417,7 @@ def test_an_invalid_request_fails_its_partitions_and_keeps_the_session(wire: Wir
     assert reader.ask() == [(0, 0, 1, 0), (1, 0, 1, 0)]
 
 
-def test_records_that_are_gone_are_told_but_end_no_wait(held: Held) -> None:
+def test_a_new_log_start_is_reported_but_does_not_end_a_wait(held: Held) -> None:
     topic = new_topic(held.wire)
     for _ in range(2):
         produce(held.wire, topic, SMALL)
@@ -521,7 +521,7 @@ class Followed:
         raise AssertionError("no answer")
 
 
-def test_a_follower_gets_what_is_written_at_the_same_time_with_one_answer() -> None:
+def test_concurrent_writes_reach_a_follower_in_one_response() -> None:
     followed = Followed()
     size = 0
     for value in (b"first", b"second"):
@@ -555,7 +555,7 @@ def test_a_follower_of_a_lone_producer_does_not_wait_for_company() -> None:
     assert (waited[0], waited[-1]) == (False, True)  # once it was found to pay
 
 
-def test_a_follower_that_asked_before_the_leader_knew_the_topic_is_heard() -> None:
+def test_a_follower_that_fetched_before_the_topic_existed_is_tracked() -> None:
     simulation = Simulation(1)
     simulation.heal()
     leader, answers = simulation.leader, list[FetchResponse]()
@@ -600,7 +600,7 @@ def test_positions_count_for_the_epoch_in_which_a_follower_registers_anew() -> N
     assert partition.in_sync.broker_epoch(2) == epoch + 7
 
 
-def test_a_follower_that_has_what_its_leader_has_yet_to_write_is_heard() -> None:
+def test_a_follower_position_beyond_the_written_offset_counts_once_written() -> None:
     """Both had the batch from the last leader. The follower's next requests name no position: none has changed."""
     followed = Followed()
     leader = followed.leader
