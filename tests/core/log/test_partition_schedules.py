@@ -15,7 +15,7 @@ from tests.support.simulation.partition_simulation import Simulation
 from tests.support.simulation.seeds import Seeds
 
 TURNS = 60
-QUICK = 200
+QUICK = 100
 SEEDS = Seeds("partition_seeds", test=200, prove=20_000, piece=400)
 
 

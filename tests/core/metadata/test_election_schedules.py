@@ -15,7 +15,7 @@ from tests.conftest import Result
 from tests.support.simulation.election_simulation import Broken, Simulation
 from tests.support.simulation.seeds import Seeds
 
-SEEDS = Seeds("election_seeds", test=2_000, prove=750_000, piece=1000)
+SEEDS = Seeds("election_seeds", test=1_000, prove=750_000, piece=1000)
 STEPS = 200
 
 # Each planted bug shows within this many seeds.

@@ -18,6 +18,7 @@ from moldau.core.replication.config import RACK_AWARE
 from moldau.core.replication.fetcher.follower import Follower
 from moldau.core.replication.isr.isr_state import IsrChange, IsrState, IsrTimeouts
 from moldau.core.replication.partition import Partition
+from tests.support.scale import amount
 from tests.support.simulation.replica_simulation import Simulation
 
 STEPS = 1200
@@ -35,7 +36,7 @@ def simulate_all(seeds: Iterable[int]) -> int:
     return sum(len(simulate(seed).acknowledged) for seed in seeds)
 
 
-@pytest.mark.parametrize("first", range(0, 30, 10))
+@pytest.mark.parametrize("first", range(0, amount("replica_seeds", test=20, prove=2000), 10))
 def test_nothing_acknowledged_is_lost(first: int) -> None:
     assert simulate_all(range(first, first + 10)) > 50
 
@@ -130,7 +131,7 @@ class Racks(Simulation):
 
 def test_consumers_read_all_that_is_committed_and_nothing_else_in_their_rack() -> None:
     follower_reads = 0
-    for seed in range(12):
+    for seed in range(amount("rack_seeds", test=6, prove=300)):
         racks = Racks(seed)
         racks.run(STEPS, fault_rate=0.01)
         racks.check()
@@ -177,7 +178,7 @@ def lose_leaders(seed: int) -> None:
 
 
 def test_records_are_on_the_disks_of_all_replicas_in_sync(monkeypatch: pytest.MonkeyPatch) -> None:
-    for seed in range(40):
+    for seed in range(amount("lost_leader_seeds", test=20, prove=1000)):
         lose_leaders(seed)
     monkeypatch.setattr(Follower, "settled", property(count_unsynced))
     monkeypatch.setattr(

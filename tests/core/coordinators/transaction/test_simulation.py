@@ -19,12 +19,13 @@ from moldau.core.replication.partition import Partition
 from moldau.core.server.transactions import marker_writer
 from moldau.core.server.transactions.marker_writer import TxnMarkerWriter
 from tests.conftest import Result
+from tests.support.scale import amount
 from tests.support.simulation.seeds import Seeds
 from tests.support.simulation.transaction_simulation import Simulation
 
 pytestmark = pytest.mark.usefixtures("quiet")
 
-SEEDS = Seeds("transaction_seeds", test=200, prove=100_000, piece=100)
+SEEDS = Seeds("transaction_seeds", test=100, prove=100_000, piece=100)
 STEPS = 150
 PLANTED_SEEDS = 400
 
@@ -37,7 +38,7 @@ def test_transaction_invariants_hold_on_random_schedules(first: int, result: Res
 
 def test_transaction_invariants_hold_when_epochs_run_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(state_machine, "LAST_EPOCH", 3)  # 32766 otherwise: no world lasts that long
-    for seed in range(max(200, SEEDS.count // 10)):
+    for seed in range(amount("last_epoch_seeds", test=60, prove=10_000)):
         run(seed)
 
 

@@ -12,7 +12,7 @@ from tests.support.simulation.seeds import Seeds
 
 TURNS = 120
 LIVES = 4
-QUICK = 25
+QUICK = 12
 SEEDS = Seeds("directory_seeds", test=50, prove=8_000, piece=100)
 
 

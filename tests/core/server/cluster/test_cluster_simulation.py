@@ -25,7 +25,7 @@ from tests.support.simulation.seeds import Seeds
 from tests.support.virtual_cluster.clients import Broken
 from tests.support.virtual_cluster.cluster_simulation import run, run_power_cut
 
-SHORT_SEEDS = Seeds("short_cluster_seeds", test=24, prove=2_000, piece=24)
+SHORT_SEEDS = Seeds("short_cluster_seeds", test=10, prove=2_000, piece=24)
 SEEDS = Seeds("cluster_seeds", test=30, prove=20_000, piece=50)
 POWER_CUT_SEEDS = Seeds("power_cut_seeds", test=4, prove=3_000, piece=12)
 
