@@ -32,9 +32,9 @@ check: setup-check ## style, types, layers, unit tests
 	@$(STAGE) 'types and unit' $(VENV_PYTHON) tools/check.py $(LATER_FILES)
 	@$(VENV_PYTHON) tools/sizes.py
 
-# More workers than cores: tests with processes wait much of their time. A file stays on one worker, with its brokers.
+# More workers than cores: tests with processes wait much of their time.
 test: setup check ## check, then real clients, durability, malformed input, the wheel
-	@$(STAGE) slow $(PYTEST) -n 4 --dist loadfile -m "(interop or peer or slow) and not alone and not prove" --durations=10 @$(LATER_FILES)
+	@$(STAGE) slow $(PYTEST) -n 5 -p tests.support.scheduling -m "(interop or peer or slow) and not alone and not prove" --durations=10 @$(LATER_FILES)
 	@$(STAGE) alone $(PYTEST) -m "alone and not prove" tests/durability
 
 prove: setup-prove ## the tests marked `prove`, then long runs of simulations, fuzzers and fault tests
