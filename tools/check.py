@@ -21,8 +21,8 @@ PROGRESS_LINE = re.compile(r"^[.sxXFE]+ *\[ *\d+%\]\n", re.MULTILINE)
 
 
 def shard_count() -> int:
-    """One more than there are cores, because tests also wait. Beyond eight, the imports outweigh the gain."""
-    return int(os.environ.get("SHARDS") or min((os.cpu_count() or 1) + 1, 8))
+    """Two for each core, because tests also wait. Beyond eight, the imports outweigh the gain."""
+    return int(os.environ.get("SHARDS") or min(2 * (os.cpu_count() or 1), 8))
 
 
 def run_stage(name: str, command: list[str], **variables: str) -> tuple[bool, str]:
