@@ -5,6 +5,7 @@ Thread-safe, and without a cache.
 
 from __future__ import annotations
 
+import logging
 import ssl
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -23,6 +24,8 @@ from moldau.client.net.http_client import (
     trusting,
 )
 from moldau.core.base.errors import ConfigError, MoldauError
+
+logger = logging.getLogger("moldau.registry")
 
 CONTENT_TYPE = "application/vnd.schemaregistry.v1+json"
 ACCEPTED = f"{CONTENT_TYPE}, application/vnd.schemaregistry+json; q=0.9, application/json; q=0.8"
@@ -156,7 +159,10 @@ class RegistryClient:
         `topic`, the record's, tells our registry which tenant's id it is. Other registries ignore it.
         """
         query = _query(subject=subject, format=form, topic=topic)
-        return _registered({"id": schema_id, **self.request("GET", f"/schemas/ids/{schema_id}", query=query)})
+        response = self.request("GET", f"/schemas/ids/{schema_id}", query=query)
+        if "warning" in response:
+            logger.warning("%s", response["warning"])
+        return _registered({"id": schema_id, **response})
 
     def schema_by_guid(self, guid: str, *, topic: str = "") -> RegisteredSchema:
         path = f"/schemas/guids/{_quoted(guid)}"

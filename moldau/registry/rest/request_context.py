@@ -35,6 +35,7 @@ class RegistryRequest(NamedTuple):
     tenant: TenantKey | None = None
     is_shared: bool = False
     shared_views: Callable[[], list[RegistryRequest]] = list
+    warning: str = ""  # why the schema with the id in the path may not be the record's
 
     @property
     def state(self) -> RegistryState:

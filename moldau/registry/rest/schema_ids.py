@@ -21,6 +21,8 @@ def schema(asked: RegistryRequest) -> Any:
         found |= {"subject": version.subject, "version": version.version}
     if asked.flag("fetchMaxId"):
         found["maxId"] = asked.state.largest_id(context_of(version.subject))
+    if asked.warning:
+        found["warning"] = asked.warning
     return found
 
 

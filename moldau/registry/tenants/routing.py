@@ -85,7 +85,7 @@ class _Reader:
             if topics.endswith(TO_WRITE):
                 return self._by_id(topics.removesuffix(TO_WRITE))
             topic, *origins = topics.split(TOPIC_SEPARATOR)
-            return self._of_copy(topic, origins[:ORIGINS_MAX]) if origins else self._of_record(topic)
+            return self._of_copy(topic, origins[:ORIGINS_MAX]) if origins else self._of_unmarked(topic)
         named = None if own.state.versions(subject, deleted=True) else self._shared(topic_named_by(subject) or "")
         return named or own._replace(shared_views=self._shared_views)
 
@@ -112,6 +112,21 @@ class _Reader:
             return chosen
         if self._directory.lacks_topic(tenant.stored_name(topic)):
             raise RegistryError(40403, f"Schema {self._id()} not found: topic {topic[:249]} does not exist")
+        return chosen
+
+    def _of_unmarked(self, topic: str) -> RegistryRequest:
+        """Warn where a copy of a shared record looks like one of the tenant's own, which must stay readable."""
+        chosen = self._of_record(topic)
+        is_own_topic = self._tenant is not None and topic not in self._tenant.shares
+        if not (is_own_topic and self._own.text("topic")) or self._is_unique() or self._has_subject_with_id(topic):
+            return chosen
+        for shared in self._having_wanted():
+            if (versions := _resolved(shared)) and _content(shared) != _content(chosen):
+                return chosen._replace(
+                    warning=f"records of {topic[:249]} with schema id {self._id()} are read with your tenant's schema, "
+                    f"but the shared subject {versions[0].subject} has another one with this id. If they are copies "
+                    "from its topic, their values are wrong: decode the originals and serialize them again"
+                )
         return chosen
 
     def _explain_unmarked_copy(self, topic: str) -> None:

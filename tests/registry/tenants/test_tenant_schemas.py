@@ -782,6 +782,18 @@ def test_a_key_that_a_json_stream_passes_on_keeps_its_owners_schema(served: Serv
     assert key.value == OF_RED
 
 
+def test_a_reader_warns_of_records_that_may_be_unmarked_copies(
+    served: Served, caplog: pytest.LogCaptureFixture
+) -> None:
+    colliding_payments(served)
+    served.topic("blue", "copy")
+    cache = cache_of(served, "blue/admin")
+    assert [read_payment(cache, topic) for topic in ("pay", "red-pay")] == [OF_BLUE, OF_RED]
+    assert "their values are wrong" not in caplog.text
+    assert [read_payment(cache, "copy") for _ in range(2)] == [OF_BLUE, OF_BLUE]
+    assert caplog.text.count("the shared subject red-pay-value has another one") == 1
+
+
 def test_a_copy_is_marked_by_name_while_the_cluster_is_unreachable(monkeypatch: pytest.MonkeyPatch) -> None:
     def unreachable(_: Connection) -> None:
         raise Unreachable("no broker answers")
