@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from moldau.connect.files.oversized import size_of
-from moldau.connect.parsing.parsed_line import renamed
+from moldau.connect.parsing.parsed_line import LAST_MARK, renamed
 from moldau.connect.parsing.severity import severity_of_priority
 from moldau.connect.parsing.values import ValueParser
 
@@ -35,6 +35,8 @@ def entry_value(entry: dict[str, Any], node: str | None, parser: ValueParser, no
         time_ms = _time_ms(entry.get("__REALTIME_TIMESTAMP"))
     severity = _SEVERITIES.get(_first(fields.get("PRIORITY")) or "")
     value = parser.value(message, own | fields, now_ms, time_ms, severity)
+    if LAST_MARK in fields:
+        value["message"] = message
     if "truncated_fields" in value:  # a parsed message has it
         value |= renamed({"truncated_fields": value["truncated_fields"]}, value)
         del value["truncated_fields"]

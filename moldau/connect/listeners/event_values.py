@@ -19,7 +19,7 @@ from moldau.connect.listeners.queue import ITEM_BYTES
 from moldau.connect.parsing.common_fields import CommonFields
 from moldau.connect.parsing.json_lines import is_deeper, parse_json
 from moldau.connect.parsing.json_repair import repaired
-from moldau.connect.parsing.parsed_line import ParsedLine, value_of
+from moldau.connect.parsing.parsed_line import LAST_MARK, ParsedLine, value_of
 from moldau.connect.parsing.settings import ParserSettings
 from moldau.connect.parsing.severity import without_colours
 
@@ -92,6 +92,8 @@ class EventValues:
             timestamp = None if value.pop("timestamp_missing", False) else value["timestamp"]
             del value["timestamp"], value["severity"], value["message"]
             value = self._parser.value(event.message, value, received_ms, timestamp, event.severity)
+            if LAST_MARK in event.fields:
+                value["message"] = event.message
         return self._item(value, own)
 
     def collect(self, items: Iterable[bytes | None], most: int) -> Items:

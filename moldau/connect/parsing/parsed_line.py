@@ -8,6 +8,8 @@ from typing import Any, NamedTuple
 from moldau.connect.parsing.severity import stated_severity
 
 COMMON = frozenset(("timestamp", "severity", "message", "timestamp_missing"))
+# A piece of a line that Docker has cut has this field. Its message stays all of its text, which shows what was cut.
+LAST_MARK = "partial_last"
 
 
 class ParsedLine(NamedTuple):

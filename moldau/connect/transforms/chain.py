@@ -236,7 +236,7 @@ class Chain:
         decisions, transform = self._line_decisions, step.transform
         if transform.filters and not step.is_user_code:
             return decisions.once(line, step.name, step.apply)
-        apply = step.apply
+        apply: Apply = step.apply
         if step.predicate is not None and (transform.removes_data or step.is_user_code):
             apply = decisions.from_first_match(line, step.name, step.applies_to, transform.apply)
         return decisions.following_first(line, step.name, apply, transform.counts) if step.is_user_code else apply

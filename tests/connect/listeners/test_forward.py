@@ -253,6 +253,12 @@ def test_a_chunk_with_a_part_is_acknowledged_only_when_its_line_is_committed() -
         assert [value["message"] for value in joined(listener)] == ["one two"]
 
 
+def test_a_parsed_piece_keeps_its_text_so_that_the_cut_can_be_masked() -> None:
+    with listening(ForwardSource, "tcp", parser="logfmt") as listener:
+        (value,) = stored(listener, "web", *part("a", 1, b"msg=paid to=ann@exam"))
+    assert (value["message"], value["to"]) == ("msg=paid to=ann@exam", "ann@exam")
+
+
 def test_a_sender_that_needs_an_ack_for_each_part_gets_it_stored_at_once(caplog: pytest.LogCaptureFixture) -> None:
     with listening(ForwardSource, "tcp", container_partial_wait_ms="600000") as listener:
         assert [value["message"] for value in stored(listener, "web", *part("a", 1, b"one "))] == ["one "]

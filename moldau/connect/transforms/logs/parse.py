@@ -6,7 +6,7 @@ import time
 from functools import cached_property
 from typing import Any
 
-from moldau.connect.parsing.parsed_line import ParsedLine, renamed
+from moldau.connect.parsing.parsed_line import LAST_MARK, ParsedLine, renamed
 from moldau.connect.parsing.settings import ParserSettings
 from moldau.connect.parsing.severity import PLAIN, stated_severity
 from moldau.connect.parsing.values import ValueParser
@@ -77,7 +77,7 @@ def _merged(value: dict[str, Any], found: ParsedLine, text: str, field: str) -> 
     if severity != PLAIN or "severity" not in merged:
         merged["severity"] = severity
     if field == "message":
-        merged["message"] = found.message
+        merged["message"] = text if LAST_MARK in value else found.message
     elif found.message != text:
         fields = renamed(fields, ("message",)) | {"message": found.message}
     return merged | renamed(fields, {"timestamp", *merged})

@@ -14,6 +14,7 @@ import msgspec
 
 from moldau.connect.encoded_records import JsonValues
 from moldau.connect.log_keys import log_header
+from moldau.connect.parsing.parsed_line import LAST_MARK
 from moldau.connect.patterns import Match, Pattern
 from moldau.connect.records import SameKeyRecords, Schema, Texts
 from moldau.connect.settings import BadSettings, Secret, Setting
@@ -24,7 +25,7 @@ from moldau.connect.transforms.logs.detectors import AT_SIGN, BUILT_IN, Detector
 from moldau.connect.transforms.logs.paths import glob_matcher, with_parts
 from moldau.connect.transforms.logs.redactor import Redactor, Replacer
 from moldau.connect.transforms.removal.copies import Copies, RemovedValue, neighbours_of, scalar_text
-from moldau.connect.transforms.removal.cut_words import LAST_MARK, without_cut_words
+from moldau.connect.transforms.removal.cut_words import without_cut_words
 from moldau.connect.transforms.removal.fields import MasksCopies, may_contain, undone_on_error
 from moldau.connect.transforms.removal.names import owners
 from moldau.connect.transforms.removal.occurrences import replaced

@@ -18,7 +18,7 @@ from moldau.connect.transforms import Record
 from moldau.connect.transforms.logs.detectors import BUILT_IN
 from moldau.connect.transforms.logs.redact import _Mask
 from moldau.connect.transforms.logs.redactor import Redactor
-from tests.support.apps.log_transforms import any_value, as_batch, chain_of, one_by_one
+from tests.support.apps.log_transforms import any_value, as_batch, chain_of, chain_of_steps, one_by_one
 
 CARD, MAIL, X = "4111111111111111", "ann@example.com", "[REDACTED]"
 HASHED = {"mode": "hash", "hash.secret": "sixteen characters"}
@@ -171,6 +171,27 @@ def test_nothing_is_left_of_a_match_wherever_docker_cuts_it(match: str) -> None:
             results = as_batch(chain_of("Redact", {"patterns": "email,card,ipv4,phone"}), values)
             messages = [json.loads(msgspec.json.encode(result))["message"] for result in results]
             assert " ".join(messages).replace(X, "").split() == ["from", "is", "here"], messages
+
+
+@pytest.mark.parametrize(
+    ("text", "parser", "half"),
+    [
+        ("msg=paid id=7 to=ann.miller@exam", {"parser": "logfmt"}, "miller"),
+        ("msg=paid id=7 card=41111111111", {"parser": "logfmt"}, "41111"),
+        ("msg=paid id=7 to=ann.miller@exam", {"parser": "logfmt", "target.field": "parsed"}, "miller"),
+        ("ller.example=x msg=paid id=7 end=x", {"parser": "logfmt"}, "ller"),
+        (
+            "x id=7 x to:miller@exam",
+            {"parser": "regex", "parser.regex": r"\w+ id=(?P<id>7) x to:(?P<user>\w+)@.*"},
+            "miller",
+        ),
+    ],
+)
+def test_no_parsed_field_keeps_a_word_that_docker_has_cut(text: str, parser: dict[str, str], half: str) -> None:
+    piece = {"message": text, "severity": "info", "partial_ordinal": "2", "partial_last": "false"}
+    (value,) = one_by_one(chain_of_steps(("Parse", parser), ("Redact", {})), [piece])
+    assert half not in json.dumps(value)
+    assert str(value.get("parsed", value)["id"]) == "7"
 
 
 def test_all_that_belongs_to_a_secret_field_is_masked() -> None:
