@@ -1,18 +1,25 @@
-"""Keeps an attribute of an OTLP log record apart from the fields that mean other parts of it.
+"""The fields with which the OTLP sink restores what a record of the OTLP listener does not show by itself.
 
 The source writes an attribute under its own name, so `resource.type` may be the record's or the resource's. It lists
-the record's in one more field, which the sink reads.
+the record's in one more field, which the sink reads. Another field lists the texts that were bytes.
 """
 
 from __future__ import annotations
 
+import base64
+import re
+from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
 
 RECORD_ATTRIBUTES = "otlp_attributes"
 PRECISE_TIME = "time_unix_nano"  # only if it is finer than `timestamp`
-BODY_FORMAT = "otlp_body"  # "json" if `message` is the JSON of a body that is no text
+BODY_FORMAT = "otlp_body"  # "json" if `message` is the JSON of a body that is no text, or the form of its bytes
+BYTES_PATHS = "otlp_bytes"  # the JSON pointers of the values that are bytes in base64
 _PARTS = {"severity_number", "severity_text", "event_name", "trace_id", "span_id", "trace_flags"}
-_PARTS |= {RECORD_ATTRIBUTES, PRECISE_TIME, BODY_FORMAT}
+_PARTS |= {RECORD_ATTRIBUTES, PRECISE_TIME, BODY_FORMAT, BYTES_PATHS}
+_UTF_8, _ESCAPED = "bytes", "escaped_bytes"
+_ESCAPE = re.compile(rb"\\x(5c|[89a-f][0-9a-f])")
 
 
 def is_ambiguous(name: str) -> bool:
@@ -30,3 +37,50 @@ def take_record_attributes(fields: dict[str, Any]) -> dict[str, Any]:
     # The source adds an underscore if the name is taken.
     places = {name: f"{name}_" if f"{name}_" in fields and f"{name}_" not in names else name for name in listed}
     return {name: fields.pop(place) for name, place in places.items() if place in fields}
+
+
+def body_as_text(body: bytes) -> tuple[str, str]:
+    """Return a body of bytes as a text that parsers and transforms can read, and its `BODY_FORMAT`."""
+    with suppress(UnicodeDecodeError):
+        return body.decode(), _UTF_8
+    return _ESCAPE.sub(rb"\\x5cx\1", body).decode(errors="backslashreplace"), _ESCAPED
+
+
+def body_as_bytes(text: Any, body_format: Any) -> bytes | None:
+    """Undo `body_as_text`. Return None for any other body."""
+    if type(text) is not str or body_format not in (_UTF_8, _ESCAPED):
+        return None
+    body = text.encode(errors="backslashreplace")
+    return body if body_format == _UTF_8 else _ESCAPE.sub(lambda escape: bytes([int(escape[1], 16)]), body)
+
+
+def paths_of_bytes(value: Any, path: str = "") -> Iterator[str]:
+    """Yield the JSON pointer of each bytes object in a value."""
+    if type(value) is bytes:
+        yield path
+    elif type(value) in (dict, list):
+        for name, child in value.items() if type(value) is dict else enumerate(value):
+            yield from paths_of_bytes(child, _child_path(path, name))
+
+
+def with_bytes(fields: dict[str, Any]) -> dict[str, Any]:
+    """Return the fields without `BYTES_PATHS`, and with the bytes that it names. A masked value stays text."""
+    listed = fields.get(BYTES_PATHS)
+    if type(listed) is not list or not all(type(path) is str for path in listed):
+        return fields
+    paths = set(listed)
+
+    def restored(value: Any, path: str) -> Any:
+        if type(value) is dict:
+            return {name: restored(child, _child_path(path, name)) for name, child in value.items()}
+        if type(value) is list:
+            return [restored(child, _child_path(path, index)) for index, child in enumerate(value)]
+        with suppress(ValueError):
+            return base64.b64decode(value, validate=True) if type(value) is str and path in paths else value
+        return value
+
+    return {name: restored(value, _child_path("", name)) for name, value in fields.items() if name != BYTES_PATHS}
+
+
+def _child_path(path: str, name: object) -> str:
+    return f"{path}/{str(name).replace('~', '~0').replace('/', '~1')}"

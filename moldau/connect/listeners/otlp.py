@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import math
 import time
 from collections.abc import Callable, Iterator
@@ -28,8 +27,16 @@ from moldau.connect.listeners.otlp_messages import (
     status_protobuf,
 )
 from moldau.connect.listeners.source import listeners_setting
-from moldau.connect.otlp_fields import BODY_FORMAT, PRECISE_TIME, RECORD_ATTRIBUTES, is_ambiguous
-from moldau.connect.parsing.parsed_line import ParsedLine
+from moldau.connect.otlp_fields import (
+    BODY_FORMAT,
+    BYTES_PATHS,
+    PRECISE_TIME,
+    RECORD_ATTRIBUTES,
+    body_as_text,
+    is_ambiguous,
+    paths_of_bytes,
+)
+from moldau.connect.parsing.parsed_line import ParsedLine, value_of
 from moldau.connect.parsing.severity import severity_of_level, severity_of_otlp_number
 
 _PATH = "/v1/logs"
@@ -90,6 +97,7 @@ class _Events:
         self._values = values
         self._own = own
         self._is_json = is_json
+        self._has_bytes = False  # whether any value so far was
         self._budget = ValueBudget(values.most_bytes)
 
     def items(self, request: ExportRequest) -> Iterator[bytes | None]:
@@ -138,7 +146,10 @@ class _Events:
             self._values.note_irregular(self._own, "its time is not valid, and is kept in the field timestamp_")
             stated["timestamp_"], nanoseconds = str(nanoseconds), 0
         raw = record.body.bytes_value if record.body else None  # a line whose encoding the sender did not know
-        body = self._plain(record.body, 0) if raw is None else raw.decode(errors="backslashreplace")
+        if raw is None:
+            body = self._plain(record.body, 0)
+        else:
+            body, stated[BODY_FORMAT] = body_as_text(raw)
         if nanoseconds % 1_000_000 and nanoseconds < 1 << 63:
             stated[PRECISE_TIME] = nanoseconds
         if not (body is None or isinstance(body, str)):
@@ -147,12 +158,18 @@ class _Events:
         attributes = self._attributes(record.attributes)
         if ambiguous := list(filter(is_ambiguous, attributes)):
             fields[RECORD_ATTRIBUTES] = ambiguous
-        return ParsedLine(
+        may_have_bytes = self._has_bytes or BYTES_PATHS in attributes
+        event = ParsedLine(
             nanoseconds // 1_000_000 or None,
             severity_of_otlp_number(number) or severity_of_level(record.severity_text),
             body if isinstance(body, str) else "" if body is None else msgspec.json.encode(body).decode(),
-            _joined(fields, attributes),
+            _joined(fields | {BYTES_PATHS: None} if may_have_bytes else fields, attributes),
         )
+        if may_have_bytes:
+            event.fields[BYTES_PATHS] = list(paths_of_bytes(value_of(event, self._own, 0) | {"message": body}))
+            if not event.fields[BYTES_PATHS] and BYTES_PATHS not in attributes:
+                del event.fields[BYTES_PATHS]
+        return event
 
     def _attributes(self, pairs: list[KeyValue] | None, prefix: str = "", depth: int = 0) -> dict[str, Any]:
         return {prefix + (pair.key or ""): self._plain(pair.value, depth) for pair in pairs or ()}
@@ -170,7 +187,8 @@ class _Events:
         if value.kvlist_value is not None:
             return self._attributes(value.kvlist_value.values, "", depth + 1)
         if value.bytes_value is not None:
-            return base64.b64encode(value.bytes_value).decode()
+            self._has_bytes = True
+            return bytes(value.bytes_value)  # JSON has them in base64
         if value.double_value is not None:
             return value.double_value if math.isfinite(value.double_value) else non_finite_text(value.double_value)
         return value.bool_value if value.int_value is None else value.int_value

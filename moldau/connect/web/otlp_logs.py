@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from moldau.connect.json_numbers import non_finite_text
-from moldau.connect.otlp_fields import BODY_FORMAT, PRECISE_TIME, take_record_attributes
+from moldau.connect.otlp_fields import BODY_FORMAT, PRECISE_TIME, body_as_bytes, take_record_attributes, with_bytes
 from moldau.connect.records import SinkRecord
 from moldau.connect.transforms.java.values import millis_of
 from moldau.connect.web.base import Invalid
@@ -32,6 +32,7 @@ _MILLIS = range(10**11, 10**13)  # 1973 to 2286; a time in another unit is outsi
 _INT64 = range(-(1 << 63), 1 << 63)
 _EVENT_NAME = 12  # its number in a LogRecord
 _DEPTH_MAX = 30  # a level is three messages, and protobuf's readers stop at 100
+_TOO_DEEP = f"it is nested more than {_DEPTH_MAX} levels deep"
 
 
 class Group(NamedTuple):
@@ -85,6 +86,10 @@ class LogEncoding(ABC):
         """Raises Invalid."""
         names = self._names
         rest = dict(record.value) if isinstance(record.value, dict) else {"message": record.value}
+        try:
+            rest = with_bytes(_with_body(rest))
+        except RecursionError:
+            raise Invalid(_TOO_DEEP) from None
         attributes = take_record_attributes(rest)
         log: dict[str, Any] = {}
         if (millis := _take_time(rest) or record.timestamp) in range(10**13):
@@ -104,7 +109,7 @@ class LogEncoding(ABC):
             if isinstance(rest.get(field), str) and form.fullmatch(rest[field]):
                 log[names[field]] = self.scalar(bytes.fromhex(rest.pop(field)), is_id=True)
         if "message" in rest:
-            log["body"] = self._any(_take_body(rest), 0)
+            log["body"] = self._any(rest.pop("message"), 0)
         if type(rest.get("trace_flags")) is int and rest["trace_flags"] in range(256):
             log["flags"] = rest.pop("trace_flags")
         scope = {name: text for name in ("name", "version") if (text := _take(rest, f"scope.{name}", str))}
@@ -139,7 +144,7 @@ class LogEncoding(ABC):
         if isinstance(value, int | Decimal | date | time):  # OTLP has no type that would keep it exact
             return {names["string_value"]: value.isoformat() if isinstance(value, date | time) else str(value)}
         if depth == _DEPTH_MAX:
-            raise Invalid(f"it is nested more than {_DEPTH_MAX} levels deep")
+            raise Invalid(_TOO_DEEP)
         if isinstance(value, dict):
             return {names["kvlist_value"]: {"values": self._pairs(value, depth + 1)}}
         if isinstance(value, list | tuple):
@@ -179,13 +184,19 @@ def _take_nanoseconds(fields: dict[str, Any], millis: int) -> int:
     return int(fields.pop(PRECISE_TIME)) if type(precise) is int and precise // 10**6 == millis else millis * 10**6
 
 
-def _take_body(fields: dict[str, Any]) -> Any:
-    body = fields.pop("message")
-    if fields.get(BODY_FORMAT) == "json":
+def _with_body(fields: dict[str, Any]) -> dict[str, Any]:
+    """Give the message the type that the body had."""
+    if BODY_FORMAT not in fields or "message" not in fields:
+        return fields
+    take_record_attributes(own := dict(fields))  # one of them may have that name
+    if own.get(BODY_FORMAT) == "json":
         del fields[BODY_FORMAT]
         with suppress(TypeError, ValueError, RecursionError):  # a parser or a transform has replaced it
-            return msgspec.json.decode(body)
-    return body
+            fields["message"] = msgspec.json.decode(fields["message"])
+    elif (body := body_as_bytes(fields["message"], own.get(BODY_FORMAT))) is not None:
+        del fields[BODY_FORMAT]
+        fields["message"] = body
+    return fields
 
 
 def _take_under(fields: dict[Any, Any], prefix: str) -> dict[str, Any]:

@@ -100,7 +100,7 @@ def test_both_encodings_give_the_same_record() -> None:
     assert first == (
         {"timestamp": 1795531741123, "severity": "warning", "message": '{"a":1}', "sender": "127.0.0.1"}
         | {"severity_number": 14, "event_name": "paid", "resource.service.name": "shop"}
-        | {"time_unix_nano": 1795531741123456789, "otlp_body": "json"}
+        | {"time_unix_nano": 1795531741123456789, "otlp_body": "json", "otlp_bytes": ["/bytes"]}
         | {"scope.name": "orders", "scope.version": "2", "scope.name_": True, "int": -(1 << 63), "false": False}
         | {"nan": "NaN", "half": 0.5, "bytes": "/wA=", "list": [0, None, ""], "message_": {"k": "ž"}}
     )

@@ -198,6 +198,7 @@ def test_attributes_keep_their_places_from_the_source_to_the_sink(
         return [{"key": name, "value": {"stringValue": value}} for name in names]
 
     names = ["resource.type", "scope.name", "scope.id", "event_name", "trace_id", "severity_text", "otlp_attributes"]
+    names += ["otlp_bytes", "otlp_body"]
     record = {"attributes": pairs(*names, "scope.x_", "id")} | ({"eventName": "paid"} if has_namesakes else {})
     of_resource = pairs(*["type"][:has_namesakes], value="vm")
     request = {"resourceLogs": [{"resource": {"attributes": of_resource}, "scopeLogs": [{"logRecords": [record]}]}]}
@@ -224,6 +225,29 @@ def test_a_relayed_record_keeps_its_precise_time_and_the_type_of_its_body(server
     assert [log.time_unix_nano for log in logs] == [*times, 1_800_000_000 * 10**9]
     assert [plain(log.body) for log in logs] == [{"a": 1}, '{"a":1}', "replaced"]
     assert list(attributes(logs[0].attributes)) == ["sender"]
+
+
+@PROTOCOLS
+def test_relayed_bytes_stay_bytes(server: WebServer, protocol: str) -> None:
+    def of_bytes(data: bytes) -> dict[str, str]:
+        return {"bytesValue": base64.b64encode(data).decode()}
+
+    texts = ["ž \\xff".encode(), b"\xff \\xff \\x5c \\\xfe", b""]
+    pairs = [{"key": name, "value": of_bytes(b"\0\xff")} for name in ("a/b", "sender", "trace_id")]
+    nested = {"arrayValue": {"values": [{"stringValue": "AP8="}, {"kvlistValue": {"values": pairs[:1]}}]}}
+    records = [{"body": body, "attributes": pairs} for body in (*map(of_bytes, texts), nested)]
+    request = {"resourceLogs": [{"resource": {"attributes": pairs[:1]}, "scopeLogs": [{"logRecords": records}]}]}
+    with listening(OtlpSource, "http") as listener:
+        listener.post(json.dumps(request), path="/v1/logs")
+    masked = listener.values[0] | {"a/b": "[REDACTED]"}
+    Delivery(sink(server, protocol)).run(records_of(*listener.values, masked))
+    (of_resource,) = decoded(server.requests[0]).resource_logs
+    *logs, masked_log = of_resource.scope_logs[0].log_records
+    assert [plain(log.body) for log in logs] == [*texts, ["AP8=", {"a/b": b"\0\xff"}]]
+    sent = {name: value for name, value in attributes(logs[0].attributes).items() if name != "timestamp_missing"}
+    assert sent == {"sender": "127.0.0.1"} | dict.fromkeys(("a/b", "sender_", "trace_id"), b"\0\xff")
+    assert attributes(of_resource.resource.attributes)["a/b"] == b"\0\xff"
+    assert attributes(masked_log.attributes)["a/b"] == "[REDACTED]"
 
 
 def test_the_severity_text_agrees_with_a_trace_number(server: WebServer) -> None:

@@ -13,7 +13,7 @@ from typing import Any
 import sqlalchemy as sa
 
 from moldau.connect.log_records import has_log_fields, is_log_record, may_hold_line
-from moldau.connect.otlp_fields import BODY_FORMAT, PRECISE_TIME
+from moldau.connect.otlp_fields import BODY_FORMAT, BYTES_PATHS, PRECISE_TIME
 from moldau.connect.parsing.common_fields import REPEATED_FIELDS, SOURCE_OF
 from moldau.connect.parsing.parsed_line import COMMON
 from moldau.connect.records import SinkRecord
@@ -24,7 +24,7 @@ from moldau.connect.sql.sink.statement_groups import RowChange
 from moldau.connect.sql.sink.tables import TargetTables, Types
 from moldau.connect.sql.values import ColumnKind, ValueChanged, in_zone
 
-_GAINED_FIELDS = REPEATED_FIELDS | {"timestamp_missing", PRECISE_TIME, BODY_FORMAT}
+_GAINED_FIELDS = REPEATED_FIELDS | {"timestamp_missing", PRECISE_TIME, BODY_FORMAT, BYTES_PATHS}
 _TIME_FIELDS = frozenset(field for field in REPEATED_FIELDS if SOURCE_OF[field] == "timestamp")
 # Parsers keep such a time. A coarser one may be other data that is a whole number of hours from `timestamp` by chance.
 _PRECISE_LOCAL_TIME = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9]{2}:[0-9]{2}:[0-9]{2}[.,][0-9]{4,9}")
