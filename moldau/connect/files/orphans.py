@@ -42,7 +42,7 @@ class OrphanedRotations:
         for key, path in self._candidates(listings):
             with suppress(OSError):
                 stat = context.plain_files.stat(path)
-                is_recent = stat.kind == "file" and stat.modified_ns > clock.running_since_ms * 1_000_000
+                is_recent = stat.kind == "file" and stat.modified_ns // 1_000_000 > clock.running_since_ms
                 if is_recent and stat.id not in context.trackers.by_id:
                     present.add(stat)
                     keys.update([] if stat in self._reported else [key])
