@@ -6,6 +6,7 @@
 `"closed": true` is added when the content is gone and needs no further warning. A record that spans a rotation moves
 two positions at once, but a batch has one: `"earlier"` then has the other, as JSON, until that is stored itself.
 A CSV file's offset also has its `"header"`. Plain data has `"checksum"`, the CRC of its first `"checked"` bytes.
+`"repeated_hour"` is the time of the file's last line in the hour that repeats at the end of summer time.
 
 A connector that finds no line at its first start stores {"started": true} and {"seen": ...}, so that the next start
 reads the rotations made since then. With read.from=end it always does, and adds `"skipping": true` until the end of
@@ -47,6 +48,7 @@ class StoredOffsets:
         self.later_headers: dict[str, LaterHeader] = {}
         self.births: dict[str, int] = {}
         self.checksums: dict[str, Checksum] = {}
+        self.repeated_hours: dict[str, int] = {}  # by key
         self.ran_ms = max((int(at["seen"] or 0) for _, at in positions if "seen" in at), default=None)
         started = positions.get(_STARTED) or {}
         self.skipping_since_ms = int(started["seen"] or 0) if started.get("skipping") else None
@@ -61,6 +63,8 @@ class StoredOffsets:
                     self.headers[generation] = header
                 if isinstance(header := at.get("later_header"), str):
                     self.later_headers[generation] = LaterHeader(int(at.get("later_header_start") or 0), header)
+                if at.get("repeated_hour"):
+                    self.repeated_hours[key] = max(int(at["repeated_hour"] or 0), self.repeated_hours.get(key, 0))
                 if at.get("born"):
                     self.births[generation] = int(at["born"] or 0)
                 if at.get("checked"):
@@ -138,6 +142,13 @@ def with_birth(batch: SourceBatch, births: Mapping[str, int]) -> SourceBatch:
     if batch.position is None or birth_us is None:
         return batch
     return SourceBatch(batch.records, batch.partition, {**batch.position, "born": birth_us})
+
+
+def with_repeated_hour(batch: SourceBatch, time_ms: int | None) -> SourceBatch:
+    """The batch, with the last time that had two meanings in its offset, if there was one."""
+    if batch.position is None or time_ms is None:
+        return batch
+    return SourceBatch(batch.records, batch.partition, {**batch.position, "repeated_hour": time_ms})
 
 
 def started_batch(now_ms: int, *, skipping: bool = False) -> SourceBatch:

@@ -35,6 +35,7 @@ from moldau.connect.files.records.values import FileValues
 from moldau.connect.files.settings import FileSettings, file_encoding
 from moldau.connect.files.watched_files import WatchedFiles
 from moldau.connect.parsing.expressions import has_doubtful_slashes
+from moldau.connect.parsing.repeated_hours import RepeatedHours
 from moldau.connect.parsing.values import CsvValueParser
 from moldau.connect.patterns import PatternTimeout
 from moldau.connect.records import Positions, SameKeyRecords, SourceBatch, SourceRecord
@@ -181,6 +182,9 @@ class FileSource(FileSettings, SourceConnector):
         is_container = self.container_format is not None
         parser = self.value_parser(self.counts) if self.parser is not None or is_container else None
         node = self.node or (os.environ.get("NODE_NAME") if is_container else None) or None
+        self._hours = RepeatedHours() if parser is None else parser.repeated_hours
+        for key, time_ms in stored.repeated_hours.items():
+            self._hours.resume({"file": key}, time_ms)
         self._headers: CsvHeaders | None = None
         if isinstance(parser, CsvValueParser):
             self._headers = CsvHeaders(parser, stored.headers, stored.later_headers, stored.known)
@@ -315,6 +319,8 @@ class FileSource(FileSettings, SourceConnector):
             for piece, texts in split(block, self.batch_size):
                 records = self._records(piece, printable(piece.key), texts, now_ms)
                 self._batches.append(offsets.batch_at(records, piece.generation, piece.position(now_ms)))
+                if self._hours.previous:
+                    self._batches.append(self._with_hour(self._batches.pop(), printable(piece.key)))
 
     def _queue_joined(self, released: Iterable[Released], now_ms: int) -> None:
         for path, records, positions in released:
@@ -325,7 +331,11 @@ class FileSource(FileSettings, SourceConnector):
                 values = self._values.of_lines(key, texts, size, most, now_ms)
             else:
                 values = self._values.of_container(key, records, most, now_ms)
-            self._batches.extend(offsets.batches_at(self._keyed(key, values), positions))
+            batches = offsets.batches_at(self._keyed(key, values), positions)
+            self._batches.extend(self._with_hour(batch, key) if self._hours.previous else batch for batch in batches)
+
+    def _with_hour(self, batch: SourceBatch, key: str) -> SourceBatch:
+        return offsets.with_repeated_hour(batch, self._hours.last_of({"file": key}))
 
     def _records(self, piece: LineBlock, key: str, texts: Sequence[str], now_ms: int) -> Sequence[SourceRecord]:
         return self._keyed(key, self._values.of_block(key, piece, texts, self._most_value_bytes(key), now_ms))

@@ -5,14 +5,22 @@ The time of the line's envelope decides, or else the clock, or else the order of
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Mapping
 from typing import Any, NamedTuple
+
+logger = logging.getLogger("moldau.connect")
 
 _ORIGIN_FIELDS = ("file", "sender", "tag", "key")
 _ORIGINS_MAX = 16_384
 _DISORDER_MS = 300_000  # lines may be this far out of order, and a writer's clock this far ahead
 _LIVE_MS = 60_000
 _PAUSE_MS = 1000
+_DAY_MS = 86_400_000
+_GUESSED = (
+    "A line's local time is in the hour that came twice at the end of summer time, and no earlier line of its file or "
+    "sender shows which. It is read as the first, so such lines may be an hour early. A zone in the line avoids this."
+)
 
 
 class RepeatedMinute(int):
@@ -33,7 +41,17 @@ class RepeatedHours:
         # The fields that name the line's origin, the time of reading, and the time of its envelope.
         self.line: tuple[Mapping[str, Any], int, int | None] | None = None
         self.count = 0  # of the times that had two meanings
-        self._previous: dict[str, _Previous] = {}
+        self.previous: dict[str, _Previous] = {}  # by origin: its last time that had two meanings
+        self._warned_ms = 0  # a time of the last hour that was warned of
+
+    def last_of(self, own: Mapping[str, Any]) -> int | None:
+        """Return the last time that was chosen for an origin, for `resume` after a restart."""
+        previous = self.previous.get(_origin(own))
+        return None if previous is None else previous.time_ms
+
+    def resume(self, own: Mapping[str, Any], time_ms: int) -> None:
+        """Continue the order of an origin's lines after this time."""
+        self.previous[_origin(own)] = _Previous(time_ms, 0)
 
     def choose(self, first_ms: int, second_ms: int) -> int:
         """One of the two. It is the same each time, if several formats try a line."""
@@ -43,13 +61,25 @@ class RepeatedHours:
         own, read_ms, envelope_ms = self.line
         if envelope_ms is not None and first_ms - _DISORDER_MS <= envelope_ms <= second_ms + _DISORDER_MS:
             return first_ms if envelope_ms < second_ms - _DISORDER_MS else second_ms
-        origin = repr([own.get(name) for name in _ORIGIN_FIELDS])
-        previous = self._previous.pop(origin, None)
+        origin = _origin(own)
+        previous = self.previous.pop(origin, None)
         time_ms = second_ms if _is_second(first_ms, second_ms, read_ms, previous) else first_ms
-        self._previous[origin] = _Previous(time_ms, read_ms)
-        if len(self._previous) > _ORIGINS_MAX:
-            del self._previous[next(iter(self._previous))]
+        self.previous[origin] = _Previous(time_ms, read_ms)
+        if len(self.previous) > _ORIGINS_MAX:
+            del self.previous[next(iter(self.previous))]
+        is_late = read_ms > second_ms + _LIVE_MS
+        if is_late and (previous is None or abs(previous.time_ms - first_ms) > _DAY_MS):
+            self._warn_of_guess(first_ms)
         return time_ms
+
+    def _warn_of_guess(self, time_ms: int) -> None:
+        if abs(time_ms - self._warned_ms) > _DAY_MS:
+            self._warned_ms = time_ms
+            logger.warning(_GUESSED)
+
+
+def _origin(own: Mapping[str, Any]) -> str:
+    return repr([own.get(name) for name in _ORIGIN_FIELDS])
 
 
 def _is_second(first_ms: int, second_ms: int, read_ms: int, previous: _Previous | None) -> bool:

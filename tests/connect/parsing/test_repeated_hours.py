@@ -5,13 +5,16 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from datetime import UTC, datetime
+from pathlib import Path
 from zoneinfo import ZoneInfo
 
 import pytest
 
+from moldau.connect.files.source import FileSource
 from moldau.connect.listeners.syslog import SyslogSource
 from moldau.connect.listeners.syslog_values import SyslogValues
 from moldau.connect.parsing.values import CsvValueParser, ValueParser
+from moldau.connect.testing import MemoryTopics
 from moldau.connect.transforms.base import Record
 from tests.support.apps.log_transforms import chain_of
 
@@ -109,3 +112,25 @@ def test_parse_follows_the_order_of_each_key() -> None:
     records = [Record("logs", local(minute), key) for key, minute in lines]
     result = chain_of("Parse", {"parser": "auto", "timezone": ZONE}).apply(records)
     assert [record.value["timestamp"] for record in result.records] == [ms(minute) for _, minute in lines]
+
+
+@pytest.mark.parametrize("multiline", [{}, {"multiline.start": "^2"}, {"multiline.rules": "java"}])
+def test_a_file_keeps_its_order_over_restarts_and_a_rotation(tmp_path: Path, multiline: dict[str, str]) -> None:
+    log, topics, minutes = tmp_path / "a.log", MemoryTopics(), [10, 50, 70, 80, 110]
+    for minute in minutes:
+        if minute == 110:
+            log.rename(tmp_path / "a.log.1")
+        with log.open("a") as file:
+            file.write(f"{local(minute)} INFO tick\n")
+        source = FileSource("c", {"file": str(log), "topic": "t", "parser": "auto", "timezone": ZONE, **multiline})
+        source.once = True
+        topics.run(source)
+    assert [record.value["timestamp"] for record in topics.records] == list(map(ms, minutes))
+
+
+def test_a_late_time_without_an_earlier_one_is_warned_of(parser: ValueParser, caplog: pytest.LogCaptureFixture) -> None:
+    minutes_of(parser, [local(70)], read=70, file="live")
+    assert not caplog.text
+    minutes_of(parser, [local(70), local(80)])
+    minutes_of(parser, [local(70)], file="b")
+    assert caplog.text.count("may be an hour early") == 1
