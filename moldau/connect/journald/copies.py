@@ -41,6 +41,11 @@ class RuntimeMarks:
         if len(self._marks) > _MACHINES_MAX:
             del self._marks[next(iter(self._marks))]
 
+    def covers(self, machine: str, cursor: str) -> bool:
+        """Return whether an entry is not later than the machine's mark."""
+        mark = self._marks.get(machine)
+        return mark is not None and mark.boot in cursor and int(cursor_fields(cursor)["m"], 16) <= mark.monotonic_us
+
     def take_copy(self, machine: str, cursor: str) -> bool:
         """Return whether the next entry of the persistent journal was already read from the runtime journal."""
         mark = self._marks.get(machine)
@@ -57,3 +62,10 @@ def is_same_entry(cursor: str, other: str) -> bool:
     """Return whether two cursors belong to an entry and its copy."""
     fields, other_fields = cursor_fields(cursor), cursor_fields(other)
     return all(fields.get(name) == other_fields.get(name) for name in "btx")
+
+
+def precedes_in_boot(cursor: str, other: str) -> bool:
+    """Return whether an entry is of the same boot as another, and not later."""
+    fields, other_fields = cursor_fields(cursor), cursor_fields(other)
+    is_same_boot = other_fields.keys() >= set("sbmtx") and fields["b"] == other_fields["b"]
+    return is_same_boot and int(fields["m"], 16) <= int(other_fields["m"], 16)

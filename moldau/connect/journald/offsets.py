@@ -8,7 +8,8 @@ microseconds. `cursor` is that of the last entry. An offset that has only `curso
 everything up to that entry, in journalctl's order.
 
 `runtime` is optional. It has `MACHINE:BOOT:MONOTONIC_TIME:HASH` of the last entry that was read from each machine's
-runtime journal, separated by commas. The hash is optional.
+runtime journal, separated by commas. The hash is optional. For a flush that was recognized by its entries, the id of
+the persistent files' sequence numbers takes the place of MACHINE.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from moldau.connect.journald.copies import is_same_entry
+from moldau.connect.journald.copies import is_same_entry, precedes_in_boot
 from moldau.connect.journald.journal_files import JournalFile, cursor_fields, open_file
 from moldau.connect.journald.journalctl import Journalctl, JournalError, Oversized
 from moldau.connect.journald.offsets import JournalOffset
@@ -87,7 +87,7 @@ class JournalReader:
                     advance(file, runs.enter_context(closing(self._unread(file))))
                     continue
                 time_us, _, entry, file, run = heapq.heappop(heads)
-                if self._take(file, entry, time_us):
+                if self._take(file, entry, time_us, files):
                     yield entry
                 advance(file, run)
 
@@ -116,15 +116,48 @@ class JournalReader:
         for child in list(self._running):
             child.kill()
 
-    def _take(self, file: JournalFile, entry: Entry, time_us: int) -> bool:
+    def _take(self, file: JournalFile, entry: Entry, time_us: int, files: Collection[JournalFile]) -> bool:
         """Move the offset past an entry. Returns False for a copy of one that was read."""
         offset, cursor, previous = self._offset.of(file), entry.fields["__CURSOR"], self._offset.cursor
+        is_repeated = bool(entry.sequence == file.first and previous and is_same_entry(cursor, previous))
+        is_after_other_file = previous and not previous.startswith(f"{file.cursor_at(offset.sequence)};")
+        if previous and is_after_other_file and not (file.is_runtime or is_repeated):
+            self._note_flush(file, cursor, previous, files)
         self._offset.cursor, offset.sequence, offset.time_us = cursor, entry.sequence, time_us
+        marks = self._offset.runtime
         if file.is_runtime:
-            self._offset.runtime.note(file.machine, cursor)
-        elif self._offset.runtime.take_copy(file.machine, cursor):
+            marks.note(file.machine, cursor)
+        elif marks.take_copy(file.machine, cursor) or marks.take_copy(file.sequence_id, cursor):
             return False
-        return not (entry.sequence == file.first and previous and is_same_entry(cursor, previous))
+        return not is_repeated
+
+    def _note_flush(self, file: JournalFile, cursor: str, previous: str, files: Collection[JournalFile]) -> None:
+        """Recognize the flush of a runtime journal whose path does not show what it is.
+
+        If the entry at `cursor` is not later than the last one that was read, and either is also in the other's file,
+        this file repeats what was read up to there. The mark is only for its sequence of files.
+        """
+        marks = self._offset.runtime
+        if not precedes_in_boot(cursor, previous) or marks.covers(file.machine, previous):
+            return
+        if marks.covers(file.sequence_id, previous):
+            return
+        sequence_id, time_us = cursor_fields(previous)["s"], int(cursor_fields(cursor)["t"], 16)
+        originals = [  # a file's last entry proves nothing, because a rotation may repeat it
+            other
+            for other in files
+            if other.id != file.id and other.sequence_id == sequence_id and other.first_us <= time_us < other.last_us
+        ]
+        has_previous = is_same_entry(cursor, previous) or self._has_entry(file, previous)
+        if has_previous or any(self._has_entry(other, cursor) for other in originals):
+            marks.note(file.sequence_id, previous)
+
+    def _has_entry(self, file: JournalFile, cursor: str) -> bool:
+        fields = cursor_fields(cursor)
+        with suppress(JournalError, OSError), self._opened(file) as descriptor:  # reading the file reports it
+            entry = self._look_up(descriptor, ";".join(f"{name}={fields[name]}" for name in "bmtx"))
+            return entry is not None and is_same_entry(cursor, entry["__CURSOR"])
+        return False
 
     def _mark_runtime_offsets(self, files: Collection[JournalFile]) -> None:
         """Skipped entries must stay skipped when journald flushes them."""

@@ -280,6 +280,22 @@ def test_a_flush_between_named_files_repeats_and_loses_nothing(journal: Journal,
     assert journal.messages() == ["20c", "30"]
 
 
+@pytest.mark.parametrize("copied_at_poll", [0, 1, 3])
+@pytest.mark.parametrize("unread", [[], ["40"]])
+def test_a_flush_is_recognized_under_any_mount_name(journal: Journal, copied_at_poll: int, unread: list[str]) -> None:
+    journal.settings = {"topic": "t", "journal.files": f"{journal.folder}/*/*.journal"}
+    first = ["10", "20", "30"]
+    journal.say_in_one_boot("volatile/system", *first)
+    lines = journal.messages()
+    journal.say_in_one_boot("volatile/system", *unread)
+    if copied_at_poll:
+        journal.say_in_one_boot("disk/system", *first[:copied_at_poll])
+        lines += journal.messages()
+    journal.say_in_one_boot("disk/system", *first[copied_at_poll:], *unread, "50")
+    shutil.rmtree(journal.folder / "volatile")
+    assert lines + journal.messages() == [*first, *unread, "50"]
+
+
 def test_a_flush_does_not_repeat_what_precedes_a_stored_cursor(journal: Journal) -> None:
     journal.settings = {"topic": "t", "journal.files": f"{journal.folder}/*/*.journal"}
     journal.say_in_one_boot("run/system", "10", "20")
