@@ -6,7 +6,7 @@ import random
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from moldau.core.base.errors import CorruptData
@@ -14,6 +14,7 @@ from moldau.core.coordinators import batches
 from moldau.core.coordinators.batches import ControlRecordType
 from moldau.core.coordinators.shard import CoordinatorRecord
 from moldau.core.protocol.batch import ProducerSequence, Record, RecordBatch, build_batch
+from tests.support.scale import examples
 
 OCTETS = st.one_of(st.binary(max_size=5), st.binary(min_size=60, max_size=70), st.just(bytes(20_000)))
 RECORDS = st.lists(st.tuples(OCTETS, st.one_of(st.none(), OCTETS)), min_size=1, max_size=80)
@@ -61,6 +62,7 @@ def test_a_control_batch_tells_commit_from_abort(key: bytes, end: ControlRecordT
     assert batches.transaction_end(batches.read(data)) is end
 
 
+@settings(max_examples=examples(100))
 @given(st.integers(0, 200), st.integers(0, 255))
 def test_broken_bytes_raise_or_read_but_never_more(at: int, byte: int) -> None:
     data = bytearray(batches.build([CoordinatorRecord(b"key", b"value" * 20), CoordinatorRecord(b"k", None)], 1))

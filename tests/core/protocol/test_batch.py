@@ -196,7 +196,7 @@ def test_a_compressed_batch_is_unpacked_within_a_bound() -> None:
         list(batch.records(max_bytes=50_000))
 
 
-@settings(max_examples=examples(40), deadline=None)
+@settings(max_examples=examples(150), deadline=None)
 @given(seed=st.integers(0, 1 << 32), noise=st.binary(max_size=100))
 def test_mutated_batches_and_noise_read_or_are_corrupt(seed: int, noise: bytes) -> None:
     random = Random(seed)

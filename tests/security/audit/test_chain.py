@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import json
 
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from moldau.security.audit.chain import GENESIS_HASH, chain_event, read
+from tests.support.scale import examples
 
 EVENT = b'{"id":"1","data":{"name":"a\\",\\"chain\\":\\"x"}}'
 
@@ -23,6 +24,7 @@ def test_a_line_is_json_and_is_read_as_it_was_sealed() -> None:
     assert not link.holds(chain)
 
 
+@settings(max_examples=examples(100))
 @given(st.data())
 def test_any_changed_byte_breaks_the_chain(data: st.DataObject) -> None:
     line, _ = chain_event(EVENT, 7, GENESIS_HASH)

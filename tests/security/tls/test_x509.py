@@ -9,10 +9,11 @@ from cryptography import x509 as oracle
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from moldau.security.tls import x509
+from tests.support.scale import examples
 
 KEY = ec.generate_private_key(ec.SECP256R1())
 ENDS = datetime(2049, 12, 31, 23, 59, 59, tzinfo=UTC)
@@ -52,6 +53,7 @@ def test_the_subject_name_is_read_from_a_certificate(
 WHOLE = certificate(oracle.Name([oracle.NameAttribute(NameOID.COMMON_NAME, "x")]))
 
 
+@settings(max_examples=examples(100))
 @given(st.binary(max_size=60), st.integers(0, 400))
 def test_damaged_input_raises_nothing_but_value_error(noise: bytes, at: int) -> None:
     whole = WHOLE

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.log.cleaner.record_scan import scan_records, timestamp_delta
 from moldau.core.protocol.batch import HEADER_SIZE, Record, build_batch
+from tests.support.scale import examples
 
 OCTETS = st.one_of(st.none(), st.binary(max_size=5), st.sampled_from([b"x" * 63, b"y" * 64, b"z" * 9000]))
 RECORDS = st.lists(
@@ -58,6 +59,7 @@ def test_empty_data_has_no_records() -> None:
     assert list(scan_records(b"", 0)) == []
 
 
+@settings(max_examples=examples(100))
 @given(RECORDS, st.data())
 def test_damaged_records_raise_only_corrupt_data(
     rows: list[tuple[int, int, bytes | None, bytes | None, list[tuple[str, bytes | None]]]], data: st.DataObject

@@ -6,7 +6,7 @@ from random import Random
 from unittest.mock import patch
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from moldau.client.events.event_batches import encode_append
@@ -24,6 +24,7 @@ from moldau.core.log.conditional_append.claims import (
 )
 from moldau.core.protocol.batch import Headers, Record, build_batch
 from tests.support.log.versioned_batches import versioned_batch
+from tests.support.scale import examples
 
 
 @pytest.mark.parametrize("codec", ["none", "zstd"])
@@ -58,6 +59,7 @@ def test_wrong_records_are_named(key: bytes | None, headers: Headers, problem: s
     assert (outcome.message, outcome.records) == (problem, ((1, problem),))
 
 
+@settings(max_examples=examples(100))
 @given(st.binary(max_size=80), st.integers(0, 200), st.integers(0, 1 << 31))
 def test_damaged_content_is_rejected_or_gives_the_declared_count(noise: bytes, position: int, count: int) -> None:
     data = versioned_batch([("key", 1), ("key", 2)], "id-1")[61:]

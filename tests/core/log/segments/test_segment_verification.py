@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from moldau.core.base.errors import CorruptData
@@ -13,6 +13,7 @@ from moldau.core.log.segments.log_segment import FileSlice
 from moldau.core.log.segments.segment_verification import RANGES_MAX, SegmentVerification, VerifiedRange
 from tests.support.log.log_batches import TIMESTAMP, make_batch
 from tests.support.log.log_rig import LogRig, append
+from tests.support.scale import examples
 
 SMALL = LogConfig(segment_bytes=2000, index_interval_bytes=500)
 BATCH = len(make_batch([b"x" * 100] * 2))
@@ -105,6 +106,7 @@ def test_a_batch_with_a_raised_offset_is_not_served_after_the_damage_was_found()
             served(log, 0)
 
 
+@settings(max_examples=examples(100))
 @given(position=st.integers(0, 20 * BATCH), bit=st.integers(0, 7), start=st.integers(0, 39), size=st.integers(1, 3000))
 def test_whatever_bit_is_flipped_no_wrong_record_is_served(position: int, bit: int, start: int, size: int) -> None:
     rig = reopened()

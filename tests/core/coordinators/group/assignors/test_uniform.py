@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from moldau.core.coordinators.group.assignors import AssignorMember, Partitions
 from moldau.core.coordinators.group.assignors.uniform import UniformAssignor
+from tests.support.scale import examples
 
 TOPICS = [bytes([number]) * 16 for number in range(1, 6)]
 ids = st.text("abcdef", min_size=1, max_size=3)
@@ -51,6 +52,7 @@ def check(subscribers: dict[str, AssignorMember], topics: dict[bytes, int], assi
             assert size[name] - smallest <= 1
 
 
+@settings(max_examples=examples(100))
 @given(mixed, mixed, counts, counts)
 def test_assignments_are_complete_balanced_and_stable_after_any_change(
     before: dict[str, frozenset[bytes]],
@@ -68,6 +70,7 @@ def test_assignments_are_complete_balanced_and_stable_after_any_change(
     assert assign(joined(after, second), later) == second, "a second look moves something"
 
 
+@settings(max_examples=examples(150))
 @given(alike, alike, counts)
 def test_equal_subscriptions_move_as_few_partitions_as_possible(
     before: dict[str, frozenset[bytes]], after: dict[str, frozenset[bytes]], topics: dict[bytes, int]
