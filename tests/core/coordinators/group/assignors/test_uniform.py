@@ -70,6 +70,13 @@ def test_assignments_are_complete_balanced_and_stable_after_any_change(
     assert assign(joined(after, second), later) == second, "a second look moves something"
 
 
+def test_a_chain_of_overlapping_subscriptions_is_balanced_over_several_rounds() -> None:
+    topics = dict.fromkeys(TOPICS, 12)
+    chain = {f"member-{at}": frozenset(TOPICS[at : at + 2]) for at in range(len(TOPICS))}
+    subscribers = joined(chain, {"member-0": dict.fromkeys(TOPICS[:2], frozenset(range(12)))})
+    check(subscribers, topics, assign(subscribers, topics))
+
+
 @settings(max_examples=examples(150))
 @given(alike, alike, counts)
 def test_equal_subscriptions_move_as_few_partitions_as_possible(
