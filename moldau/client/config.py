@@ -41,6 +41,10 @@ _QUIET = {"log_level": "0"}
 # has none, may never return. So the brokers are kept, and tried each second, as Java's client does.
 _TRANSACTIONAL = {"metadata.recovery.strategy": "none", "reconnect.backoff.max.ms": 1000}
 
+# Forgetting the brokers also drops a pending metadata request. A consumer that needs the response to join its group
+# then waits silently for the next periodic refresh, by default for five minutes.
+_CONSUMER = {"topic.metadata.refresh.interval.ms": 10_000}
+
 # Java's name -> librdkafka's, where the value is the same.
 _RENAMED = {
     "request.timeout.ms": "socket.timeout.ms",
@@ -230,7 +234,7 @@ class Connection:
 
         self.check()
         self._ask_for_brokers()
-        return Consumer(self._settings(extra))
+        return Consumer({**_CONSUMER, **self._settings(extra)})
 
     def _settings(self, extra: Mapping[str, Any]) -> dict[str, Any]:
         """Adds a callback for a given or file-based access token: librdkafka accepts one in no other way."""
