@@ -163,14 +163,14 @@ def test_a_start_that_fails_gives_everything_back(tmp_path: Path, threads: OwnTh
         new_topic(wire)
 
 
-def test_a_directory_that_cannot_be(tmp_path: Path) -> None:
+def test_a_log_directory_that_is_a_file_stops_the_start(tmp_path: Path) -> None:
     path = tmp_path / "file"
     path.write_text("not a directory")
     with pytest.raises(StorageError, match=str(path)):
         InProcessBroker(path).start()
 
 
-def test_settings_that_cannot_be(tmp_path: Path) -> None:
+def test_invalid_settings_stop_the_start_before_anything_is_written(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"num\.partitions"):
         InProcessBroker(tmp_path, {"num.partitions": "none"}).start()
     with pytest.raises(ConfigError, match=r"no\.such\.key"):
@@ -178,7 +178,7 @@ def test_settings_that_cannot_be(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_metadata_that_cannot_be_written(tmp_path: Path, files: HeldFiles) -> None:
+def test_unwritable_metadata_stops_the_start(tmp_path: Path, files: HeldFiles) -> None:
     with InProcessBroker(tmp_path):
         pass
     files.break_syncs(OSError(5, "EIO"))
@@ -236,7 +236,7 @@ def test_the_loop_syncs_for_a_lone_producer_of_a_lone_node(tmp_path: Path, monke
         wait_until("the thread syncs again", lambda: not synced_by_loop())
 
 
-def test_housekeeping_is_done_now_and_then(tmp_path: Path) -> None:
+def test_housekeeping_runs_every_five_seconds(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker:
         calls: list[int] = []
 
@@ -253,7 +253,7 @@ def test_housekeeping_is_done_now_and_then(tmp_path: Path) -> None:
 # -- settings that change
 
 
-def test_dynamic_settings_reach_who_goes_by_them(tmp_path: Path) -> None:
+def test_dynamic_settings_take_effect_without_a_restart(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
 
         def alter(key: str, op: int, value: str | None) -> None:
@@ -274,7 +274,7 @@ def test_dynamic_settings_reach_who_goes_by_them(tmp_path: Path) -> None:
             assert new_topic(another)
 
 
-def test_clients_are_told_where_a_broker_stands(tmp_path: Path) -> None:
+def test_metadata_reports_the_rack_of_a_broker(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path, {"broker.rack": "north"}) as broker, broker.connect() as wire:
         answer = wire.call(MetadataRequest([]), MetadataResponse, 12)
         assert [each.rack for each in answer.brokers] == ["north"]
@@ -331,7 +331,7 @@ def test_a_long_poll_does_not_hold_up_the_stop(tmp_path: Path) -> None:
         assert wire.closed_by_broker()
 
 
-def test_who_does_not_take_its_answers_costs_the_stop_half_its_time(tmp_path: Path) -> None:
+def test_a_client_that_reads_no_responses_does_not_prevent_a_clean_stop(tmp_path: Path) -> None:
     def clean(allowed_ms: int) -> bool:
         directory = tmp_path / str(allowed_ms)
         broker = InProcessBroker(directory, {"moldau.shutdown.timeout.ms": str(allowed_ms)})
@@ -398,7 +398,7 @@ def test_a_pending_answer_can_be_awaited() -> None:
     assert asyncio.run(main()) == [1, 2]
 
 
-def test_who_no_longer_waits_is_not_told() -> None:
+def test_a_result_for_a_cancelled_waiter_is_ignored() -> None:
     """A stop that gave up waiting for the disk must not fail when the disk comes back."""
 
     async def main() -> None:

@@ -53,7 +53,7 @@ def served(wire: Wire) -> bool:
 
 
 @pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
-def test_so_many_connections_in_all(
+def test_connections_beyond_max_connections_are_closed(
     tmp_path: Path, loop: str, open_wires: Callable[..., Wire], caplog: pytest.LogCaptureFixture
 ) -> None:
     with start(tmp_path, loop, max_connections="2") as broker:
@@ -74,14 +74,16 @@ def test_so_many_connections_in_all(
 
 @pytest.mark.skipif(not hasattr(socket, "TCP_CONGESTION"), reason="a choice of Linux and FreeBSD")
 @pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
-def test_what_goes_to_this_machine_is_not_paced(tmp_path: Path, loop: str) -> None:
+def test_a_loopback_listener_uses_congestion_control_without_pacing(tmp_path: Path, loop: str) -> None:
     with start(tmp_path, loop) as broker:
         (listener,) = broker.broker.listeners.clients._servers[0].sockets
         assert listener.getsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, 16).rstrip(b"\0") == b"reno"
 
 
 @pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
-def test_so_many_connections_of_one_address(tmp_path: Path, loop: str, open_wires: Callable[..., Wire]) -> None:
+def test_connections_beyond_the_limit_of_one_address_are_closed(
+    tmp_path: Path, loop: str, open_wires: Callable[..., Wire]
+) -> None:
     with start(tmp_path, loop, max_connections_per_ip="1") as broker:
         assert served(open_wires(broker))
         assert open_wires(broker).closed_by_broker()
@@ -97,7 +99,7 @@ def test_so_many_connections_of_one_address(tmp_path: Path, loop: str, open_wire
 BOTH = {"listener_security_protocol_map": "ONE:PLAINTEXT,TWO:PLAINTEXT"}
 
 
-def test_several_listeners(tmp_path: Path) -> None:
+def test_each_listener_serves_on_its_own_port(tmp_path: Path) -> None:
     with start(tmp_path, "auto", listeners="ONE://127.0.0.1:0,TWO://127.0.0.1:0", **BOTH) as broker:
         ports = [endpoint.port for endpoint in broker.broker.endpoints]
         assert len(set(ports)) == 2
@@ -106,7 +108,7 @@ def test_several_listeners(tmp_path: Path) -> None:
                 assert served(wire)
 
 
-def test_every_address_is_also_that_of_ipv4(tmp_path: Path) -> None:
+def test_the_ipv6_wildcard_also_accepts_ipv4(tmp_path: Path) -> None:
     """As with Apache Kafka, whose sockets serve both."""
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
@@ -114,7 +116,7 @@ def test_every_address_is_also_that_of_ipv4(tmp_path: Path) -> None:
         assert served(wire)
 
 
-def test_a_listener_that_cannot_be(tmp_path: Path) -> None:
+def test_an_unusable_listener_stops_the_start(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         broker = start(tmp_path, "auto", listeners=f"ONE://127.0.0.1:0,TWO://127.0.0.1:{port}", **BOTH)
@@ -210,7 +212,7 @@ def test_the_last_descriptors_are_not_for_connections(monkeypatch: pytest.Monkey
     assert (connections.count, connections.refused) == (reserved + 1, 1)
 
 
-def test_the_overdue_are_ended() -> None:
+def test_a_tick_closes_overdue_connections() -> None:
     fine, late = Member(), Member(why="it was silent")
     connections, _ = connections_of(fine, late)
     connections.tick(10)
@@ -221,7 +223,7 @@ def test_the_overdue_are_ended() -> None:
     assert (fine.calls[1:], late.calls[2:]) == (["asked at 20"], [])
 
 
-def test_many_are_looked_at_in_turns() -> None:
+def test_connections_are_checked_in_slices_across_ticks() -> None:
     members = [Member() for _ in range(CHECKED_PER_TICK_MIN * TICKS_PER_SWEEP * 2)]
     connections, _ = connections_of(*members)
     per_tick = len(members) // TICKS_PER_SWEEP
@@ -235,7 +237,7 @@ def test_many_are_looked_at_in_turns() -> None:
     assert min(len(member.calls) for member in members if member is not gone) == 1
 
 
-def test_those_who_hold_the_most_are_dropped_until_the_budget_is_kept() -> None:
+def test_the_largest_holders_are_dropped_until_the_budget_is_kept() -> None:
     limit = BrokerConfig().send_budget_bytes
     members = [Member(held_bytes=size) for size in (limit // 2, limit, limit // 4, 0)]
     connections, loop = connections_of(*members)
@@ -249,7 +251,7 @@ def test_those_who_hold_the_most_are_dropped_until_the_budget_is_kept() -> None:
     assert len(loop.calls) == 1
 
 
-def test_what_came_to_the_budget_unheard_is_seen_at_the_next_sweep() -> None:
+def test_a_sweep_notices_an_exceeded_budget() -> None:
     member = Member()
     connections, loop = connections_of(member)
     member.held_bytes = connections.send_budget.used = connections.send_budget.limit + 1
@@ -258,7 +260,7 @@ def test_what_came_to_the_budget_unheard_is_seen_at_the_next_sweep() -> None:
     assert member.calls[-1] == "dropped"
 
 
-def test_nobody_is_dropped_for_bytes_that_nobody_holds() -> None:
+def test_no_connection_is_closed_for_bytes_that_none_holds() -> None:
     member = Member()
     connections, loop = connections_of(member)
     connections.send_budget.charge(connections.send_budget.limit + 1)
@@ -266,7 +268,7 @@ def test_nobody_is_dropped_for_bytes_that_nobody_holds() -> None:
     assert member.calls == []
 
 
-def test_quiet_and_end_reach_everyone() -> None:
+def test_quiesce_and_close_reach_every_connection() -> None:
     members = [Member(), Member()]
     connections, _ = connections_of(*members)
     assert not connections.has_unsent_responses
@@ -285,7 +287,7 @@ def test_a_connection_that_arrives_during_the_stop_is_not_admitted() -> None:
     assert not connections.admit(Member())
 
 
-def test_who_comes_too_fast_waits_for_its_turn() -> None:
+def test_connections_above_the_rate_are_delayed() -> None:
     slow, _ = connections_of(connections_per_second=1)
     assert [slow.connection_delay_ms() for _ in range(12)] == [0] * 10 + [1000, 2000]
     connections, _ = connections_of()

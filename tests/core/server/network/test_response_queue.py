@@ -105,7 +105,7 @@ def test_an_answer_that_waits_holds_back_the_others() -> None:
     assert rig.events == ["less"]
 
 
-def test_what_stands_behind_the_next_that_waits_stays() -> None:
+def test_responses_behind_a_pending_one_stay_queued() -> None:
     rig = Rig()
     first = rig.wait()
     rig.answers.send(b"a", 2, PLAIN)
@@ -120,7 +120,7 @@ def test_what_stands_behind_the_next_that_waits_stays() -> None:
     assert rig.sink.sent[1:] == [[b"second", b"b"]]
 
 
-def test_what_comes_in_one_turn_leaves_together() -> None:
+def test_responses_of_one_turn_are_sent_together() -> None:
     rig = Rig()
     first, second, third = rig.wait(), rig.wait(), rig.wait()
     first.complete(b"first")
@@ -133,7 +133,7 @@ def test_what_comes_in_one_turn_leaves_together() -> None:
     assert (rig.budget.used, rig.events, rig.calls) == (0, ["less", "less"], [])
 
 
-def test_what_is_due_can_be_sent_at_once() -> None:
+def test_due_responses_can_be_sent_at_once() -> None:
     rig = Rig()
     first, _second = rig.wait(), rig.wait()
     first.complete(b"first")
@@ -144,7 +144,7 @@ def test_what_is_due_can_be_sent_at_once() -> None:
     assert (len(rig.sink.sent), rig.answers.due) == (1, False)
 
 
-def test_what_is_about_to_leave_goes_with_its_connection() -> None:
+def test_closing_releases_responses_that_were_about_to_be_sent() -> None:
     rig = Rig()
     piece = Piece()
     first, _second = rig.wait(FETCH), rig.wait()
@@ -194,7 +194,7 @@ def test_an_answer_that_cannot_be_encoded_ends_the_connection_and_nothing_behind
     assert (piece.released, rig.budget.used) == (1, 0)
 
 
-def test_a_heavy_one_counts_at_once() -> None:
+def test_a_heavy_pending_response_counts_against_the_budget_at_once() -> None:
     rig = Rig()
     told: list[int] = []
     rig.budget.on_exceeded = lambda: told.append(rig.budget.used)

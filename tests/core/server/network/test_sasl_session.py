@@ -81,7 +81,7 @@ def set_user(broker: InProcessBroker, name: str, mechanism: ScramMechanism, pass
 
 
 @pytest.mark.parametrize("version", [0, 1, 2])
-def test_plain(broker: InProcessBroker, version: int) -> None:
+def test_a_plain_login_lets_requests_through(broker: InProcessBroker, version: int) -> None:
     with broker.connect() as wire:
         assert versions(wire).error_code == 0
         assert handshake(wire).error_code == 0
@@ -91,7 +91,7 @@ def test_plain(broker: InProcessBroker, version: int) -> None:
         assert versions(wire).error_code == 0
 
 
-def test_raw_tokens_after_the_first_handshake_version(broker: InProcessBroker) -> None:
+def test_handshake_version_0_is_followed_by_raw_tokens(broker: InProcessBroker) -> None:
     with broker.connect() as wire:
         assert handshake(wire, version=0).error_code == 0
         wire.send_frame(ALICE)
@@ -104,7 +104,7 @@ def test_raw_tokens_after_the_first_handshake_version(broker: InProcessBroker) -
 
 
 @pytest.mark.parametrize("mechanism", list(ScramMechanism))
-def test_scram(broker: InProcessBroker, mechanism: ScramMechanism) -> None:
+def test_a_scram_login_needs_the_right_user_and_password(broker: InProcessBroker, mechanism: ScramMechanism) -> None:
     set_user(broker, "carol", mechanism, "pencil")
     with broker.connect() as wire:
         assert bytes(by_scram(wire, "carol", "pencil", mechanism).auth_bytes).startswith(b"v=")
@@ -117,7 +117,7 @@ def test_scram(broker: InProcessBroker, mechanism: ScramMechanism) -> None:
 
 
 @pytest.mark.parametrize("prelude", ["nothing", "versions", "handshake", "expired", "expired, then handshake"])
-def test_nothing_is_served_while_it_is_not_known_who_asks(broker: InProcessBroker, prelude: str) -> None:
+def test_any_other_api_before_the_login_closes_the_connection(broker: InProcessBroker, prelude: str) -> None:
     """Every API there is: but for SASL, and ApiVersions once, it ends the connection."""
     for key, api in APIS.items():
         if key in (17, 36) or (key == 18 and prelude == "nothing"):
@@ -155,7 +155,7 @@ def test_the_log_says_that_a_login_is_missing(broker: InProcessBroker, caplog: p
         assert words in caplog.text
 
 
-def test_what_comes_behind_a_failure_is_not_looked_at(broker: InProcessBroker) -> None:
+def test_requests_after_a_failed_login_are_not_handled(broker: InProcessBroker) -> None:
     with broker.connect() as wire:
         handshake(wire)
         failed = wire.send(SaslAuthenticateRequest(WRONG), 2)
@@ -175,7 +175,7 @@ def test_the_list_of_mechanisms_comes_with_a_refusal_too(broker: InProcessBroker
         assert wire.closed_by_broker()
 
 
-def test_api_versions_that_is_not_served_does_not_count(broker: InProcessBroker) -> None:
+def test_an_unsupported_api_versions_request_can_be_retried(broker: InProcessBroker) -> None:
     with broker.connect() as wire:
         wire.send_frame(struct.pack(">hhihb", 18, 99, 1, -1, 0))
         assert struct.unpack_from(">ih", wire.receive_frame()) == (1, ErrorCode.UNSUPPORTED_VERSION)
@@ -184,7 +184,7 @@ def test_api_versions_that_is_not_served_does_not_count(broker: InProcessBroker)
         assert wire.closed_by_broker()
 
 
-def test_too_much_before_it_is_known_who_asks(broker: InProcessBroker) -> None:
+def test_a_large_frame_before_the_login_closes_the_connection(broker: InProcessBroker) -> None:
     with broker.connect() as wire:
         with suppress(Closed):  # the broker need not take it all
             wire.send_bytes(struct.pack(">i", 50 << 20) + bytes(1 << 20))
@@ -270,7 +270,7 @@ def test_a_fetch_that_waits_leaves_time_to_renew_the_session(broker: InProcessBr
         assert served(wire)
 
 
-def test_who_does_not_log_in_has_to_go(tmp_path: Path) -> None:
+def test_a_connection_that_does_not_log_in_is_closed(tmp_path: Path) -> None:
     clock = ManualClock()
     with (
         InProcessBroker(tmp_path, SETTINGS, clock=clock) as broker,
@@ -297,14 +297,14 @@ def test_another_user_cannot_take_a_session_over(broker: InProcessBroker) -> Non
         assert wire.closed_by_broker()
 
 
-def test_a_listener_that_asks_nobody(tmp_path: Path) -> None:
+def test_sasl_requests_on_a_plaintext_listener_are_illegal_but_not_fatal(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         assert handshake(wire).error_code == ErrorCode.ILLEGAL_SASL_STATE
         assert token(wire, ALICE).error_code == ErrorCode.ILLEGAL_SASL_STATE
         assert served(wire)
 
 
-def test_the_authorizer_knows_who_asks(tmp_path: Path) -> None:
+def test_the_authorizer_gets_the_logged_in_user(tmp_path: Path) -> None:
     asked = {
         "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         "super.users": "User:alice",

@@ -40,7 +40,7 @@ SMALL = struct.pack(">hhih", 18, 0, 0, -1)  # ApiVersions v0, correlation id 0
         bytes.fromhex("16030100c8010000c40303"),  # TLS
     ],
 )
-def test_what_is_no_frame_closes(server: SessionServer, start: bytes) -> None:
+def test_an_invalid_frame_size_closes_the_connection(server: SessionServer, start: bytes) -> None:
     wire = server.connect()
     wire.send_bytes(start)
     assert wire.closed_by_broker()
@@ -65,7 +65,7 @@ def test_what_is_no_frame_closes(server: SessionServer, start: bytes) -> None:
     ],
     ids=lambda content: content.hex(),
 )
-def test_what_cannot_be_read_or_is_not_served_closes(server: SessionServer, frame_content: bytes) -> None:
+def test_a_malformed_or_unsupported_request_closes_the_connection(server: SessionServer, frame_content: bytes) -> None:
     wire, other = server.connect(), server.connect()
     # Behind a good request: its answer still comes.
     wire.send_bytes(struct.pack(">i", len(SMALL)) + SMALL + struct.pack(">i", len(frame_content)) + frame_content)
@@ -90,14 +90,14 @@ def test_bytes_behind_a_request_are_ignored(server: SessionServer) -> None:
     assert answers(wire, 1) == [7]
 
 
-def test_a_client_id_that_is_no_text(server: SessionServer) -> None:
+def test_a_client_id_that_is_not_utf8_is_replaced(server: SessionServer) -> None:
     wire = server.connect()
     wire.send_frame(struct.pack(">hhih", 18, 0, 7, 2) + b"\xff\xfe")
     assert answers(wire, 1) == [7]
     assert server.session_of(wire)._ctx.client_id == "\ufffd\ufffd"
 
 
-def test_a_request_that_comes_byte_by_byte(server: SessionServer) -> None:
+def test_a_request_sent_byte_by_byte_is_answered(server: SessionServer) -> None:
     wire = server.connect()
     content = frame(MetadataRequest([]), 1, 7)
     for byte in struct.pack(">i", len(content)) + content:
@@ -107,7 +107,7 @@ def test_a_request_that_comes_byte_by_byte(server: SessionServer) -> None:
 
 
 @pytest.mark.parametrize("size", [SHARED_BYTES - 200, SHARED_BYTES, SHARED_BYTES + 1, 1 << 20, 5 << 20])
-def test_requests_of_any_size_and_what_follows_them_at_once(server: SessionServer, size: int) -> None:
+def test_a_request_of_any_size_and_the_one_after_it_are_answered(server: SessionServer, size: int) -> None:
     wire = server.connect()
     topic = new_topic(wire, max_message_bytes=str(16 << 20))
     batch = make_batch([b"x" * size])
@@ -130,7 +130,7 @@ def test_many_requests_at_once_are_answered_in_order(server: SessionServer, monk
     assert answers(wire, 500) == list(range(1, 501))
 
 
-def test_others_have_their_turn_while_many_requests_of_one_wait(
+def test_one_connection_handles_a_bounded_number_of_requests_per_turn(
     server: SessionServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, "TURN_MAX", 2)
@@ -213,7 +213,7 @@ def held(server: SessionServer) -> Iterator[SessionServer]:
     server.files.release()
 
 
-def test_what_was_asked_before_is_answered_before_the_connection_closes(held: SessionServer) -> None:
+def test_earlier_requests_are_answered_before_the_connection_closes(held: SessionServer) -> None:
     wire = held.connect()
     topic = new_topic(wire)
     held.files.hold()
@@ -232,7 +232,7 @@ def test_what_was_asked_before_is_answered_before_the_connection_closes(held: Se
         assert fetch_one(after, topic).high_watermark == 1
 
 
-def test_acks_0_that_fails_behind_one_that_waits(held: SessionServer) -> None:
+def test_a_failed_acks_0_closes_the_connection_after_earlier_responses(held: SessionServer) -> None:
     wire = held.connect()
     topic = new_topic(wire)
     held.files.hold()
@@ -245,7 +245,7 @@ def test_acks_0_that_fails_behind_one_that_waits(held: SessionServer) -> None:
     assert wire.closed_by_broker()
 
 
-def test_a_connection_that_only_waits_for_its_end_does_not_wait_for_ever(server: SessionServer) -> None:
+def test_a_closing_connection_times_out_despite_a_waiting_fetch(server: SessionServer) -> None:
     wire, other = server.connect(), server.connect()
     topic = new_topic(other)
     wire.send(fetch_request(topic, max_wait_ms=1 << 30), 12)
@@ -297,7 +297,7 @@ def failing(error: Exception) -> Callable[..., Any]:
     return call
 
 
-def test_an_error_with_a_code_is_answered_where_there_is_a_place(server: SessionServer, broken: Any) -> None:
+def test_a_handler_error_is_sent_if_the_response_has_a_field_for_it(server: SessionServer, broken: Any) -> None:
     wire = server.connect()
     broken(18, 3, "handle", failing(KafkaError(ErrorCode.NOT_CONTROLLER, "elsewhere")))
     answer = wire.call(ApiVersionsRequest("test", "1"), ApiVersionsResponse, 3)

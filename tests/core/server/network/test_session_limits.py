@@ -40,7 +40,7 @@ def ask_without_reading(server: SessionServer, wire: Wire, wide: Topic) -> int:
     raise AssertionError("it never paused")
 
 
-def test_who_takes_no_answers_is_asked_for_no_requests(server: SessionServer) -> None:
+def test_a_client_that_reads_no_responses_is_paused(server: SessionServer) -> None:
     wire, other = server.connect(), server.connect()
     count = ask_without_reading(server, wire, new_topic(other, 2000))
     session = server.session_of(wire)
@@ -52,7 +52,7 @@ def test_who_takes_no_answers_is_asked_for_no_requests(server: SessionServer) ->
     server.until(lambda: not session._paused)
 
 
-def test_who_is_gone_with_answers_untaken(server: SessionServer) -> None:
+def test_a_client_that_resets_with_unread_responses_is_removed(server: SessionServer) -> None:
     wire, other = server.connect(), server.connect()
     ask_without_reading(server, wire, new_topic(other, 2000))
     wire.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
@@ -77,7 +77,7 @@ def test_a_slice_of_a_file_is_let_go_with_the_connection(server: SessionServer) 
     server.until(lambda: file.references == 1)
 
 
-def test_too_many_untaken_bytes_end_the_one_that_holds_the_most(tight: SessionServer) -> None:
+def test_an_exceeded_send_budget_closes_the_largest_holder(tight: SessionServer) -> None:
     small, large = tight.connect(), tight.connect()
     wide = new_topic(small, 1000)
     one = tight.session_of(small)
@@ -120,7 +120,7 @@ def has_read(session: ClientSession, size: int) -> bool:
     return session._unhandled.partial is not None and session._unhandled.partial.filled == size
 
 
-def test_who_waits_for_room_is_not_stalled_and_leaves_the_line_with_the_connection(tight: SessionServer) -> None:
+def test_a_connection_that_waits_for_memory_is_not_treated_as_stalled(tight: SessionServer) -> None:
     wires = [tight.connect() for _ in range(4)]
     content = struct.pack(">i", 700_000) + bytes(600_000)
     sent: list[tuple[ClientSession, int]] = []
@@ -177,7 +177,7 @@ def test_a_silent_connection_stays_where_the_operator_wants_it_so(tmp_path: Path
         wire.call(ApiVersionsRequest("test", "1"), ApiVersionsResponse, 3)
 
 
-def test_taking_answers_is_no_silence(server: SessionServer) -> None:
+def test_reading_responses_counts_as_activity(server: SessionServer) -> None:
     wire, other = server.connect(), server.connect()
     ask_without_reading(server, wire, new_topic(other, 2000))
     session = server.session_of(wire)
@@ -194,7 +194,9 @@ def test_taking_answers_is_no_silence(server: SessionServer) -> None:
     assert session.last_active_ms > start
 
 
-def test_who_holds_the_loop_waits_as_long(server: SessionServer, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_heavy_request_mutes_its_connection_for_as_long_as_it_took(
+    server: SessionServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A request with many thousand names takes a while; others are served before the next one like it."""
     monkeypatch.setattr("moldau.core.server.network.session.HEAVY_MS", 1)
     waits: list[int] = []
@@ -215,7 +217,7 @@ def test_who_holds_the_loop_waits_as_long(server: SessionServer, monkeypatch: py
     wire.call(ApiVersionsRequest("test", "1"), ApiVersionsResponse, 3)
 
 
-def test_a_request_names_only_so_many(server: SessionServer) -> None:
+def test_a_request_with_too_many_items_closes_the_connection(server: SessionServer) -> None:
     wire = server.connect()
     wire.send(MetadataRequest([MetadataRequestTopic(name="t")] * (MAX_ITEMS + 1)), 12)
     with pytest.raises(Closed):
@@ -232,7 +234,7 @@ def narrow(tmp_path: Path) -> Iterator[SessionServer]:
     yield from server_on(tmp_path, "auto", **bounds)
 
 
-def test_who_writes_faster_than_the_disk_waits_and_is_not_refused(narrow: SessionServer) -> None:
+def test_a_producer_faster_than_the_disk_is_slowed_and_not_rejected(narrow: SessionServer) -> None:
     """A refused batch would come again behind those that were sent since."""
     wire, other = narrow.connect(), narrow.connect()
     topic = new_topic(other)

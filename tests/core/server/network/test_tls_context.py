@@ -28,7 +28,7 @@ def locked(password: bytes) -> bytes:
     return key.private_bytes(*form, serialization.BestAvailableEncryption(password)) + BROKER.certificate
 
 
-def test_versions_and_renegotiation() -> None:
+def test_tls_versions_follow_the_settings_and_renegotiation_is_off() -> None:
     context = make_context(SETTINGS, OWN, b"")
     assert (context.minimum_version, context.maximum_version) == (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3)
     assert context.options & ssl.OP_NO_RENEGOTIATION
@@ -36,7 +36,7 @@ def test_versions_and_renegotiation() -> None:
     assert only.minimum_version is ssl.TLSVersion.TLSv1_3
 
 
-def test_who_must_show_a_certificate() -> None:
+def test_required_client_auth_needs_a_usable_truststore() -> None:
     asked = replace(SETTINGS, client_auth="required")
     assert make_context(asked, OWN, authority(OURS).certificate).verify_mode is ssl.CERT_REQUIRED
     with pytest.raises(ConfigError, match=r"ssl\.truststore\.location is not set"):
@@ -45,7 +45,7 @@ def test_who_must_show_a_certificate() -> None:
         make_context(asked, OWN, b"no certificate")
 
 
-def test_a_locked_key() -> None:
+def test_an_encrypted_key_needs_its_password() -> None:
     assert make_context(replace(SETTINGS, key_password="word"), locked(b"word"), b"")
     for wrong in ("", "other"):
         with pytest.raises(ConfigError, match=r"ssl\.key\.password does not open it"):
@@ -87,12 +87,12 @@ def test_trusted_certificates_with_comments_in_any_language() -> None:
         (issued("other", "x").key + BROKER.certificate, "key values mismatch"),
     ],
 )
-def test_what_proves_nothing(own: bytes, why: str) -> None:
+def test_a_missing_or_mismatched_key_is_rejected(own: bytes, why: str) -> None:
     with pytest.raises(ConfigError, match=f"the key and certificate cannot be used: {why}"):
         make_context(SETTINGS, own, b"")
 
 
-def test_a_path_or_the_text_itself(tmp_path: Path) -> None:
+def test_a_key_is_read_from_a_path_or_from_the_text_itself(tmp_path: Path) -> None:
     path = tmp_path / "k.pem"
     path.write_bytes(OWN)
     assert read(str(path)) == read(OWN.decode()) == OWN
@@ -101,17 +101,17 @@ def test_a_path_or_the_text_itself(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", [OWN, locked(b"word")])
-def test_a_text_on_one_line(text: bytes) -> None:
+def test_pem_text_on_one_line_is_accepted(text: bytes) -> None:
     """As variables of a container hold it, and lines of a properties file that go on behind a backslash."""
     own = read(text.decode().replace("\n", " "))
     assert make_context(replace(SETTINGS, key_password="word"), own, b"")
 
 
-def test_nothing_is_read_from_nowhere() -> None:
+def test_an_empty_location_reads_as_no_bytes() -> None:
     assert read("") == b""
 
 
-def test_cipher_suites_by_their_iana_names() -> None:
+def test_iana_cipher_names_map_to_openssl_names() -> None:
     """Every pair that OpenSSL itself names both ways, but for those that no broker would offer."""
     offered = "ALL:!aNULL:!aDSS:!ARIA:!CAMELLIA:!AESCCM8"
     command = ["openssl", "ciphers", "-stdname", offered]
@@ -122,7 +122,7 @@ def test_cipher_suites_by_their_iana_names() -> None:
     assert [openssl_name(name) for name, _ in common] == [name for _, name in common]
 
 
-def test_only_the_suites_that_are_named() -> None:
+def test_only_the_named_cipher_suites_are_offered() -> None:
     name = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"
     older = make_context(replace(SETTINGS, cipher_suites=(name,)), OWN, b"")
     assert older.maximum_version is ssl.TLSVersion.TLSv1_2
@@ -136,7 +136,7 @@ def test_only_the_suites_that_are_named() -> None:
         make_context(replace(SETTINGS, cipher_suites=(name,), versions=("TLSv1.3",)), OWN, b"")
 
 
-def test_connections_to_other_nodes_trust_who_is_named() -> None:
+def test_the_client_context_follows_the_trust_and_hostname_settings() -> None:
     context = make_client_context(replace(SETTINGS, own="", trusted=OWN.decode(), checks_names=False))
     assert not context.check_hostname
     assert context.verify_mode is ssl.CERT_REQUIRED

@@ -76,7 +76,7 @@ def principals(broker: InProcessBroker) -> set[str]:
     return broker.on_loop(lambda: {session._ctx.principal for session in sessions})  # type: ignore[attr-defined]
 
 
-def test_a_certificate_says_who_comes(site: Site, broker: InProcessBroker) -> None:
+def test_a_client_certificate_sets_the_principal(site: Site, broker: InProcessBroker) -> None:
     with over_tls(broker, site.client("team-a")) as named, over_tls(broker) as nameless:
         assert served(named)
         assert served(nameless)
@@ -84,7 +84,9 @@ def test_a_certificate_says_who_comes(site: Site, broker: InProcessBroker) -> No
 
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
-def test_who_resumes_a_session_is_who_began_it(site: Site, broker: InProcessBroker, version: ssl.TLSVersion) -> None:
+def test_a_resumed_tls_session_keeps_its_principal(
+    site: Site, broker: InProcessBroker, version: ssl.TLSVersion
+) -> None:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.load_verify_locations(site.ca)
@@ -113,7 +115,7 @@ def test_a_name_that_no_rule_fits_is_not_let_in(site: Site, broker: InProcessBro
         served(wire)
 
 
-def test_handshakes_that_nobody_ends_stop_nobody(site: Site, tmp_path: Path) -> None:
+def test_stalled_handshakes_do_not_block_other_clients(site: Site, tmp_path: Path) -> None:
     clock = ManualClock()
     with InProcessBroker(tmp_path, site.settings(**{"moldau.tls.handshakes.max": "5"}), clock=clock) as broker:
         handshakes = broker.broker.listeners.tls.handshakes
@@ -150,7 +152,7 @@ def test_handshakes_that_come_at_once_make_room_one_by_one() -> None:
     assert (len(handshakes), handshakes.failed) == (3, 7)
 
 
-def test_the_audit_log_tells_who_was_refused_and_not_who_only_knocked(site: Site, tmp_path: Path) -> None:
+def test_the_audit_log_has_failed_handshakes_but_not_empty_connections(site: Site, tmp_path: Path) -> None:
     audit = tmp_path / "audit"
     settings = site.settings(**{"ssl.client.auth": "required", "moldau.audit.dir": str(audit)})
     with InProcessBroker(tmp_path / "data", settings) as broker:
