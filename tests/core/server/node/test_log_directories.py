@@ -140,7 +140,7 @@ def test_a_directory_that_fails_takes_only_its_own_offline(tmp_path: Path, caplo
         assert [part.leader_id for part in described(wire, topic)] == [1] * 6
 
 
-def test_a_sync_that_fails_in_one_directory(tmp_path: Path) -> None:
+def test_a_failed_sync_takes_only_its_directory_offline(tmp_path: Path) -> None:
     files = BrokenFiles()
     with run(tmp_path, files=files) as broker, broker.connect() as wire:
         topic = new_topic(wire, 6)
@@ -160,7 +160,7 @@ def test_a_sync_that_fails_in_one_directory(tmp_path: Path) -> None:
             assert made.base_offset >= (1 if index in lost else 2)  # the one that failed may still be there
 
 
-def test_a_directory_that_is_lost_at_the_start(tmp_path: Path) -> None:
+def test_a_directory_that_is_lost_at_the_start_affects_only_its_partitions(tmp_path: Path) -> None:
     files = BrokenFiles()
     with run(tmp_path) as broker, broker.connect() as wire:
         topic = new_topic(wire, 6)
@@ -181,7 +181,7 @@ def test_a_directory_that_is_lost_at_the_start(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("at", ["a start", "work"])
-def test_what_was_in_a_lost_directory_begins_anew_by_order(
+def test_partitions_of_a_lost_directory_can_be_restarted_empty_by_an_operator(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, at: str
 ) -> None:
     with run(tmp_path) as broker, broker.connect() as wire:
@@ -231,14 +231,14 @@ def test_a_topic_is_deleted_although_part_of_it_is_offline(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("which", [0, 1])
-def test_the_broker_stops_without_the_metadata_or_without_any(tmp_path: Path, which: int) -> None:
+def test_the_broker_fails_when_the_metadata_directory_or_all_directories_fail(tmp_path: Path, which: int) -> None:
     with run(tmp_path, "ab") as broker:
         for directory in broker.broker.directories.all[1 - which :] if which else broker.broker.directories.all[:1]:
             broker.on_loop(lambda directory=directory: directory.fail("a test"))  # type: ignore[misc]
         assert broker.broker.failed.is_set()
 
 
-def test_the_metadata_in_a_directory_of_its_own(tmp_path: Path) -> None:
+def test_metadata_can_have_its_own_directory(tmp_path: Path) -> None:
     own = {"metadata.log.dir": str(tmp_path / "m")}
     with run(tmp_path, "ab", **own) as broker, broker.connect() as wire:
         topic = new_topic(wire, 2)
@@ -254,7 +254,7 @@ def test_the_metadata_in_a_directory_of_its_own(tmp_path: Path) -> None:
         assert [produce(wire, Place(topic, index), BATCH).base_offset for index in range(2)] == [1, 1]
 
 
-def test_starts_that_cannot_be(tmp_path: Path) -> None:
+def test_repeated_or_broken_directories_and_duplicate_partitions_stop_the_start(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="twice"):
         run(tmp_path, "aa").start()
     files = BrokenFiles()
@@ -273,7 +273,7 @@ def test_starts_that_cannot_be(tmp_path: Path) -> None:
         run(tmp_path, "ab").start()
 
 
-def test_where_the_directories_are(tmp_path: Path) -> None:
+def test_the_metadata_directory_defaults_to_the_first_log_directory(tmp_path: Path) -> None:
     def paths(**more: Any) -> tuple[list[str], str]:
         return log_dir_paths(parse_node_config({**settings(tmp_path, "ab"), **more}).broker)
 

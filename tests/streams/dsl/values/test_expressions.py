@@ -19,6 +19,6 @@ def test_the_fields_of_an_expression_are_collected() -> None:
     assert list(fields_of(as_expr("a"))) == ["a"]
 
 
-def test_and_or_not_are_no_operators_of_python() -> None:
+def test_and_or_and_not_on_an_expression_raise() -> None:
     with pytest.raises(TypeError, match="write & for and"):
         bool((col("a") > 1) and (col("b") > 1))
