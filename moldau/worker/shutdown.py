@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import signal
 import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from types import FrameType
 
 
@@ -30,8 +30,7 @@ class ShutdownFlag:
         return self._requested.wait(seconds)
 
 
-@contextmanager
-def shutdown_on_signals(stopping: ShutdownFlag) -> Iterator[None]:
+def shutdown_on_signals(stopping: ShutdownFlag) -> AbstractContextManager[None]:
     """Within this block, SIGTERM and SIGINT request shutdown. Main thread only."""
 
     def ask(number: int, _frame: FrameType | None) -> None:
@@ -39,9 +38,15 @@ def shutdown_on_signals(stopping: ShutdownFlag) -> Iterator[None]:
             raise KeyboardInterrupt
         stopping.request()
 
-    before = {number: signal.signal(number, ask) for number in (signal.SIGINT, signal.SIGTERM)}
+    return signal_handler(ask, (signal.SIGINT, signal.SIGTERM))
+
+
+@contextmanager
+def signal_handler(handler: Callable[[int, FrameType | None], object], numbers: Iterable[int]) -> Iterator[None]:
+    """Within this block, `handler` handles these signals. Main thread only."""
+    before = {number: signal.signal(number, handler) for number in numbers}
     try:
         yield
     finally:
-        for number, handler in before.items():
-            signal.signal(number, handler)
+        for number, previous in before.items():
+            signal.signal(number, previous)

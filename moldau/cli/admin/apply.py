@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import Any, NamedTuple, TypeVar
+from collections.abc import Mapping
+from typing import Any, NamedTuple
 
 import click
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import client_overrides, connection_options_without_x
+from moldau.cli.common.options import client_overrides, connection_options_without_x, option_group
 from moldau.cli.common.output import confirm, message
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.tenants import visible_tenants
@@ -26,7 +26,6 @@ from moldau.client.declarative.items import (
     TENANT_KINDS,
     TOPIC,
     USER,
-    DeclaredState,
     ItemKey,
     ItemValue,
     TenantState,
@@ -35,8 +34,6 @@ from moldau.client.declarative.ledger import Ledger
 from moldau.client.declarative.loader import read
 from moldau.client.declarative.planner import ApplyPlan, PlannedChange, plan
 from moldau.client.declarative.tenant_owners import TenantOwners
-
-C = TypeVar("C", bound=Callable[..., Any])
 
 SECTIONS = {
     "tenants": TENANT_KINDS,
@@ -48,48 +45,42 @@ SECTIONS = {
 }
 
 
-def connect_option(command: C) -> C:
-    return click.option("--connect", metavar="URL", help="The REST API of the Connect worker.")(command)
+connect_option = click.option("--connect", metavar="URL", help="The REST API of the Connect worker.")
 
 
-def files_options(command: C) -> C:
-    """The options of both `apply` and `diff`."""
-    for decorate in (
-        client_overrides,
-        connect_option,
-        click.option("--new-passwords", is_flag=True, help="Also set the passwords of existing users."),
-        click.option(
-            "--set",
-            "own",
-            metavar="NAME",
-            default="default",
-            help="A name for this set of files; see --prune.",
-            show_default=True,
-        ),
-        click.option("--prune", is_flag=True, help="Delete what this --set created earlier and no file declares now."),
-        click.option("--replicas-max", type=click.IntRange(min=1), metavar="N", help="Cap replication factors at N."),
-        click.option(
-            "--strimzi-cluster",
-            metavar="NAME",
-            default="",
-            help="Only use Strimzi resources that have this cluster label.",
-        ),
-        click.option(
-            "-f",
-            "--file",
-            "paths",
-            multiple=True,
-            required=True,
-            type=click.Path(exists=True, allow_dash=True),
-            help="A file, a directory, or - for standard input; may be repeated.",
-        ),
-    ):
-        command = decorate(command)
-    return command
+files_options = option_group(
+    click.option(
+        "-f",
+        "--file",
+        "paths",
+        multiple=True,
+        required=True,
+        type=click.Path(exists=True, allow_dash=True),
+        help="A file, a directory, or - for standard input; may be repeated.",
+    ),
+    click.option(
+        "--strimzi-cluster",
+        metavar="NAME",
+        default="",
+        help="Only use Strimzi resources that have this cluster label.",
+    ),
+    click.option("--replicas-max", type=click.IntRange(min=1), metavar="N", help="Cap replication factors at N."),
+    click.option("--prune", is_flag=True, help="Delete what this --set created earlier and no file declares now."),
+    click.option(
+        "--set",
+        "own",
+        metavar="NAME",
+        default="default",
+        help="A name for this set of files; see --prune.",
+        show_default=True,
+    ),
+    click.option("--new-passwords", is_flag=True, help="Also set the passwords of existing users."),
+    connect_option,
+    client_overrides,
+)
 
 
 class _Comparison(NamedTuple):
-    wanted: DeclaredState
     plan: ApplyPlan
     applier: Applier
 
@@ -218,7 +209,7 @@ def _compare(
         raise CliError("nothing was changed:\n  " + "\n  ".join(found.problems))
     for difference in found.skipped:
         message(f"skipped: {difference}")
-    return _Comparison(wanted, found, Applier(connection, cluster, ledger, client))
+    return _Comparison(found, Applier(connection, cluster, ledger, client))
 
 
 def _connect_client(url: str | None, connection: Connection) -> ConnectClient | None:

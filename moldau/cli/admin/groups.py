@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
 import click
 
-from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.offset_ranges import offset_ranges_of, warn_if_not_milliseconds
 from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
@@ -133,13 +133,11 @@ def reset(connection: Connection, output: str, name: str, **given: Any) -> None:
         raise CliError("give --to or --from-file", code=Exit.USAGE)
     cluster = Admin(connection)
     committed = cluster.committed(name)
-    try:
+    with usage_errors():
         steps = _steps(cluster, committed, given)
-    except ValueError as error:
-        raise CliError(str(error), code=Exit.USAGE) from None
     if not steps:
         raise CliError(f"group {name} has no committed offsets", code=Exit.NOT_FOUND, hint="select topics with --topic")
-    rows = [_step_row(step) for step in steps]
+    rows = [{**asdict(step), "change": step.change} for step in steps]
     if not given["dry_run"]:
         changes = {(step.topic, step.partition): step.new for step in steps}
         _check_no_members(cluster, name)
@@ -186,10 +184,8 @@ def delete(connection: Connection, output: str, names: tuple[str, ...], **flags:
 @output_option
 def delete_offsets(connection: Connection, output: str, name: str, **given: Any) -> None:
     """Delete offsets of topics that a group no longer consumes."""
-    try:
+    with usage_errors():
         wanted = parse_topics(given["topics"])
-    except ValueError as error:
-        raise CliError(str(error), code=Exit.USAGE) from None
     cluster = Admin(connection)
     committed = cluster.committed(name)
     to_delete = {
@@ -232,16 +228,6 @@ def _clamped(cluster: Admin, steps: Sequence[OffsetChange]) -> list[OffsetChange
     starts, ends = offset_ranges_of(cluster, keys)
     held = [(step, starts[step.topic, step.partition], ends[step.topic, step.partition]) for step in steps]
     return [replace(step, new=min(max(start, step.new), end)) for step, start, end in held]
-
-
-def _step_row(step: OffsetChange) -> dict[str, Any]:
-    return {
-        "topic": step.topic,
-        "partition": step.partition,
-        "current": step.current,
-        "new": step.new,
-        "change": step.change,
-    }
 
 
 def _check_no_members(cluster: Admin, name: str) -> None:

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.offset_ranges import offset_ranges_of, warn_if_not_milliseconds
 from moldau.cli.common.options import KEY_VALUE, connection_options, connection_options_without_x, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
@@ -200,10 +200,8 @@ def trim(connection: Connection, output: str, names: tuple[str, ...], **given: A
     """Delete the oldest records of topics."""
     cluster = Admin(connection)
     keys = _partitions(cluster, names)
-    try:
+    with usage_errors("--before"):
         where = parse_start(given["before"])
-    except ValueError as error:
-        raise CliError(f"--before: {error}", code=Exit.USAGE) from None
     warn_if_not_milliseconds(given["before"])
     starts, ends = offset_ranges_of(cluster, keys)
     new_starts = _offsets(cluster, where, starts, ends)
@@ -247,10 +245,8 @@ def offsets(connection: Connection, output: str, names: tuple[str, ...], at: str
         {"topic": key[0], "partition": key[1], "start": starts.get(key), "end": ends.get(key)} for key in keys
     ]
     if at is not None:
-        try:
+        with usage_errors("--at"):
             where = parse_start(f"@{at}")
-        except ValueError as error:
-            raise CliError(f"--at: {error}", code=Exit.USAGE) from None
         warn_if_not_milliseconds(f"@{at}")
         found = _offsets(cluster, where, starts, ends)
         columns.append("at")
@@ -259,10 +255,8 @@ def offsets(connection: Connection, output: str, names: tuple[str, ...], at: str
 
 
 def _partitions(cluster: Admin, names: tuple[str, ...]) -> list[PartitionKey]:
-    try:
+    with usage_errors():
         wanted = parse_topics(names)
-    except ValueError as error:
-        raise CliError(str(error), code=Exit.USAGE) from None
     topics = cluster.topics(sorted(wanted))
     try:
         return partitions_of(topics, wanted)

@@ -6,18 +6,16 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import KEY_VALUE, output_option
+from moldau.cli.common.options import KEY_VALUE, option_group, output_option
 from moldau.cli.common.output import emit_rows, message
 from moldau.core.base.errors import ConfigError
-from moldau.core.server.config.sources import LoadedSettings, kafka_variables, read_file
-
-F = TypeVar("F", bound=Callable[..., Any])
+from moldau.core.server.config.sasl_config import is_secret
+from moldau.core.server.config.sources import LoadedSettings, RawSetting, kafka_variables, load, read_file
 
 COLUMNS = ("key", "value", "source")
 
@@ -27,15 +25,11 @@ def config() -> None:
     """Show, validate and migrate broker settings, without a running broker."""
 
 
-def source_options(command: F) -> F:
-    """FILE..., -X and --no-environment, as `files`, `overrides` and `no_environment`."""
-    for decorate in (
-        click.option("--no-environment", is_flag=True, help="Ignore MOLDAU_... and KAFKA_... variables."),
-        click.option("-X", "overrides", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="Set a config."),
-        click.argument("files", metavar="[FILE]...", nargs=-1, type=click.Path(exists=True, dir_okay=False)),
-    ):
-        command = decorate(command)
-    return command
+source_options = option_group(
+    click.argument("files", metavar="[FILE]...", nargs=-1, type=click.Path(exists=True, dir_okay=False)),
+    click.option("-X", "overrides", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="Set a config."),
+    click.option("--no-environment", is_flag=True, help="Ignore MOLDAU_... and KAFKA_... variables."),
+)
 
 
 @config.command()
@@ -48,7 +42,6 @@ def show(output: str, everything: bool, **sources: Any) -> None:
     These are the settings that `moldau serve -c FILE` would use.
     """
     from moldau.core.server.config.node_config import options
-    from moldau.core.server.config.sasl_config import is_secret
 
     settings = load_settings(**sources)
     rows: list[dict[str, str | None]] = [
@@ -149,7 +142,6 @@ def load_settings(
     """Merge all sources of settings as a broker does at startup. Raises ConfigError."""
     from moldau.cli.common.data_dir import VARIABLE, default_data_dir
     from moldau.core.server.config.node_config import options
-    from moldau.core.server.config.sources import RawSetting, load
 
     environment = {} if no_environment else os.environ
     flags = {key: RawSetting(text, f"-X {key}") for key, text in overrides}

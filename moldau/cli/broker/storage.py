@@ -8,20 +8,15 @@ import click
 
 from moldau.cli.common.data_dir import data_dir_option
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import KEY_VALUE, output_option
+from moldau.cli.common.options import KEY_VALUE, option_group, output_option
 from moldau.cli.common.output import emit_rows, message
 from moldau.cli.security.user import password_from
 
-
-def settings_options(command: Any) -> Any:
-    """--data-dir, -c and -X, as `serve` has them."""
-    command = click.option(
-        "-X", "overrides", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="Set a broker config."
-    )(command)
-    command = click.option(
-        "-c", "--config", "files", multiple=True, metavar="FILE", help="A server.properties or a .toml file."
-    )(command)
-    return data_dir_option(command)
+settings_options = option_group(
+    data_dir_option,
+    click.option("-c", "--config", "files", multiple=True, metavar="FILE", help="A server.properties or a .toml file."),
+    click.option("-X", "overrides", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="Set a broker config."),
+)
 
 
 @click.group()

@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from moldau.cli.cluster.node_membership import NODE_ID
-from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.options import KEY_VALUE, connection_options_without_x, output_option
 from moldau.cli.common.output import emit_rows, message
 from moldau.client.admin.configs import alter_broker_configs, describe_broker_configs
@@ -91,10 +91,8 @@ def cluster_defaults(connection: Connection) -> list[dict[str, Any]]:
 def _changes(
     file: str | None, pairs: tuple[tuple[str, str], ...], removing: tuple[str, ...]
 ) -> tuple[dict[str, str], list[str]]:
-    try:
+    with usage_errors(file or ""):
         setting = parse_properties(decode_properties(Path(file).read_bytes(), file)) if file else {}
-    except ValueError as error:
-        raise CliError(f"{file}: {error}", code=Exit.USAGE) from None
     setting.update(pairs)
     if not setting and not removing:
         raise CliError("give --set KEY=VALUE, --reset KEY or a file with settings", code=Exit.USAGE)

@@ -17,10 +17,13 @@ from moldau.cli.common.errors import CliError, Exit, describe_error
 from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
 from moldau.client.admin.admin_client import Admin, ClusterDescription
-from moldau.client.admin.quorum import NO_CONTROLLER, QuorumInfo
+from moldau.client.admin.features import supported_apis
+from moldau.client.admin.log_dirs import log_directories
+from moldau.client.admin.quorum import NO_CONTROLLER, QuorumInfo, unregister_broker
+from moldau.client.admin.quorum import quorum as describe_quorum
 from moldau.client.config import Connection
 from moldau.client.diagnostics import replica_health
-from moldau.client.errors import NoQuorum
+from moldau.client.errors import NoQuorum, UnsupportedApi
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 
 _WATCH_S = 1.0
@@ -113,8 +116,6 @@ def config(connection: Connection, output: str, node: int | None, everything: bo
 @output_option
 def logdirs(connection: Connection, output: str) -> None:
     """List the log directories of every broker."""
-    from moldau.client.admin.log_dirs import log_directories
-
     columns = ("broker", "path", "error", "partitions", "bytes", "usable_bytes", "total_bytes")
     emit_rows(output, columns, [asdict(each) for each in log_directories(connection)])
 
@@ -124,8 +125,6 @@ def logdirs(connection: Connection, output: str) -> None:
 @output_option
 def quorum(connection: Connection, output: str) -> None:
     """Show the controller quorum and the lag of each replica."""
-    from moldau.client.admin.quorum import quorum as describe_quorum
-
     try:
         item: dict[str, Any] = asdict(describe_quorum(connection))
     except KafkaError as error:
@@ -146,8 +145,6 @@ def quorum(connection: Connection, output: str) -> None:
 @output_option
 def apis(connection: Connection, output: str) -> None:
     """List the API versions that a broker supports."""
-    from moldau.client.admin.features import supported_apis
-
     rows = [asdict(each) for each in supported_apis(connection)]
     emit_rows(output, ("key", "name", "min_version", "max_version"), rows)
 
@@ -161,8 +158,6 @@ def unregister(connection: Connection, node: int, yes: bool) -> None:
 
     If the broker is started again, it registers again.
     """
-    from moldau.client.admin.quorum import unregister_broker
-
     admin = Admin(connection)
     if any(broker.id == node for broker in admin.description().brokers):
         raise CliError(f"broker {node} is running: stop it first")
@@ -183,9 +178,6 @@ cluster.add_command(downgrade)
 
 def _quorum(connection: Connection) -> QuorumInfo | None:
     """The controller quorum; None if it may not be described. No broker can describe it while it has no leader."""
-    from moldau.client.admin.quorum import quorum as describe_quorum
-    from moldau.client.errors import UnsupportedApi
-
     try:
         return describe_quorum(connection)
     except UnsupportedApi:

@@ -7,11 +7,13 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import click
+from confluent_kafka import KafkaException
 
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import confirm, message
 from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.quorum import nodes, quorum, remove_voter, unregister_broker
 from moldau.client.config import Connection
 from moldau.client.model import PartitionInfo
 from moldau.client.reassignment.planner import PlacementImpossible, plan
@@ -46,7 +48,6 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
       moldau cluster join --save node-2.properties
       moldau serve -c node-2.properties --data-dir node-2 --listener 9094
     """
-    from moldau.client.admin.quorum import nodes
     from moldau.core.server.cluster.join_settings import ExistingCluster, next_node_id, settings_to_join
 
     found = nodes(connection)
@@ -79,8 +80,6 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
 
 def _security_settings(connection: Connection, running: list[int], controller_listener: str) -> JoinSecurity:
     """Those of the first running broker. Warns if they cannot be read."""
-    from confluent_kafka import KafkaException
-
     from moldau.core.server.cluster.join_security import security_to_join
 
     try:
@@ -108,7 +107,6 @@ def leave(connection: Connection, node: int, yes: bool) -> None:
     First reassigns its partitions to other brokers. If the node is running, stop it afterwards and run the command
     again to unregister it. Also works for a node that is permanently gone. It is safe to interrupt and repeat.
     """
-    from moldau.client.admin.quorum import nodes, quorum, remove_voter, unregister_broker
     from moldau.core.server.cluster.join_settings import static_quorum_problem
 
     found = nodes(connection)
@@ -152,8 +150,6 @@ def _wait_until_observer(connection: Connection, node: int) -> None:
 
     If it were stopped earlier, it could not do a controlled shutdown and would count as running for a while.
     """
-    from moldau.client.admin.quorum import quorum
-
     for _ in range(ELECTION_LOOKS):
         with suppress(MoldauError, OSError):  # no active controller at the moment
             if any(each.id == node and each.role == "observer" for each in quorum(connection).replicas):

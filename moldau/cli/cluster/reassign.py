@@ -18,7 +18,7 @@ from moldau.cli.cluster.reassign_throttle import (
     wait,
     wait_and_release,
 )
-from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import confirm, emit_rows, message
 from moldau.client.admin.admin_client import Admin
@@ -84,10 +84,8 @@ def make_plan(
         message(f"warning: broker {away} is not running: the plan moves all replicas off it")
     besides = [replicas for key, replicas in every.items() if key not in partitions]
     confined = constrained_topics(connection, names)
-    try:
+    with usage_errors(hint="add brokers, or lower the replication factor", caught=PlacementImpossible):
         moves = plan(partitions, racks, factor=factor, confined=confined, besides=besides)
-    except PlacementImpossible as error:
-        raise CliError(str(error), code=Exit.USAGE, hint="add brokers, or lower the replication factor") from None
     rows = [
         {"topic": move.topic, "partition": move.partition, "from": list(move.before), "to": list(move.after)}
         for move in moves
@@ -113,11 +111,9 @@ def apply(
     FILE is a plan from `reassign plan` or Apache Kafka's kafka-reassign-partitions; use - for standard input. With
     --throttle the command waits until they finish, then removes the throttle.
     """
-    try:
+    with usage_errors(file.name):
         text = file.read()
         targets = decode_plan(text)
-    except ValueError as error:
-        raise CliError(f"{file.name}: {error}", code=Exit.USAGE) from None
     if not targets:
         message("the plan moves nothing")
         return

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from enum import IntEnum
 
 from moldau.client.errors import (
@@ -46,6 +48,17 @@ class CliError(Exception):
         self.message = message
         self.hint = hint
         self.code = code
+
+
+@contextmanager
+def usage_errors(
+    source: str = "", *, hint: str | None = None, caught: type[Exception] | tuple[type[Exception], ...] = ValueError
+) -> Iterator[None]:
+    """Report the `caught` exceptions as invalid input. `source` names the option or file that it came from."""
+    try:
+        yield
+    except caught as error:
+        raise CliError(f"{source}: {error}" if source else str(error), hint=hint, code=Exit.USAGE) from None
 
 
 _HINT_START_BROKER = "`moldau serve` starts a broker; -b HOST:PORT or MOLDAU_BOOTSTRAP selects another address"

@@ -49,16 +49,46 @@ class KeyValueParam(click.ParamType):
 KEY_VALUE = KeyValueParam()
 
 
-def output_option(command: F) -> F:
-    option = click.option(
-        "--output",
-        type=click.Choice(FORMATS),
-        default="table",
-        envvar="MOLDAU_OUTPUT",
-        show_default=True,
-        help="The output format.",
-    )
-    return option(command)
+def option_group(*options: Callable[[Any], Any]) -> Callable[[F], F]:
+    """One decorator for several options and arguments, given in the order of the help text."""
+
+    def decorate(command: F) -> F:
+        for option in reversed(options):
+            command = option(command)
+        return command
+
+    return decorate
+
+
+def command_config_option(text: str) -> Callable[[F], F]:
+    """--command-config, with `text` as its help."""
+    file = click.Path(exists=True, dir_okay=False)
+    return click.option("--command-config", envvar="MOLDAU_COMMAND_CONFIG", type=file, metavar="FILE", help=text)
+
+
+def timeout_option(default_s: float, text: str) -> Callable[[F], F]:
+    """--timeout, as the argument `timeout_s`."""
+    seconds = NumberRange(0.1, 3600.0)  # librdkafka's maximum
+    return click.option("--timeout", "timeout_s", type=seconds, default=default_s, show_default=True, help=text)
+
+
+output_option = click.option(
+    "--output",
+    type=click.Choice(FORMATS),
+    default="table",
+    envvar="MOLDAU_OUTPUT",
+    show_default=True,
+    help="The output format.",
+)
+# Place it above `connection_options_without_x`, which consumes the settings.
+client_overrides = click.option(
+    "-X",
+    "client_settings",
+    type=KEY_VALUE,
+    multiple=True,
+    metavar="KEY=VALUE",
+    help="A client setting (librdkafka's names); may be repeated.",
+)
 
 
 def connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -71,21 +101,8 @@ def connection_options_without_x(command: Callable[..., Any]) -> Callable[..., A
 
     @click.option("-b", "--bootstrap", envvar="MOLDAU_BOOTSTRAP", metavar="HOST:PORT", help=_BOOTSTRAP_HELP)
     @click.option("--profile", envvar=VARIABLE, metavar="NAME", help="A connection profile (see `moldau profile`).")
-    @click.option(
-        "--command-config",
-        envvar="MOLDAU_COMMAND_CONFIG",
-        type=click.Path(exists=True, dir_okay=False),
-        metavar="FILE",
-        help="A properties file with client settings, as for Kafka's tools.",
-    )
-    @click.option(
-        "--timeout",
-        "timeout_s",
-        type=NumberRange(0.1, 3600.0),  # librdkafka's maximum
-        default=10.0,
-        show_default=True,
-        help="Seconds to wait for the broker.",
-    )
+    @command_config_option("A properties file with client settings, as for Kafka's tools.")
+    @timeout_option(10.0, "Seconds to wait for the broker.")
     @functools.wraps(command)
     def with_connection(
         *args: Any,
@@ -167,19 +184,6 @@ def _texts(value: Any) -> Iterator[str]:
     elif isinstance(value, tuple):
         for each in value:
             yield from _texts(each)
-
-
-def client_overrides(command: F) -> F:
-    """-X for client settings. Place it above `connection_options_without_x`, which consumes them."""
-    option = click.option(
-        "-X",
-        "client_settings",
-        type=KEY_VALUE,
-        multiple=True,
-        metavar="KEY=VALUE",
-        help="A client setting (librdkafka's names); may be repeated.",
-    )
-    return option(command)
 
 
 _BOOTSTRAP_HELP = f"The bootstrap servers.  [env: MOLDAU_BOOTSTRAP; default: {DEFAULT_BOOTSTRAP}]"

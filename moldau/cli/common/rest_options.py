@@ -2,49 +2,62 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable, Iterable
+from contextlib import AbstractContextManager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, NamedTuple
 
 import click
 
-from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import KEY_VALUE, NumberRange
+from moldau.cli.common.errors import usage_errors
+from moldau.cli.common.options import (
+    KEY_VALUE,
+    command_config_option,
+    timeout_option,
+    validate_text_params,
+)
 from moldau.cli.common.profile_files import VARIABLE, Profile, active_profile
-
-C = TypeVar("C", bound=Callable[..., Any])
+from moldau.core.base.properties import decode_properties, parse_properties
 
 LOGIN_HINT = "pass the credentials of a cluster user with --command-config FILE, a profile, or -X"
 
 
-def login_options(profile_help: str, timeout_s: float = 10.0) -> Callable[[C], C]:
-    """Adds the arguments `profile`, `command_config`, `settings` and `timeout_s`."""
-    options = (
-        click.option("--profile", envvar=VARIABLE, metavar="NAME", help=profile_help),
-        click.option(
-            "--command-config",
-            envvar="MOLDAU_COMMAND_CONFIG",
-            type=click.Path(exists=True, dir_okay=False),
-            metavar="FILE",
-            help="Client settings: sasl.username and sasl.password as credentials, ssl.ca.location for https.",
-        ),
-        click.option("-X", "settings", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="A client setting."),
-        click.option(
-            "--timeout",
-            "timeout_s",
-            type=NumberRange(0.1, 3600.0),
-            default=timeout_s,
-            show_default=True,
-            help="Seconds to wait.",
-        ),
-    )
+class RestLogin(NamedTuple):
+    """The options that select a REST API, and the credentials for it."""
 
-    def decorated(command: C) -> C:
-        for option in reversed(options):
-            command = option(command)
-        return command
+    url: str | None
+    profile: str | None
+    command_config: str | None
+    settings: Iterable[tuple[str, str]]
+    timeout_s: float
 
-    return decorated
+
+def rest_options(
+    url_option: Callable[[Callable[..., Any]], Callable[..., Any]],
+    open_client: Callable[[RestLogin], AbstractContextManager[Any]],
+    profile_help: str,
+    timeout_s: float = 10.0,
+) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """A decorator that turns the options of `RestLogin` into `client`, which is open while the command runs."""
+
+    def decorate(command: Callable[..., Any]) -> Callable[..., Any]:
+        @url_option
+        @click.option("--profile", envvar=VARIABLE, metavar="NAME", help=profile_help)
+        @command_config_option(
+            "Client settings: sasl.username and sasl.password as credentials, ssl.ca.location for https."
+        )
+        @click.option("-X", "settings", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="A client setting.")
+        @timeout_option(timeout_s, "Seconds to wait.")
+        @functools.wraps(command)
+        def with_client(*args: Any, **kwargs: Any) -> Any:
+            validate_text_params(click.get_current_context())
+            with open_client(RestLogin._make(kwargs.pop(name) for name in RestLogin._fields)) as client:
+                return command(*args, client=client, **kwargs)
+
+        return with_client
+
+    return decorate
 
 
 def profile_for(url: str | None, name: str | None) -> Profile:
@@ -55,11 +68,8 @@ def profile_for(url: str | None, name: str | None) -> Profile:
 def client_settings(profile: Profile, command_config: str | None, given: Iterable[tuple[str, str]]) -> dict[str, str]:
     """The settings of the file, the profile and -X, in librdkafka's names. Raises CliError."""
     from moldau.client.config import from_java
-    from moldau.core.base.properties import decode_properties, parse_properties
 
     file = command_config or profile.command_config
-    try:
+    with usage_errors(file or ""):
         read = from_java(parse_properties(decode_properties(Path(file).read_bytes(), file))) if file else {}
-    except ValueError as error:
-        raise CliError(f"{file}: {error}", code=Exit.USAGE) from None
     return {**read, **profile.settings, **dict(given)}

@@ -12,9 +12,11 @@ import select
 import signal
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from types import FrameType, TracebackType
+from contextlib import AbstractContextManager, contextmanager
+from types import FrameType
 from typing import IO, Any, Self
+
+from moldau.worker.shutdown import signal_handler
 
 _INTERRUPTED = 130
 # The time for cleanup, so that Ctrl-C ends a command within one second.
@@ -24,8 +26,7 @@ _BEGIN = b"\0"  # no signal has this number
 _STANDARD_ERROR = 2
 
 
-@contextmanager
-def interrupted_by_signals() -> Iterator[None]:
+def interrupted_by_signals() -> AbstractContextManager[None]:
     """Make SIGTERM and SIGHUP raise KeyboardInterrupt, so that cleanup code leaves groups and stops subprocesses.
 
     An ignored signal stays ignored, as `nohup` requires.
@@ -35,12 +36,7 @@ def interrupted_by_signals() -> Iterator[None]:
         raise KeyboardInterrupt
 
     heeded = [each for each in (signal.SIGTERM, signal.SIGHUP) if signal.getsignal(each) is not signal.SIG_IGN]
-    before = {number: signal.signal(number, interrupt) for number in heeded}
-    try:
-        yield
-    finally:
-        for number, handler in before.items():
-            signal.signal(number, handler)
+    return signal_handler(interrupt, heeded)
 
 
 @contextmanager
@@ -66,12 +62,8 @@ def deferred_interrupts() -> Iterator[Callable[[], None]]:
             raise KeyboardInterrupt
 
     raising = [each for each in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP) if callable(signal.getsignal(each))]
-    before = {number: signal.signal(number, hold) for number in raising}
-    try:
+    with signal_handler(hold, raising):
         yield let_through
-    finally:
-        for number, handler in before.items():
-            signal.signal(number, handler)
     let_through()
 
 
@@ -101,9 +93,7 @@ class ShutdownGuard:
         self._before = {number: signal.signal(number, self._note) for number in heeded}
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         self._over.set()
         for number, handler in self._before.items():
             signal.signal(number, handler)

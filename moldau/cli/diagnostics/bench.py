@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from typing import Any
 
 import click
+from confluent_kafka import OFFSET_BEGINNING, KafkaError, KafkaException, TopicPartition
 
 from moldau.cli.admin.topics import PARTITIONS
 from moldau.cli.common.ack_monitor import AckMonitor
@@ -99,7 +100,6 @@ def _consume(connection: Connection, topic: str, count: int, check: Callable[[],
             "fetch.queue.backoff.ms": 10,
         }
     )
-    from confluent_kafka import OFFSET_BEGINNING, KafkaError, KafkaException, TopicPartition
 
     (found,) = Admin(connection).topics([topic])
     ends = Admin(connection).offsets([(topic, part.id) for part in found.partitions], latest=True)
@@ -178,8 +178,6 @@ def _produce(connection: Connection, topic: str, given: dict[str, Any], check: C
 
 
 def _end_to_end(connection: Connection, topic: str, given: dict[str, Any], check: Callable[[], None]) -> BenchResult:
-    from confluent_kafka import TopicPartition
-
     measured, clock = BenchResult(), time.perf_counter
     producer = connection.producer({"acks": given["acks"], "linger.ms": 0})
     consumer = connection.consumer({"group.id": "moldau-bench", "enable.auto.commit": False})

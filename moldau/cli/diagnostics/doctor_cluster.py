@@ -5,12 +5,13 @@ The most common problem is an advertised address that clients cannot reach, so e
 
 from __future__ import annotations
 
-import ipaddress
 import time
 import uuid
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from dataclasses import replace
 from typing import Any, NamedTuple
+
+from confluent_kafka import TopicPartition
 
 from moldau import __version__
 from moldau.cli.diagnostics.doctor_findings import CheckResult, CheckStatus, check_result
@@ -29,6 +30,7 @@ from moldau.client.errors import Unreachable, kafka_error
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import MoldauError
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
+from moldau.worker.listener import is_loopback
 
 SKEW_WARN_MS, SKEW_FAIL_MS = 1_000, 60_000
 REPLICAS_WANTED = 3
@@ -150,12 +152,7 @@ def addresses(
 
 def is_local(host: str) -> bool:
     """Whether the host is a loopback name or address."""
-    if host.lower() == "localhost":
-        return True
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return False
+    return is_loopback(host.lower())
 
 
 # -- partitions
@@ -319,8 +316,6 @@ def round_trip(connection: Connection) -> Iterator[CheckResult]:
 
 
 def _produce_and_consume(connection: Connection, topic: str) -> Iterator[CheckResult]:
-    from confluent_kafka import TopicPartition
-
     failures: list[Any] = []
     producer = connection.producer({"acks": "all", "message.timeout.ms": int(connection.timeout_s * 1000)})
     sent_ms = time.time() * 1000

@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterable
 from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.propagation import retry_while
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.declarative.applier import Applier
@@ -26,14 +27,7 @@ _TOLERATED = (ErrorCode.TOPIC_ALREADY_EXISTS, ErrorCode.TOPIC_AUTHORIZATION_FAIL
 
 def wait_for_cluster(connection: Connection) -> None:
     """A cluster that is started together with the platform may need a moment. Raises NotListening, LoginFailed."""
-    deadline = time.monotonic() + connection.timeout_s
-    while True:
-        try:
-            return connection.check()
-        except NotListening:
-            if time.monotonic() > deadline:
-                raise
-        time.sleep(_RETRY_S)
+    retry_while(NotListening, connection.check, connection.timeout_s, _RETRY_S)
 
 
 def apply_resources(connection: Connection, wanted: DeclaredState, links: Collection[str]) -> list[str]:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from base64 import b64encode
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any, BinaryIO, Protocol
 
 import msgspec
@@ -115,13 +116,9 @@ def _field(code: str) -> bytes | RecordFormatter:
 
 
 def _hex(digits: str) -> bytes:
-    try:
-        return bytes.fromhex(digits) if len(digits) == 2 else _no_hex(digits)
-    except ValueError:
-        return _no_hex(digits)
-
-
-def _no_hex(digits: str) -> bytes:
+    if len(digits) == 2:
+        with suppress(ValueError):
+            return bytes.fromhex(digits)
     raise ValueError(f"\\x{digits} is not a valid escape in a format")
 
 

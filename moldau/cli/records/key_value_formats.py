@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Any, Self
@@ -13,16 +12,17 @@ import msgspec
 
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.output import message
+from moldau.cli.common.rest_options import RestLogin
 from moldau.cli.records.formatters import JsonText, TranscodedJson, UndecodedBytes
 from moldau.cli.records.record_writer import InputEncoder
-from moldau.cli.services.schema import client_of, registry_error, schema_type_of
+from moldau.cli.services.schema import REGISTRY_HINT, registry_client, registry_error, schema_type_of
 from moldau.client.consumer.headers import headers_of
 from moldau.core.base.text import decode_text
 from moldau.serialization import wire_format
 from moldau.serialization.compatibility import INCOMPATIBLE, explain_rejection
 from moldau.serialization.errors import InvalidData, RegistryUnavailable
 from moldau.serialization.formats import DataFormat, format_named
-from moldau.serialization.registry_client import RegisteredSchema, RegistryClient, RegistryRejected, RegistryUnreachable
+from moldau.serialization.registry_client import RegisteredSchema, RegistryClient, RegistryRejected
 from moldau.serialization.schema_cache import SchemaCache, wait_for_registry
 from moldau.serialization.schema_decoder import SchemaDecoder, fetch_references
 from moldau.serialization.schemas import exact_json, parse
@@ -31,14 +31,13 @@ from moldau.serialization.settings import SerializerSettings
 
 LATEST = "latest"
 REPORTED_MAX = 20  # distinct problems that are reported
-_HINT_REGISTRY = "`moldau registry` starts one; --registry URL selects another address"
 
 
-def registry_of(url: str | None) -> RegistryClient:
-    """A registry client with the current command's connection and login options."""
+def registry_login(url: str | None) -> RestLogin:
+    """The current command's connection and login options, for the registry at `url`."""
     given = click.get_current_context().params
     settings = given.get("client_settings") or ()
-    return client_of(url, given["profile"], given["command_config"], settings, given["timeout_s"])
+    return RestLogin(url, given["profile"], given["command_config"], settings, given["timeout_s"])
 
 
 class OutputDecoder:
@@ -132,7 +131,7 @@ class OutputDecoder:
             try:
                 schema = wait_for_registry(lookup, timeout_s=timeout_s, on_wait=lambda _: self._check())
             except RegistryUnavailable as error:
-                raise CliError(str(error), code=Exit.TIMEOUT, hint=_HINT_REGISTRY) from None
+                raise CliError(str(error), code=Exit.TIMEOUT, hint=REGISTRY_HINT) from None
         if schema.kind != form.schema_type:
             raise InvalidData(f"not valid as {form.name}: schema {schema.id} is of type {schema.kind}")
         return schema.parsed.decode(found.payload)
@@ -163,7 +162,7 @@ def input_encoder(
         return InputEncoder(form.from_text, form.is_structured, has_schema=False, transcodes=transcodes)
     if form is None and which is None:
         return None
-    with closing(registry_of(url)) as client:
+    with registry_client(registry_login(url)) as client:
         try:
             schema = _schema(
                 client,
@@ -175,10 +174,6 @@ def input_encoder(
             if form is not None and schema.kind != form.schema_type:
                 raise CliError(f"schema {schema.id} is of type {schema.kind}, not {form.name}", code=Exit.USAGE)
             parsed = parse(schema.kind, schema.text, fetch_references(client, schema), strict=False)
-        except RegistryRejected as error:
-            raise registry_error(error) from None
-        except RegistryUnreachable as error:
-            raise CliError(str(error), code=Exit.TIMEOUT, hint=_HINT_REGISTRY) from None
         except SchemaError as error:
             raise CliError(str(error)) from None
     encode = partial(wire_format.from_text, schema.id, parsed)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.options import KEY_VALUE, connection_options, output_option
 from moldau.cli.common.output import emit_object, message
 from moldau.cli.common.profile_files import REGISTRY_VARIABLE
@@ -201,12 +201,13 @@ def consume(
     ending = ShutdownGuard()
     decoding: Any = nullcontext()
     if decode or key_format or value_format:
-        from moldau.cli.records.key_value_formats import OutputDecoder, registry_of
+        from moldau.cli.records.key_value_formats import OutputDecoder, registry_login
+        from moldau.cli.services.schema import client_of
 
         decoding = reader.prepare = OutputDecoder(
             key_format,
             value_format,
-            partial(registry_of, url),
+            partial(client_of, registry_login(url)),
             ending.check,
             detect=decode,
             timeout_s=connection.timeout_s,
@@ -260,10 +261,6 @@ def _sink(output: str, form: str | None) -> Any:
     if output == "name":
         raise CliError("consume does not support --output name", code=Exit.USAGE)
     if output == "table":
-        try:
+        with usage_errors(hint="`moldau consume --help` lists the format fields"):
             return FormatSink(sys.stdout.buffer, form if form is not None else r"%v\n")
-        except ValueError as error:
-            raise CliError(
-                str(error), code=Exit.USAGE, hint="`moldau consume --help` lists the format fields"
-            ) from None
     return JsonSink(sys.stdout.buffer, as_list=output == "json")

@@ -16,7 +16,7 @@ from typing import Any, Self
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, TopicPartition
 
 from moldau.cli.common.consumer_errors import affects_groupless_consumer
-from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.offset_ranges import warn_if_not_milliseconds
 from moldau.cli.common.output import ClientErrorPrinter, message
 from moldau.cli.records.last_records import Key, last_offsets
@@ -344,10 +344,8 @@ def _key(record: Message) -> Key:
 
 
 def _parsed(start: str) -> StartOffset:
-    try:
+    with usage_errors("--offset"):
         parsed = parse_start(start)
-    except ValueError as error:
-        raise CliError(f"--offset: {error}", code=Exit.USAGE) from None
     warn_if_not_milliseconds(start)
     return parsed
 

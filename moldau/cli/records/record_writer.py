@@ -188,7 +188,7 @@ class CliProducer:
     def __init__(self, connection: Connection, topic: str, shape: ProduceOptions) -> None:
         self.records = 0
         self.bytes = 0
-        self.check: Callable[[], None] = _nothing  # called while waiting for the cluster; may raise to stop
+        self.check: Callable[[], None] = lambda: None  # called while waiting for the cluster; may raise to stop
         self._failed: KafkaError | None = None
         self._has_rejected_keyless = False
         self._warnings = ClientErrorPrinter()
@@ -392,10 +392,6 @@ class CliProducer:
         except (KafkaException, MoldauError):
             return False
         return any(entry.name == "cleanup.policy" and "compact" in (entry.value or "") for entry in configs)
-
-
-def _nothing() -> None:
-    pass
 
 
 def _partitions(number: int) -> str:

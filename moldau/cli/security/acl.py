@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
-from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import connection_options, output_option
+from moldau.cli.common.errors import CliError, Exit, usage_errors
+from moldau.cli.common.options import connection_options, option_group, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message
 from moldau.cli.common.tenant_errors import check_own_name
 from moldau.client.admin.acls import AuthorizerSettings, acls, authorizer_settings, create_acls, delete_acls
@@ -32,8 +32,6 @@ from moldau.security.acl_text import OPERATIONS, RESOURCE_TYPES, AclSyntaxError,
 from moldau.security.tenants.authorizer import TenantAuthorizer
 from moldau.security.tenants.tenant import USER_SEPARATOR, Tenant
 
-C = TypeVar("C", bound=Callable[..., Any])
-
 ENTRIES_PER_REQUEST = 1000
 COLUMNS = ("permission", "principal", "host", "operation", "resource", "pattern", "name")
 
@@ -43,20 +41,22 @@ def acl() -> None:
     """List, create, delete, explain, import and export ACLs."""
 
 
-def filter_options(command: C) -> C:
-    for name, text in (
-        ("--operation", "Only ACLs for this operation."),
-        ("--host", "Only ACLs for this client address."),
-        ("--principal", "Only ACLs for this principal, such as User:alice."),
-        ("--name", "Only ACLs for this resource name."),
-        ("--resource", f"Only ACLs for this resource type: {', '.join(map(word, RESOURCE_TYPES))}."),
-    ):
-        command = click.option(name, metavar=name[2:].upper(), help=text)(command)
-    return click.option("--match", is_flag=True, help="With --name: include matching prefixed and * ACLs.")(command)
+filter_options = option_group(
+    click.option("--match", is_flag=True, help="With --name: include matching prefixed and * ACLs."),
+    click.option(
+        "--resource",
+        metavar="RESOURCE",
+        help=f"Only ACLs for this resource type: {', '.join(map(word, RESOURCE_TYPES))}.",
+    ),
+    click.option("--name", metavar="NAME", help="Only ACLs for this resource name."),
+    click.option("--principal", metavar="PRINCIPAL", help="Only ACLs for this principal, such as User:alice."),
+    click.option("--host", metavar="HOST", help="Only ACLs for this client address."),
+    click.option("--operation", metavar="OPERATION", help="Only ACLs for this operation."),
+)
 
 
 def _filter(options: dict[str, Any]) -> AclFilter:
-    try:
+    with usage_errors(caught=AclSyntaxError):
         kind = (
             AclResourceType.ANY
             if options["resource"] is None
@@ -64,8 +64,6 @@ def _filter(options: dict[str, Any]) -> AclFilter:
         )
         asked = options["operation"]
         operation = AclOperation.ANY if asked is None else value_of(asked, OPERATIONS, "operation")
-    except AclSyntaxError as error:
-        raise CliError(str(error), code=Exit.USAGE) from None
     pattern = PatternType.MATCH if options["match"] else PatternType.ANY
     return AclFilter(
         kind, options["name"], pattern, options["principal"], options["host"], operation, AclPermissionType.ANY
@@ -111,11 +109,9 @@ def create(connection: Connection, words: tuple[str, ...]) -> None:
       moldau acl create allow User:alice all on group prefixed team-a.
       moldau acl create deny User:bob write on topic '*' from 10.0.0.7
     """
-    try:
+    with usage_errors(caught=AclSyntaxError):
         # One argument is a quoted rule, as in the files of `apply`.
         wanted = (acl_text.parse(words[0]) if len(words) == 1 else []) or acl_text.entries(words)
-    except AclSyntaxError as error:
-        raise CliError(str(error), code=Exit.USAGE) from None
     for each in wanted:
         check_own_name(connection.tenant, each.principal)
     create_acls(connection, wanted)
@@ -158,11 +154,9 @@ def explain(connection: Connection, output: str, host: str, member_of: tuple[str
     Example:
       moldau acl explain User:alice write topic orders
     """
-    try:
+    with usage_errors(caught=AclSyntaxError):
         kind = value_of(asked["kind"], RESOURCE_TYPES, "resource type")
         operation = value_of(asked["operation"], OPERATIONS, "operation")
-    except AclSyntaxError as error:
-        raise CliError(str(error), code=Exit.USAGE) from None
     about = acls(connection, AclFilter(kind, asked["name"], PatternType.MATCH))
     settings = authorizer_settings(connection)
     groups = frozenset(each if ":" in each else f"Group:{each}" for each in member_of)
@@ -216,11 +210,9 @@ def import_acls(connection: Connection, file: str, *, exact: bool, dry_run: bool
 
     Prints the changes. Use - for standard input.
     """
-    try:
+    with usage_errors(file, caught=AclSyntaxError):
         content = sys.stdin.buffer.read() if file == "-" else Path(file).read_bytes()
         wanted = set(acl_text.parse(decode_text(content, file)))
-    except AclSyntaxError as error:
-        raise CliError(f"{file}: {error}", code=Exit.USAGE) from None
     existing = set(acls(connection))
     added, removed = sorted(wanted - existing), sorted(existing - wanted) if exact else []
     for sign, changed in (("+", added), ("-", removed)):

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import click
 
-from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.output import message
 from moldau.core.base.extras import install_command
 
@@ -111,10 +111,8 @@ def _issue(directory: Path, path: Path, name: str, hosts: tuple[str, ...] | list
     except FileNotFoundError:
         hint = "`moldau cert ca` creates one"
         raise CliError(f"no certificate authority in {directory}", hint=hint, code=Exit.NOT_FOUND) from None
-    try:
+    with usage_errors("--host", caught=certificates.InvalidHostName):
         made = certificates.issue(authority, name, hosts, datetime.now(UTC), days)
-    except certificates.InvalidHostName as error:
-        raise CliError(f"--host: {error}", code=Exit.USAGE) from None
     _write(path, made.key + made.certificate, 0o600)
     message(f"{path}: key and certificate, valid for {days} days")
 

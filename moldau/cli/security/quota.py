@@ -3,18 +3,14 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
-from typing import Any, TypeVar
 
 import click
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import connection_options, output_option
+from moldau.cli.common.options import F, connection_options, output_option
 from moldau.cli.common.output import emit_rows, message
 from moldau.client.admin.quotas import Entity, alter_quotas, quotas
 from moldau.client.config import Connection
-
-C = TypeVar("C", bound=Callable[..., Any])
 
 DEFAULT = "<default>"
 _ENTITY_OPTIONS = (("user", "user"), ("client_id", "client-id"), ("ip", "ip"))
@@ -25,7 +21,7 @@ def quota() -> None:
     """List, set and delete client quotas."""
 
 
-def entity_options(command: C) -> C:
+def entity_options(command: F) -> F:
     for name, kind in reversed(_ENTITY_OPTIONS):
         text = f"The {kind} that the quota applies to; {DEFAULT} means every one without its own quota."
         command = click.option(f"--{kind}", name, metavar="NAME", help=text)(command)

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
-from typing import Any, TypeVar
+from collections.abc import Mapping
+from typing import Any
 
 import click
 
-from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import connection_options, output_option
+from moldau.cli.common.errors import CliError, Exit, usage_errors
+from moldau.cli.common.options import connection_options, option_group, output_option
 from moldau.cli.common.output import emit_rows, message
 from moldau.cli.common.tenant_errors import check_own_name
 from moldau.client.admin.roles import grant_role, list_roles, revoke_role
@@ -17,8 +16,7 @@ from moldau.client.config import Connection
 from moldau.security.acl_text import format_acl
 from moldau.security.roles import READER, ROLES, granted, role_acls
 
-C = TypeVar("C", bound=Callable[..., Any])
-
+GRANT_HINT = "moldau role grant --help"
 # Flag, key of a grant, help.
 _OPTIONS = (
     ("--topic", "topics", "reader, writer, event-store: a topic. PREFIX* matches several."),
@@ -37,11 +35,10 @@ def role() -> None:
     """Grant, list and revoke roles: named sets of ACLs."""
 
 
-def role_options(command: C) -> C:
-    """The options that say what a role applies to. `grant_from` reads them."""
-    for flag, key, text in reversed(_OPTIONS):
-        command = click.option(flag, key, metavar="NAME", multiple=True, help=text)(command)
-    return command
+# What a role applies to. `grant_from` reads these options.
+role_options = option_group(
+    *(click.option(flag, key, metavar="NAME", multiple=True, help=text) for flag, key, text in _OPTIONS)
+)
 
 
 def grant_from(kind: str | None, options: dict[str, Any]) -> dict[str, Any]:
@@ -50,17 +47,9 @@ def grant_from(kind: str | None, options: dict[str, Any]) -> dict[str, Any]:
     return {"role": kind, **{key: values for key, values in given.items() if values}}
 
 
-@contextmanager
-def as_usage_error() -> Iterator[None]:
-    try:
-        yield
-    except ValueError as error:
-        raise CliError(str(error), hint="moldau role grant --help", code=Exit.USAGE) from None
-
-
 def give(connection: Connection, principal: str, wanted: Mapping[str, Any]) -> None:
     check_own_name(connection.tenant, principal)
-    with as_usage_error():
+    with usage_errors(hint=GRANT_HINT):
         grant_role(connection, principal, wanted)
     message(f"granted {wanted['role']} to {principal}")
     if wanted["role"] == READER and "groups" not in wanted:
@@ -93,7 +82,7 @@ def grant(connection: Connection, kind: str, who: str, dry_run: bool, **options:
     if not dry_run:
         give(connection, _principal(who), wanted)
         return
-    with as_usage_error():
+    with usage_errors(hint=GRANT_HINT):
         for each in role_acls(_principal(who), wanted):
             click.echo(format_acl(each))
 
@@ -109,7 +98,7 @@ def revoke(connection: Connection, kind: str, who: str, **options: Any) -> None:
     ACLs that another role of the principal needs are kept. Prints the deleted ones.
     """
     principal = _principal(who)
-    with as_usage_error():
+    with usage_errors(hint=GRANT_HINT):
         deleted = revoke_role(connection, principal, grant_from(kind, options))
     if not deleted:
         raise CliError(f"{principal} has no such {kind} role", hint=f"moldau role list {who}", code=Exit.NOT_FOUND)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
-from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import KEY_VALUE, connection_options, output_option
+from moldau.cli.common.errors import CliError, Exit, usage_errors
+from moldau.cli.common.options import KEY_VALUE, connection_options, option_group, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
 from moldau.cli.common.tenant_errors import check_own_name
 from moldau.cli.security.tenant_login import LoginFile, has_user, login_file
@@ -21,8 +21,6 @@ from moldau.client.config import Connection
 from moldau.client.errors import NotFound
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.security.tenants.settings import ADMINS, EXTERNAL_LOGINS, ID, TOPIC_MAX, TOPIC_MIN
-
-C = TypeVar("C", bound=Callable[..., Any])
 
 DEFAULT_ADMIN = "admin"
 _IN_LIST = ("partitions", "storage", "connections", "groups")
@@ -42,44 +40,37 @@ def tenant() -> None:
     """Manage tenants: a virtual cluster for each team."""
 
 
-def settings_options(command: C) -> C:
-    """The limits, the bounds on topic configs and the saved login."""
-    options = [
-        *(click.option(f"--{each.name}", metavar=each.unit, help=each.text) for each in LIMITS),
-        *(
-            click.option(
-                flag, type=KEY_VALUE, multiple=True, help=f"The {word} value of a topic config; may be repeated."
-            )
-            for flag, word in (("--topic-min", "lowest"), ("--topic-max", "highest"))
-        ),
-        click.option(
-            "--admin",
-            "admins",
-            metavar="NAME",
-            multiple=True,
-            help="An administrator as the tenant sees it, such as alice or Group:ops; may be repeated.",
-        ),
-        click.option(
-            "--external-logins/--no-external-logins",
-            default=None,
-            help="Accept PLAIN users, OAuth tokens and certificates.  [default: yes, unless the name was used before]",
-        ),
-        click.option(
-            "--save",
-            type=click.Path(dir_okay=False),
-            metavar="FILE",
-            help="Create a SCRAM user as administrator, and write its login to a new properties file.",
-        ),
-        click.option("--user", metavar="NAME", help=f"The user of --save.  [default: {DEFAULT_ADMIN}]"),
-        click.option(
-            "--address",
-            metavar="SASL_SSL://HOST:PORT",
-            help="The listener in the file of --save.  [default: this command's, or the brokers' SASL listener]",
-        ),
-    ]
-    for option in reversed(options):
-        command = option(command)
-    return command
+settings_options = option_group(
+    *(click.option(f"--{each.name}", metavar=each.unit, help=each.text) for each in LIMITS),
+    *(
+        click.option(flag, type=KEY_VALUE, multiple=True, help=f"The {word} value of a topic config; may be repeated.")
+        for flag, word in (("--topic-min", "lowest"), ("--topic-max", "highest"))
+    ),
+    click.option(
+        "--admin",
+        "admins",
+        metavar="NAME",
+        multiple=True,
+        help="An administrator as the tenant sees it, such as alice or Group:ops; may be repeated.",
+    ),
+    click.option(
+        "--external-logins/--no-external-logins",
+        default=None,
+        help="Accept PLAIN users, OAuth tokens and certificates.  [default: yes, unless the name was used before]",
+    ),
+    click.option(
+        "--save",
+        type=click.Path(dir_okay=False),
+        metavar="FILE",
+        help="Create a SCRAM user as administrator, and write its login to a new properties file.",
+    ),
+    click.option("--user", metavar="NAME", help=f"The user of --save.  [default: {DEFAULT_ADMIN}]"),
+    click.option(
+        "--address",
+        metavar="SASL_SSL://HOST:PORT",
+        help="The listener in the file of --save.  [default: this command's, or the brokers' SASL listener]",
+    ),
+)
 
 
 @tenant.command()
@@ -290,10 +281,8 @@ def _check_admins(name: str, admins: Sequence[str], flags: Mapping[str, Any]) ->
 
 
 def _number(flag: str, text: str, parse: Callable[[str], int]) -> str | None:
-    try:
+    with usage_errors(flag, hint=f"`{UNLIMITED}` means no limit"):
         return None if text == UNLIMITED else str(parse(text))
-    except ValueError as error:
-        raise CliError(f"{flag}: {error}", hint=f"`{UNLIMITED}` means no limit", code=Exit.USAGE) from None
 
 
 def _login(connection: Connection, flags: Mapping[str, Any]) -> LoginFile | None:

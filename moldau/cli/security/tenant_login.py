@@ -17,6 +17,7 @@ from pathlib import Path
 
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.output import message
+from moldau.cli.platform.ports import join_address
 from moldau.client.admin import users
 from moldau.client.admin.configs import describe_broker_configs
 from moldau.client.admin.propagation import read_until
@@ -124,18 +125,14 @@ def _with_all_brokers(bootstrap: str, brokers: list[tuple[str, int]]) -> str:
     if len(brokers) < 2:
         return bootstrap
     given = [split_address(server) for server in bootstrap.split(",")]
-    return ",".join(_server(*address) for address in dict.fromkeys([*given, *brokers]))
+    return ",".join(join_address(*address) for address in dict.fromkeys([*given, *brokers]))
 
 
 def _parse_address(address: str) -> tuple[str, str]:
     protocol, _, servers = address.partition("://")
     if protocol.upper() not in SASL_PROTOCOLS:
         raise CliError(f"--address {address}: it must start with SASL_SSL:// or SASL_PLAINTEXT://", code=Exit.USAGE)
-    return protocol.upper(), ",".join(_server(*split_address(each)) for each in servers.split(","))
-
-
-def _server(host: str, port: int) -> str:
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    return protocol.upper(), ",".join(join_address(*split_address(each)) for each in servers.split(","))
 
 
 def _sasl_listener(configs: list[dict[str, str]], hosts: list[str]) -> tuple[str, str]:
@@ -147,7 +144,7 @@ def _sasl_listener(configs: list[dict[str, str]], hosts: list[str]) -> tuple[str
         for name, place in {each.partition("://")[0].upper(): each.partition("://")[2] for each in listeners}.items():
             host, _, port = place.rpartition(":")
             if name not in _items(config, "controller.listener.names") and port != "0":
-                server = _server(default_host, int(port)) if host in ("", "0.0.0.0", "[::]") else place
+                server = join_address(default_host, int(port)) if host in ("", "0.0.0.0", "[::]") else place
                 found.setdefault((protocols.get(name, name), name), []).append(server)
     for protocol in SASL_PROTOCOLS:
         names = sorted(name for kind, name in found if kind == protocol)
@@ -205,7 +202,7 @@ def has_user(connection: Connection, name: str) -> bool:
 def _await_user(connection: Connection, name: str) -> None:
     """The next command may log in to any broker."""
     with BrokerPool(connection) as brokers:
-        servers = [_server(*address) for address in brokers.nodes().values()]
+        servers = [join_address(*address) for address in brokers.nodes().values()]
     for server in servers:
         there = connection.with_settings({"bootstrap.servers": server})
         with suppress(Unreachable):

@@ -11,25 +11,23 @@ import sys
 from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, BinaryIO, TypeVar
+from typing import Any, BinaryIO
 
 import click
 
-from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import connection_options, output_option
+from moldau.cli.common.errors import CliError, Exit, usage_errors
+from moldau.cli.common.options import F, connection_options, option_group, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message
 from moldau.cli.common.tenant_errors import check_own_name
-from moldau.cli.security.role import as_usage_error, give, grant_from, role_options
+from moldau.cli.security.role import GRANT_HINT, give, grant_from, role_options
+from moldau.cli.security.tenant_login import has_user
 from moldau.client.admin import users
 from moldau.client.admin.users import MAX_LIFETIME, DelegationTokenInfo, ScramUser
 from moldau.client.config import Connection
-from moldau.client.errors import NotFound
 from moldau.client.groups.offset_reset import duration_s
 from moldau.core.base.text import LineSplitter, decode_text
 from moldau.security.roles import ROLES, role_acls
 from moldau.security.sasl.scram import ScramMechanism
-
-C = TypeVar("C", bound=Callable[..., Any])
 
 MECHANISMS = {each.sasl_name: each for each in ScramMechanism}
 GENERATED_BYTES = 24
@@ -42,19 +40,18 @@ def user() -> None:
     """Manage SCRAM users and delegation tokens."""
 
 
-def password_options(command: C) -> C:
-    """The options that select the source of a password."""
-    file = click.option(
+password_options = option_group(
+    click.option(
         "--password-file",
         type=click.Path(exists=True, dir_okay=False, allow_dash=True),
         metavar="FILE",
         help="Read the password from the first line of FILE; - for standard input.  [default: prompt]",
-    )
-    made = click.option("--generate", is_flag=True, help="Generate a password and print it once.")
-    return file(made(command))
+    ),
+    click.option("--generate", is_flag=True, help="Generate a password and print it once."),
+)
 
 
-def mechanism_option(text: str) -> Callable[[C], C]:
+def mechanism_option(text: str) -> Callable[[F], F]:
     return click.option(
         "--mechanism", "mechanisms", type=click.Choice(list(MECHANISMS), case_sensitive=False), multiple=True, help=text
     )
@@ -92,11 +89,11 @@ def create(connection: Connection, name: str, mechanisms: tuple[str, ...], role:
     check_own_name(connection.tenant, name)
     grant = grant_from(role, source)
     if role is not None:
-        with as_usage_error():
+        with usage_errors(hint=GRANT_HINT):
             role_acls(f"User:{name}", grant)  # checked before anything is created
     elif len(grant) > 1:
         raise CliError("the options of a role need --role", code=Exit.USAGE)
-    if _find_user(connection, name) is not None:
+    if has_user(connection, name):
         raise CliError(f"{name} already exists", hint=f"moldau user password {name}")
     wanted = [MECHANISMS[each] for each in mechanisms] or [ScramMechanism.SCRAM_SHA_512]
     users.set_password(connection, name, password_from(name, **source), wanted)
@@ -136,7 +133,7 @@ def token() -> None:
     """Manage delegation tokens: temporary credentials of a user."""
 
 
-def lifetime_option(name: str, text: str) -> Callable[[C], C]:
+def lifetime_option(name: str, text: str) -> Callable[[F], F]:
     return click.option(name, "lifetime", metavar="DURATION", help=f"{text}, such as PT12H or P2D.")
 
 
@@ -192,13 +189,6 @@ def expire(connection: Connection, token_id: str) -> None:
 
 
 # -- helpers
-
-
-def _find_user(connection: Connection, name: str) -> ScramUser | None:
-    try:
-        return users.users(connection, [name])[0]
-    except NotFound:
-        return None
 
 
 def _mechanisms(there: ScramUser) -> list[ScramMechanism]:

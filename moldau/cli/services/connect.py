@@ -7,8 +7,8 @@ import signal
 import socket
 import sys
 import threading
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Mapping
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
@@ -21,6 +21,7 @@ from moldau.cli.common.output import message
 from moldau.cli.services.connect_new import new
 from moldau.cli.services.connect_preview import preview, validated_connectors, worker_connection
 from moldau.cli.services.listener_options import listener_options
+from moldau.worker.shutdown import ShutdownFlag, shutdown_on_signals, signal_handler
 from moldau.worker.user_code import describe_user_error
 
 if TYPE_CHECKING:
@@ -68,7 +69,6 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
     from moldau.connect.runtime.worker_settings import WorkerSettings
     from moldau.core.base.file_descriptors import raise_open_files_limit
     from moldau.core.base.memory import keep_freed_memory, reduce_gc_frequency
-    from moldau.worker.shutdown import ShutdownFlag, shutdown_on_signals
 
     raise_open_files_limit()
     keep_freed_memory()
@@ -126,8 +126,7 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
     return Exit.ERROR if late else Exit.OK
 
 
-@contextmanager
-def _stop_sources_on_signal(worker: ConnectWorker, cluster: ClusterMember | None) -> Iterator[None]:
+def _stop_sources_on_signal(worker: ConnectWorker, cluster: ClusterMember | None) -> AbstractContextManager[None]:
     """SIGUSR1 stops the sources, so that the rest of a pipeline can drain. `moldau up` waits for the notification."""
     from moldau.cli.common.readiness import SOURCES_STOPPED, service_manager
 
@@ -137,11 +136,7 @@ def _stop_sources_on_signal(worker: ConnectWorker, cluster: ClusterMember | None
             cluster.stop_sources()
         service_manager().send(SOURCES_STOPPED)
 
-    before = signal.signal(signal.SIGUSR1, lambda *_: threading.Thread(target=stop, daemon=True).start())
-    try:
-        yield
-    finally:
-        signal.signal(signal.SIGUSR1, before)
+    return signal_handler(lambda *_: threading.Thread(target=stop, daemon=True).start(), [signal.SIGUSR1])
 
 
 def _first_failure(failures: list[tuple[str, BaseException]], redactors: Mapping[str, Redactor]) -> BaseException:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import os
 import sys
 from collections.abc import Callable, Iterator, Mapping
@@ -12,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.errors import CliError, Exit, describe_error, usage_errors
 from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import emit_rows, message
 
@@ -87,10 +88,8 @@ def worker_connection(settings: WorkerSettings, connection: Connection) -> Conne
     """Add the client settings of the worker's file. The command line and the profile take precedence."""
     from moldau.client.config import from_java, with_hosts
 
-    try:
+    with usage_errors("the worker's settings"):
         merged = {**from_java(settings.client), **connection.settings}
-    except ValueError as error:
-        raise CliError(f"the worker's settings: {error}", code=Exit.USAGE) from None
     context = click.get_current_context()
     if "bootstrap.servers" in settings.client and not (context.params["bootstrap"] or context.params["profile"]):
         merged["bootstrap.servers"] = with_hosts(settings.client["bootstrap.servers"])
@@ -100,7 +99,6 @@ def worker_connection(settings: WorkerSettings, connection: Connection) -> Conne
 def _traces(
     config: ConnectorConfig, settings: WorkerSettings, connection: Connection, count: int, wait_s: float
 ) -> list[Trace]:
-    from moldau.cli.common.errors import describe_error
     from moldau.connect.runtime.preview import preview as trace_records
     from moldau.connect.runtime.tasks import summary
 
@@ -143,8 +141,6 @@ def _record_row(record: Record, redact: Callable[[str], str]) -> dict[str, Any]:
 
 def _readable(value: Any, redact: Callable[[str], str]) -> Any:
     """JSON for people: bytes, decimals and times are text. A transform may have copied a secret into any text."""
-    import math
-
     import msgspec
 
     if isinstance(value, msgspec.Raw):

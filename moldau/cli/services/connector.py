@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
-import functools
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import output_option, validate_text_params
+from moldau.cli.common.errors import CliError, Exit, usage_errors
+from moldau.cli.common.options import output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
-from moldau.cli.common.rest_options import LOGIN_HINT, client_settings, login_options, profile_for
+from moldau.cli.common.rest_options import (
+    LOGIN_HINT,
+    RestLogin,
+    client_settings,
+    profile_for,
+    rest_options,
+)
+from moldau.core.base.text import decode_text
 
 if TYPE_CHECKING:
     from moldau.client.connect_rest import ConnectClient, ConnectorStatus, ConnectRejected
@@ -31,38 +38,27 @@ def connector() -> None:
     """Manage the connectors of a Moldau or Kafka Connect cluster."""
 
 
-def connect_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Turns the connection options into `client`, and the worker's errors into messages and exit codes."""
+@contextmanager
+def _worker_client(login: RestLogin) -> Iterator[ConnectClient]:
+    """A client of the worker, whose errors become messages and exit codes."""
+    from moldau.client.connect_rest import ConnectClient, ConnectRejected, ConnectUnreachable
 
-    @click.option(
-        "--connect", "url", envvar="MOLDAU_CONNECT", metavar="URL", help=f"Any worker.  [default: {DEFAULT_URL}]"
-    )
-    @login_options("A profile with credentials.", _TIMEOUT_S)
-    @functools.wraps(command)
-    def with_client(
-        *args: Any,
-        url: str | None,
-        profile: str | None,
-        command_config: str | None,
-        settings: tuple[tuple[str, str], ...],
-        timeout_s: float,
-        **kwargs: Any,
-    ) -> Any:
-        from moldau.client.connect_rest import ConnectClient, ConnectRejected, ConnectUnreachable
+    settings = client_settings(profile_for(login.url, login.profile), login.command_config, login.settings)
+    client = ConnectClient.for_user(login.url or DEFAULT_URL, settings, login.timeout_s)
+    client.on_warning = lambda text: message(f"warning: {text}")
+    try:
+        yield client
+    except ConnectUnreachable as error:
+        hint = "`moldau connect run` starts a worker; --connect URL selects another address"
+        raise CliError(str(error), hint=hint, code=Exit.TIMEOUT) from None
+    except ConnectRejected as error:
+        raise _rejected(error) from None
 
-        validate_text_params(click.get_current_context())
-        login = client_settings(profile_for(url, profile), command_config, settings)
-        client = ConnectClient.for_user(url or DEFAULT_URL, login, timeout_s)
-        client.on_warning = lambda text: message(f"warning: {text}")
-        try:
-            return command(*args, client=client, **kwargs)
-        except ConnectUnreachable as error:
-            hint = "`moldau connect run` starts a worker; --connect URL selects another address"
-            raise CliError(str(error), hint=hint, code=Exit.TIMEOUT) from None
-        except ConnectRejected as error:
-            raise _rejected(error) from None
 
-    return with_client
+_url_option = click.option(
+    "--connect", "url", envvar="MOLDAU_CONNECT", metavar="URL", help=f"Any worker.  [default: {DEFAULT_URL}]"
+)
+connect_options = rest_options(_url_option, _worker_client, "A profile with credentials.", _TIMEOUT_S)
 
 
 def _rejected(error: ConnectRejected) -> CliError:
@@ -251,12 +247,8 @@ def _offsets_in(file: str) -> list[dict[str, Any]]:
     """A list of offsets, or the REST API's response with one. Raises CliError."""
     import msgspec
 
-    from moldau.core.base.text import decode_text
-
-    try:
+    with usage_errors(f"{file} is not valid JSON", caught=msgspec.DecodeError):
         found = msgspec.json.decode(decode_text(_content(file), file))
-    except msgspec.DecodeError as error:
-        raise CliError(f"{file} is not valid JSON: {error}", code=Exit.USAGE) from None
     found = found.get("offsets") if isinstance(found, dict) else found
     fields = {"partition", "offset"}
     if not (

@@ -10,10 +10,11 @@ from urllib.parse import urlsplit
 
 import click
 
-from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.options import NumberRange, connection_options
 from moldau.cli.common.output import message
 from moldau.cli.common.profile_files import Profile, all_profiles
+from moldau.client.errors import InvalidAddress
 from moldau.core.base.extras import install_command
 from moldau.core.base.orphans import signal_when_orphaned
 from moldau.core.base.properties import decode_properties
@@ -151,14 +152,12 @@ def clusters(given: Connection) -> list[tuple[str, Connection, str]]:
 def _connection(name: str, profile: Profile, given: Connection) -> Connection:
     from moldau.client.config import Connection, follow_settings_file
 
-    try:
+    with usage_errors(f"profile {name}", caught=(OSError, ValueError)):
         path = profile.command_config
         file = decode_properties(Path(path).read_bytes(), path) if path else ""
         built = Connection.build(profile.bootstrap, given.bootstrap, file, profile.settings, given.timeout_s)
         if path:
             follow_settings_file(path)
-    except (OSError, ValueError) as error:
-        raise CliError(f"profile {name}: {error}", code=Exit.USAGE) from None
     return replace(built, timeout_s=given.timeout_s)
 
 
@@ -202,7 +201,6 @@ def _tenant_services(given: tuple[str, ...]) -> dict[str, TenantServices]:
 
 def _address(listen: str) -> tuple[str, int]:
     from moldau.client.config import split_address
-    from moldau.client.errors import InvalidAddress
 
     try:
         host, port = split_address(listen if ":" in listen else f"127.0.0.1:{listen}")

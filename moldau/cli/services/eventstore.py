@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import emit_object, emit_rows, message
 from moldau.cli.common.signals import interrupted_by_signals
@@ -254,10 +254,8 @@ def append(
 
     encoded = b"" if metadata is None else _json_object(metadata, "a JSON object", lambda _: True)[1]
     payloads = [_payload(text)._replace(metadata=encoded) for text in events]
-    try:
+    with usage_errors():
         stream, id = writable_stream(stream), checked_id(id or None)
-    except ValueError as error:
-        raise CliError(str(error), code=Exit.USAGE) from None
     _with_log(connection, topic, lambda log: log.append(stream, payloads, expected, id))
     version = expected + len(payloads)
     emit_object(output, {"stream": stream, "version": version}, lambda: [f"{stream} is at version {version}"])

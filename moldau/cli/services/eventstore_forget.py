@@ -6,7 +6,7 @@ import asyncio
 
 import click
 
-from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import confirm, message
 from moldau.cli.common.signals import interrupted_by_signals
@@ -37,10 +37,8 @@ def forget(connection: Connection, topic: str, subjects: tuple[str, ...], keys: 
 
     if not all(map(is_subject, subjects)):
         raise CliError(SUBJECT_RULE, code=Exit.USAGE)
-    try:
+    with usage_errors():
         keyring = Keyring(keys, topic)
-    except ValueError as error:
-        raise CliError(str(error), code=Exit.USAGE) from None
     confirm(f"Forget {', '.join(subjects)} in {topic} for good?", yes=yes)
 
     async def work() -> None:

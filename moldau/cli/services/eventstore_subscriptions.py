@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import signal
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import AsyncExitStack, ExitStack
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
-from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import connection_options, output_option
+from moldau.cli.common.errors import CliError, Exit, usage_errors
+from moldau.cli.common.options import connection_options, option_group, output_option
 from moldau.cli.common.output import emit_rows, message
 from moldau.cli.services.listener_options import listener_options
 from moldau.cli.services.user_objects import find_object
@@ -23,8 +23,6 @@ if TYPE_CHECKING:
     from moldau.eventstore.subscriptions.parking import Request
     from moldau.eventstore.subscriptions.status import SubscriptionStatus
     from moldau.worker.listener import ListenerSecurity
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 
 def find_subscription(name: str) -> Subscription | ProcessManager[Any]:
@@ -90,10 +88,8 @@ def subscribe(
     if target and not isinstance(it, ProcessManager):
         raise CliError(f"--target is for process managers, and {subscription} is a subscription", code=Exit.USAGE)
     stores = list(dict.fromkeys(find_store(each, connection) for each in (store, *target)))
-    try:
+    with usage_errors():
         it.check_types(stores[0])
-    except ValueError as error:
-        raise CliError(str(error), code=Exit.USAGE) from None
     status = SubscriptionStatus(it.name, stores[0].topic)
     with ExitStack() as stack:
         if (tracer := tracer_from_environment("moldau-eventstore")) is not None:
@@ -175,15 +171,12 @@ def _row(entry: Parked) -> dict[str, Any]:
     return {**row, "time": when.replace("+00:00", "Z")}
 
 
-def _selection(command: F) -> F:
-    for decorate in (
-        click.option("--version", type=click.IntRange(1), help="Only this version of STREAM."),
-        click.argument("stream", required=False),
-        click.argument("name"),
-        click.argument("topic"),
-    ):
-        command = decorate(command)
-    return command
+_selection = option_group(
+    click.argument("topic"),
+    click.argument("name"),
+    click.argument("stream", required=False),
+    click.option("--version", type=click.IntRange(1), help="Only this version of STREAM."),
+)
 
 
 @click.command()

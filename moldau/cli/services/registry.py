@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from typing import TYPE_CHECKING
 
 import click
@@ -128,7 +129,5 @@ def registry(
 
 def _log() -> None:
     """Log leader changes and write failures to standard error."""
-    import logging
-
     logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s", level=logging.WARNING)
     logging.getLogger("moldau.registry").setLevel(logging.INFO)

@@ -3,20 +3,26 @@
 from __future__ import annotations
 
 import difflib
-import functools
 import json
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import KEY_VALUE, output_option, validate_text_params
+from moldau.cli.common.options import KEY_VALUE, option_group, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message
 from moldau.cli.common.profile_files import REGISTRY_VARIABLE
-from moldau.cli.common.rest_options import LOGIN_HINT, client_settings, login_options, profile_for
+from moldau.cli.common.rest_options import (
+    LOGIN_HINT,
+    RestLogin,
+    client_settings,
+    profile_for,
+    rest_options,
+)
 from moldau.core.base.text import decode_text
 
 if TYPE_CHECKING:
@@ -26,6 +32,7 @@ DEFAULT_URL = "http://localhost:8081"
 KINDS = {".avsc": "AVRO", ".json": "JSON", ".proto": "PROTOBUF"}
 LEVELS = ("NONE", "BACKWARD", "FORWARD", "FULL", "BACKWARD_TRANSITIVE", "FORWARD_TRANSITIVE", "FULL_TRANSITIVE")
 MODES = ("READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT")
+REGISTRY_HINT = "`moldau registry` starts one; --registry URL selects another address"
 
 _NOT_FOUND, _INCOMPATIBLE = 404, 409
 _DENIED = (401, 403)
@@ -36,53 +43,33 @@ def schema() -> None:
     """Manage schemas in any registry that has Confluent's REST API."""
 
 
-def registry_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Turns the connection options into `client`, and the registry's errors into messages and exit codes."""
+@contextmanager
+def registry_client(login: RestLogin) -> Iterator[RegistryClient]:
+    """A client of the registry, whose errors become messages and exit codes."""
+    from moldau.serialization.registry_client import RegistryRejected, RegistryUnreachable
 
-    @click.option(
-        "--registry", "url", envvar=REGISTRY_VARIABLE, metavar="URL", help=f"The registry.  [default: {DEFAULT_URL}]"
-    )
-    @login_options("A profile with a registry URL and credentials.")
-    @functools.wraps(command)
-    def with_client(
-        *args: Any,
-        url: str | None,
-        profile: str | None,
-        command_config: str | None,
-        settings: tuple[tuple[str, str], ...],
-        timeout_s: float,
-        **kwargs: Any,
-    ) -> Any:
-        from moldau.serialization.registry_client import RegistryRejected, RegistryUnreachable
-
-        validate_text_params(click.get_current_context())
-        client = client_of(url, profile, command_config, settings, timeout_s)
+    with closing(client_of(login)) as client:
         try:
-            return command(*args, client=client, **kwargs)
+            yield client
         except RegistryUnreachable as error:
-            hint = "`moldau registry` starts one; --registry URL selects another address"
-            raise CliError(str(error), hint=hint, code=Exit.TIMEOUT) from None
+            raise CliError(str(error), hint=REGISTRY_HINT, code=Exit.TIMEOUT) from None
         except RegistryRejected as error:
             raise registry_error(error) from None
-        finally:
-            client.close()
-
-    return with_client
 
 
-def client_of(
-    url: str | None,
-    profile: str | None,
-    command_config: str | None,
-    given: Iterable[tuple[str, str]],
-    timeout_s: float,
-) -> RegistryClient:
+_url_option = click.option(
+    "--registry", "url", envvar=REGISTRY_VARIABLE, metavar="URL", help=f"The registry.  [default: {DEFAULT_URL}]"
+)
+registry_options = rest_options(_url_option, registry_client, "A profile with a registry URL and credentials.")
+
+
+def client_of(login: RestLogin) -> RegistryClient:
     """A client for the registry that the options or the profile select."""
     from moldau.client.net.http_client import cluster_cas
     from moldau.serialization.registry_client import RegistryClient
 
-    chosen = profile_for(url, profile)
-    settings = client_settings(chosen, command_config, given)
+    chosen = profile_for(login.url, login.profile)
+    settings = client_settings(chosen, login.command_config, login.settings)
     user, password = settings.get("sasl.username", ""), settings.get("sasl.password", "")
     token = ""
     if settings.get("sasl.mechanism", settings.get("sasl.mechanisms", "")) == "OAUTHBEARER":
@@ -90,12 +77,12 @@ def client_of(
 
         token, user, password = access_token(settings).text if supports_token_settings(settings) else "", "", ""
     return RegistryClient(
-        url or chosen.registry or DEFAULT_URL,
+        login.url or chosen.registry or DEFAULT_URL,
         user=user,
         password=password,
         token=token,
         **cluster_cas(settings),
-        timeout_s=timeout_s,
+        timeout_s=login.timeout_s,
     )
 
 
@@ -117,27 +104,23 @@ def _incompatible(why: str) -> CliError:
     return CliError(f"the schema is incompatible: {why}", code=Exit.CHECK_FAILED, hint=hint)
 
 
-def schema_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """FILE, --type and --reference."""
-    for option in (
-        click.option(
-            "--reference",
-            "references",
-            type=KEY_VALUE,
-            multiple=True,
-            metavar="NAME=SUBJECT:VERSION",
-            help="A schema that this one references by NAME; may be repeated.",
-        ),
-        click.option(
-            "--type",
-            "kind",
-            type=click.Choice(tuple(KINDS.values()), case_sensitive=False),
-            help="The schema type.  [default: by file extension: .avsc, .json, .proto]",
-        ),
-        click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True)),
-    ):
-        command = option(command)
-    return command
+schema_options = option_group(
+    click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True)),
+    click.option(
+        "--type",
+        "kind",
+        type=click.Choice(tuple(KINDS.values()), case_sensitive=False),
+        help="The schema type.  [default: by file extension: .avsc, .json, .proto]",
+    ),
+    click.option(
+        "--reference",
+        "references",
+        type=KEY_VALUE,
+        multiple=True,
+        metavar="NAME=SUBJECT:VERSION",
+        help="A schema that this one references by NAME; may be repeated.",
+    ),
+)
 
 
 def schema_type_of(file: str, kind: str | None = None) -> str:

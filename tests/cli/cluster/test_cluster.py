@@ -10,7 +10,6 @@ import pytest
 from moldau.cli.cluster import cluster as commands
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
-from moldau.client.admin import features, log_dirs, quorum
 from moldau.client.admin.features import ApiVersionRange
 from moldau.client.admin.log_dirs import LogDirDescription
 from moldau.client.admin.quorum import QuorumInfo, QuorumNodeInfo
@@ -29,7 +28,7 @@ def topic(*partitions: PartitionInfo) -> TopicDescription:
 def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     made = FakeCluster({"t": topic(PartitionInfo(0, 1, (1, 2), (1, 2)))})
     monkeypatch.setattr(commands, "Admin", made)
-    monkeypatch.setattr(quorum, "quorum", lambda _: quorum_of(0))
+    monkeypatch.setattr(commands, "describe_quorum", lambda _: quorum_of(0))
     monkeypatch.setattr(replica_health, "damaged_replicas", lambda _: [])
     return made
 
@@ -84,7 +83,7 @@ def test_a_damaged_replica_is_not_healthy(
 def test_a_controller_that_is_gone_is_not_healthy(
     cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(quorum, "quorum", lambda _: quorum_of(0, 400, 60_000, -1))
+    monkeypatch.setattr(commands, "describe_quorum", lambda _: quorum_of(0, 400, 60_000, -1))
     assert run(["cluster", "health"]) == Exit.CHECK_FAILED
     assert capsys.readouterr().out.splitlines()[1:] == [
         "  no contact to controller 3",
@@ -94,7 +93,7 @@ def test_a_controller_that_is_gone_is_not_healthy(
     def refused(_connection: object) -> QuorumInfo:
         raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
 
-    monkeypatch.setattr(quorum, "quorum", refused)
+    monkeypatch.setattr(commands, "describe_quorum", refused)
     assert run(["cluster", "health"]) == Exit.OK
 
 
@@ -153,7 +152,7 @@ def test_unregister_rejects_a_running_broker(
     cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     forgotten: list[int] = []
-    monkeypatch.setattr(quorum, "unregister_broker", lambda _, node: forgotten.append(node))
+    monkeypatch.setattr(commands, "unregister_broker", lambda _, node: forgotten.append(node))
     cluster.held["t"] = topic(PartitionInfo(0, 1, (1, 7), (1,)))
     assert run(["cluster", "unregister", "2", "--yes"]) == Exit.ERROR
     assert "broker 2 is running" in capsys.readouterr().err
@@ -167,9 +166,11 @@ def test_unregister_rejects_a_running_broker(
 def test_log_dirs_quorum_and_apis_are_printed(
     cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(log_dirs, "log_directories", lambda _: [LogDirDescription(1, "/d", 0, 2, 300, 1000, 700)])
-    monkeypatch.setattr(quorum, "quorum", lambda _: QuorumInfo(1, 5, 9, (QuorumNodeInfo(1, "dir", "leader", 9, 0),)))
-    monkeypatch.setattr(features, "supported_apis", lambda _: [ApiVersionRange(0, "Produce", 3, 13)])
+    monkeypatch.setattr(commands, "log_directories", lambda _: [LogDirDescription(1, "/d", 0, 2, 300, 1000, 700)])
+    monkeypatch.setattr(
+        commands, "describe_quorum", lambda _: QuorumInfo(1, 5, 9, (QuorumNodeInfo(1, "dir", "leader", 9, 0),))
+    )
+    monkeypatch.setattr(commands, "supported_apis", lambda _: [ApiVersionRange(0, "Produce", 3, 13)])
     assert run(["cluster", "logdirs"]) == Exit.OK
     assert capsys.readouterr().out.splitlines()[1].split() == ["1", "/d", "0", "2", "300", "700", "1000"]
     assert run(["cluster", "quorum"]) == Exit.OK

@@ -40,10 +40,10 @@ class Rig:
         monkeypatch.setattr(commands, "Admin", self.cluster)
         monkeypatch.setattr(commands, "constrained_topics", lambda *_: {})
         monkeypatch.setattr(commands, "reassign", self.reassign)
-        monkeypatch.setattr(admin_quorum, "nodes", lambda _: KNOWN)
-        monkeypatch.setattr(admin_quorum, "remove_voter", lambda _, *who: self.asked.append(("take vote", *who)))
-        monkeypatch.setattr(admin_quorum, "unregister_broker", lambda _, id: self.asked.append(("forget", id)))
-        monkeypatch.setattr(admin_quorum, "quorum", lambda _: self.quorum())
+        monkeypatch.setattr(commands, "nodes", lambda _: KNOWN)
+        monkeypatch.setattr(commands, "remove_voter", lambda _, *who: self.asked.append(("take vote", *who)))
+        monkeypatch.setattr(commands, "unregister_broker", lambda _, id: self.asked.append(("forget", id)))
+        monkeypatch.setattr(commands, "quorum", lambda _: self.quorum())
 
     def quorum(self) -> QuorumInfo:
         return QuorumInfo(1, 5, 9, tuple(QuorumNodeInfo(id, f"dir-{id}", "voter", 9, 0) for id in self.voters))
@@ -98,7 +98,7 @@ def test_leave_waits_until_the_active_controller_has_found_its_successor(
             return answer
         raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
-    monkeypatch.setattr(admin_quorum, "quorum", quorum)
+    monkeypatch.setattr(commands, "quorum", quorum)
     assert run(["cluster", "leave", "1", "--yes"]) == Exit.OK
     assert answers == [found]
 
@@ -139,7 +139,7 @@ def test_nothing_is_moved_from_a_controller_that_cannot_leave(
     rig: Rig, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     rig.hold(2)
-    monkeypatch.setattr(admin_quorum, "nodes", lambda _: replace(KNOWN, levels={}))
+    monkeypatch.setattr(commands, "nodes", lambda _: replace(KNOWN, levels={}))
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.ERROR
     assert "upgrade --feature kraft.version=1" in capsys.readouterr().err
     assert rig.asked == []
