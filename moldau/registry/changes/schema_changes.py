@@ -6,7 +6,7 @@ The state is only read here. It changes when the written records are replayed.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 from moldau.registry import errors, subjects
@@ -143,7 +143,7 @@ def register(state: RegistryState, parser: SchemaParser, subject: str, given: Su
     if not given.text.strip():
         if latest is None:
             raise errors.invalid_schema("it is empty")
-        given = _with_schema_of(latest, given)
+        given = replace(given, text=latest.text, kind=latest.kind, references=latest.references, id=None, version=None)
     # By default a version inherits the metadata and rules of the previous one.
     config = state.effective_setting(KeyType.CONFIG, subject)
     data_contracts.check_rules(given.rule_set)
@@ -189,17 +189,6 @@ def register(state: RegistryState, parser: SchemaParser, subject: str, given: Su
         records.insert(0, SchemasRecord(SchemasKey(KeyType.CONTEXT, context).encode(), value))
     made = SchemaVersion(subject, number, schema_id, given.kind, wanted.text, wanted.references, False, fields)
     return RegistryDecision(records, made)
-
-
-def _with_schema_of(latest: SchemaVersion, given: SubmittedSchema) -> SubmittedSchema:
-    return SubmittedSchema(
-        text=latest.text,
-        kind=latest.kind,
-        references=latest.references,
-        metadata=given.metadata,
-        rule_set=given.rule_set,
-        normalize=given.normalize,
-    )
 
 
 def _check_mode(state: RegistryState, subject: str, given: SubmittedSchema) -> None:

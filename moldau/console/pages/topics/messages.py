@@ -7,6 +7,7 @@ import io
 import re
 from base64 import b64encode
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from dataclasses import replace
 from typing import Any
 
 import msgspec
@@ -125,9 +126,7 @@ def export(context: PageContext) -> Response:
     asked = parse_search(topic, context.query, EXPORT_MAX)
     if asked.start == record_search.LIVE:
         raise PageError("A live tail has no end: choose another start for an export.")
-    asked = SearchRequest(
-        **{**{name: getattr(asked, name) for name in SearchRequest.__slots__}, "seconds_max": EXPORT_S}
-    )
+    asked = replace(asked, seconds_max=EXPORT_S)
     found, columns = _found(context, asked), parse_view(context.lists).columns
     lines = _csv(found, columns) if form == "csv" else _ndjson(found, raw=form == "raw")
     first = next(lines, "")  # so that a missing topic or a denial gives an error page, not a file
