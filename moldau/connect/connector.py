@@ -394,15 +394,15 @@ def _nothing_pending() -> None:
 
 _METHODS = (
     *("check", "start", "stop", "interrupt", "divide", "open_resource", "poll", "committed"),
-    *("open", "change_offsets", "put", "begin_put", "flush", "close"),
+    *("open", "change_offsets", "put", "begin_put", "flush", "close", "tick", "finish"),
 )
 
 
 def _require_plain_methods(kind: type[Connector]) -> None:
     """Nothing would await an `async def put`, and its records would be committed as written. Raises BadSettings."""
-    base = SinkConnector if issubclass(kind, SinkConnector) else SourceConnector
+    our_bases = [base for base in kind.__mro__ if base.__module__.startswith("moldau.")]
     for name in _METHODS:
-        if hasattr(base, name) and hasattr(kind, name):
+        if any(name in vars(base) for base in our_bases):
             try:
                 require_sync(getattr(kind, name), f"{kind.__name__}.{name}")
             except TypeError as error:

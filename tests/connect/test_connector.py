@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from moldau.connect import BadRecords, BadSettings, SinkRecord, TopicPartition
+from moldau.connect.batching import BatchingSink
 from tests.support.apps.connectors import JsonLines, Lines, written
 
 
@@ -47,8 +48,23 @@ def test_bad_records_names_the_index_and_the_reason() -> None:
     assert str(BadRecords({2: "no id"})) == "record 2: no id"
 
 
+class Batches(JsonLines, BatchingSink):
+    def tick(self) -> bool:
+        return False
+
+    def finish(self) -> None: ...
+
+
 @pytest.mark.parametrize(
-    ("base", "method"), [(JsonLines, "put"), (JsonLines, "flush"), (Lines, "poll"), (Lines, "stop")]
+    ("base", "method"),
+    [
+        (JsonLines, "put"),
+        (JsonLines, "flush"),
+        (Lines, "poll"),
+        (Lines, "stop"),
+        (Batches, "tick"),
+        (Batches, "finish"),
+    ],
 )
 def test_an_async_method_is_rejected(base: type, method: str) -> None:
     async def never_awaited(*_: object) -> None: ...
