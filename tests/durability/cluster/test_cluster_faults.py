@@ -50,7 +50,7 @@ from tests.support.workloads.producer_load import (
 )
 from tests.support.workloads.transaction_history import problems_of_reader
 
-pytestmark = [pytest.mark.slow, pytest.mark.alone, pytest.mark.peer]
+pytestmark = [pytest.mark.slow, pytest.mark.peer]
 
 TOPIC, PAYMENTS, GROUP, PARTITIONS = "orders", "payments", "readers", 3
 FAULTS_MIN = 3  # however short the run is
@@ -252,6 +252,7 @@ def run(directory: Path, moments: random.Random, seconds: float, kafkas: int) ->
     }
 
 
+@pytest.mark.alone
 @pytest.mark.timeout(7200)
 @pytest.mark.parametrize("nodes", ["moldau", pytest.param("mixed", marks=pytest.mark.prove)])
 def test_nothing_acknowledged_is_lost_doubled_or_reordered_by_faults_of_nodes(
@@ -270,7 +271,11 @@ def test_nothing_acknowledged_is_lost_doubled_or_reordered_by_faults_of_nodes(
 
 
 def test_a_java_consumer_follows_each_change_of_leader(tmp_path: Path) -> None:
-    """The record is sent while the old leader is still away, or while it runs and only leads no more."""
+    """The record is sent while the old leader is still away, or while it runs and only leads no more.
+
+    A consumer that is not told waits five minutes. How soon it continues is measured above, and here in `make prove`.
+    """
+    within_s = amount("next_record_s", test=60, prove=int(NEXT_RECORD_S))
     requirements.need_peer()
     with ExitStack() as stack:
         cluster = stack.enter_context(Cluster(tmp_path, {"auto.leader.rebalance.enable": "false"}))
@@ -279,7 +284,7 @@ def test_a_java_consumer_follows_each_change_of_leader(tmp_path: Path) -> None:
         consumer = JavaConsumer(cluster.bootstrap, TOPIC, 1)
         stack.callback(consumer.close)
 
-        def next_record_arrives(servers: str, timeout_s: float = NEXT_RECORD_S) -> bool:
+        def next_record_arrives(servers: str, timeout_s: float = within_s) -> bool:
             offsets: list[int] = []
             producer = Producer({"bootstrap.servers": servers, "log_level": 0})
             producer.produce(TOPIC, b"next", on_delivery=lambda _error, message: offsets.append(message.offset()))
