@@ -66,7 +66,7 @@ def test_a_transaction_decided_before_a_stop_gets_its_markers_after_it(tmp_path:
 
 def test_housekeeping_forgets_ended_transactions_of_unread_partitions(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
-        broker.on_loop(lambda: setattr(broker.broker, "_housekeeping_due_ms", 1 << 62))  # only the test runs it
+        broker.on_loop(lambda: setattr(broker.broker.storage, "_housekeeping_due_ms", 1 << 62))  # the test runs it
         topic, me = new_topic(wire), Producer(wire.call, "pay")
         me.begin()
         me.produce(topic, b"a", version=12)
