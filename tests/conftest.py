@@ -45,6 +45,9 @@ gc.set_threshold(*GC_THRESHOLDS)
 os.environ["XDG_STATE_HOME"] = tempfile.mkdtemp(prefix="moldau-tests-state-")
 atexit.register(shutil.rmtree, os.environ["XDG_STATE_HOME"], ignore_errors=True)
 
+# As in a stream program, which sets this before it imports polars. A test module may import polars first.
+os.environ.setdefault("POLARS_MAX_THREADS", "1")
+
 # What a shell starts in the background is deaf to Ctrl-C, and so are its children: tests that send it would fail there.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
