@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
@@ -89,8 +88,9 @@ def _read(topic: str, directory: Path) -> _StoredTopic:
                 case PartitionRecord() as record if record.topic_id == topic_id:
                     partitions[record.partition_id] = record
                 case PartitionChangeRecord() as record if record.topic_id == topic_id:
-                    changes = {name: new for name in _PLACEMENT if (new := getattr(record, name)) is not None}
-                    partitions[record.partition_id] = replace(partitions[record.partition_id], **changes)
+                    for name in _PLACEMENT:
+                        if (changed := getattr(record, name)) is not None:
+                            setattr(partitions[record.partition_id], name, changed)
                 case ConfigRecord(resource_type=ResourceType.TOPIC) as record if record.resource_name == topic:
                     configs.pop(record.name, None)
                     configs.update({} if record.value is None else {record.name: record.value})

@@ -12,7 +12,9 @@ from confluent_kafka import Producer
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.core.base.errors import StorageError
+from moldau.core.offline.topic_layout import TopicLayout, topic_layout
 from moldau.core.offline.topic_reader import missing_partitions, topic_records
+from moldau.core.protocol.stored.metadata import PartitionChangeRecord
 from tests.support.brokers.in_process import InProcessBroker
 
 
@@ -110,3 +112,12 @@ def test_a_partition_without_files_is_missing_only_if_it_had_records_or_is_elsew
     meta = stopped / "meta.properties"
     meta.write_text(re.sub(r"node.id=\d+", "node.id=77", meta.read_text()))
     assert missing_partitions("orders", [str(stopped)], 2) == [0, 1]
+
+
+def test_the_partitions_of_a_topic_are_known_after_its_leaders_changed(stopped: Path) -> None:
+    with InProcessBroker(stopped) as broker:
+        topic_id = broker.broker.controller.image.topics_by_name["orders"].id
+        change = PartitionChangeRecord(partition_id=1, topic_id=topic_id, isr=[1], leader=1)
+        broker.on_loop(lambda: broker.broker.controller.writer.append([change]))
+    assert topic_layout("orders", [str(stopped)]) == TopicLayout(2, {"segment.bytes": "1048576"}, 1)
+    assert missing_partitions("orders", [str(stopped)], 2) == []
