@@ -9,6 +9,7 @@ import logging
 import time
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from functools import partial
 from itertools import groupby, repeat
 from typing import Any, NamedTuple
 
@@ -53,8 +54,8 @@ class Step(NamedTuple):
     def applies_to(self, record: Record) -> bool:
         return self.predicate is None or bool(self.predicate.test(record)) is not self.negate
 
-    def apply(self, record: Record) -> Outcome:
-        return self.transform.apply(record) if self.applies_to(record) else record
+    def with_predicate(self, apply: Apply) -> Apply:
+        return apply if self.predicate is None else lambda record: apply(record) if self.applies_to(record) else record
 
 
 class Rejection(NamedTuple):
@@ -90,6 +91,7 @@ class Chain:
         self.counts: Counter[str] = Counter() if counts is None else counts
         self.masked_keys: set[str] = set()  # what the last batch's steps made of the keys of a log source
         self.redacted_keys: dict[str, str] = {}  # and of other keys, in the order of the steps
+        self.call_user_code: Callable[[Apply, Record], Outcome] | None = None  # set while a batch has long values
         self._first_batch_s: float | None = None
         self._stepwise = EarlierValues()  # of the record that `apply_step` follows
         self._line_decisions = LineDecisions()
@@ -221,9 +223,10 @@ class Chain:
         result = Transformed(records, range(given), {})
         for step in steps:
             earlier.before_step(step.transform, result.records, result.origins)
-            apply: Apply = step.transform.apply if step.predicate is None else step.apply
-            if long_line is not None:
-                apply = self._for_piece(step, long_line)
+            apply: Apply = step.transform.apply
+            if self.call_user_code is not None and step.is_user_code:
+                apply = partial(self.call_user_code, apply)
+            apply = step.with_predicate(apply) if long_line is None else self._for_piece(step, apply, long_line)
             result = _run(step, apply, result)
         for step in steps:
             step.transform.earlier_values = {}  # an id is valid only while its record lives
@@ -231,14 +234,15 @@ class Chain:
         self._count(given, out, len(result.rejected), len(result.records) - out)
         return result
 
-    def _for_piece(self, step: Step, line: Hashable) -> Apply:
+    def _for_piece(self, step: Step, apply: Apply, line: Hashable) -> Apply:
         """Only the first piece of a line has the fields by which steps decide."""
         decisions, transform = self._line_decisions, step.transform
         if transform.filters and not step.is_user_code:
-            return decisions.once(line, step.name, step.apply)
-        apply: Apply = step.apply
+            return decisions.once(line, step.name, step.with_predicate(apply))
         if step.predicate is not None and (transform.removes_data or step.is_user_code):
-            apply = decisions.from_first_match(line, step.name, step.applies_to, transform.apply)
+            apply = decisions.from_first_match(line, step.name, step.applies_to, apply)
+        else:
+            apply = step.with_predicate(apply)
         return decisions.following_first(line, step.name, apply, transform.counts) if step.is_user_code else apply
 
     def _count(self, given: int, out: int, rejected: int, added: int) -> None:

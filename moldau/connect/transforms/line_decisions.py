@@ -36,9 +36,7 @@ class LineDecisions:
             key = line, step_name, record.topic
             if key in self._topics:
                 return [record.replace(topic=topic) for topic in self._topics[key]]
-            outcome = apply(record)
-            _remember(self._topics, key, _topics_of(outcome))
-            return outcome
+            return self._apply_to_first(key, apply, record)
 
         return decide
 
@@ -50,12 +48,12 @@ class LineDecisions:
             topics = self._topics.get(key)
             if topics == []:
                 return None
-            outcome = apply(record)
             if topics is None:
-                _remember(self._topics, key, _topics_of(outcome))
-            elif isinstance(outcome, Record):
+                return self._apply_to_first(key, apply, record)
+            outcome = apply(record)
+            if isinstance(outcome, Record):
                 return [outcome.replace(topic=topic) for topic in dict.fromkeys(topics)]
-            elif not outcome:
+            if not outcome:
                 counts["dropped_pieces"] += 1
                 if step_name not in self._warned_steps:
                     self._warned_steps.add(step_name)
@@ -76,10 +74,16 @@ class LineDecisions:
 
         return decide
 
+    def _apply_to_first(self, key: Hashable, apply: Apply, record: Record) -> Outcome:
+        _remember(self._topics, key, [])  # if the step raises, the rest of the line is dropped
+        outcome = apply(record)
+        self._topics[key] = [result.topic for result in records_of(outcome)]
+        return outcome
 
-def _topics_of(outcome: Outcome) -> list[str]:
+
+def records_of(outcome: Outcome) -> list[Record]:
     results = outcome if isinstance(outcome, list) else [outcome]
-    return [result.topic for result in results if isinstance(result, Record)]
+    return [result for result in results if isinstance(result, Record)]
 
 
 def _remember(decisions: dict[Hashable, T], key: Hashable, decision: T) -> None:

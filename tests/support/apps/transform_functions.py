@@ -6,6 +6,8 @@ import json
 from collections.abc import Iterator, Sequence
 from typing import ClassVar
 
+import msgspec
+
 from moldau.connect import BadRecords, Offsets, Setting, SinkConnector, SinkRecord, TopicPartition
 from moldau.connect.transforms import Record, Transform
 
@@ -125,3 +127,38 @@ def as_bytes(record: Record) -> Record:
 
 def from_json(record: Record) -> Record:
     return record.replace(value=json.loads(record.value) | {"site": "shop"})
+
+
+def as_msgpack(record: Record) -> Record:
+    return record.replace(value=msgspec.msgpack.encode(record.value))
+
+
+def as_json_text(record: Record) -> Record:
+    return record.replace(value=json.dumps(record.value))
+
+
+def as_words(record: Record) -> Record:
+    return record.replace(value=record.value.split())
+
+
+def with_upper_words(record: Record) -> Record:
+    record.value[:] = map(str.upper, record.value)
+    return record
+
+
+def acme_as_json_text(record: Record) -> Record | None:
+    return as_json_text(record) if only_acme(record) else None
+
+
+def body_as_json_text(record: Record) -> Record:
+    return record.replace(value=json.dumps({"body": record.value.get("body")}))
+
+
+def with_tenant_as_text(record: Record) -> Record:
+    return record.replace(value=f"{record.value['tenant']}: {record.value['message']}")
+
+
+def rejecting_errors(record: Record) -> Record:
+    if record.value["severity"] == "error":
+        raise ValueError("an error")
+    return record

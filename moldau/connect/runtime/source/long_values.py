@@ -3,21 +3,35 @@
 The pieces are parts of the value's text field if that loses nothing, and otherwise parts of the value's JSON. Each
 piece has the source's own fields and those that transforms add. Only the first has the fields of the line's content:
 with its id the pieces would replace each other, and an amount would count several times.
+
+What a user's function has serialized cannot be split. Its pieces are what the function makes of its input's pieces.
 """
 
 from __future__ import annotations
 
+import logging
+from collections.abc import Callable
+from copy import deepcopy
+from functools import partial
 from typing import Any
 
 import msgspec
 
 from moldau.connect.files.oversized import SplitValues, pieces
 from moldau.connect.parsing.parsed_line import COMMON
+from moldau.connect.transforms.base import Outcome, Record
 from moldau.connect.transforms.chain import Chain
 from moldau.connect.transforms.data import parsed
+from moldau.connect.transforms.line_decisions import Apply, records_of
+
+logger = logging.getLogger("moldau.connect")
 
 _SMALL_FIELD_BYTES = 512  # a field that is no larger is kept although the text has it too
 _NOT_JSON = (TypeError, ValueError, RecursionError)
+_NOT_SPLIT = (
+    "A Python transform has serialized a value above record.max.bytes, but it drops, rejects or empties pieces of its "
+    "input, so the value is not split. If it is too large, raise record.max.bytes and the topic's max.message.bytes."
+)
 
 _json = msgspec.json.encode
 
@@ -29,6 +43,7 @@ class LongValues:
         self._split = split
         self._chain = chain
         self._measure = split.measure
+        self._serialized: dict[int, Callable[[int], list[Any]]] = {}  # what splits a function's result, by its id
         self._envelope = COMMON.union(split.own)
         oversized = [value for value in split.whole if split.measure(value) > split.most]
         fields = [item for value in oversized if type(value) is dict for item in value.items()]
@@ -50,6 +65,52 @@ class LongValues:
         except _NOT_JSON:
             return False
 
+    def call_user_code(self, apply: Apply, record: Record) -> Outcome:
+        """Return what a user's transform makes of the whole record, and note how to split what it has serialized."""
+        given, before = record.value, None
+        if self._is_oversized(given):  # the transform may change the record
+            before = record.replace(value=deepcopy(given), key=deepcopy(record.key))
+        split_given = self._serialized.get(id(given))
+        outcome = apply(record)
+        values = [result.value for result in records_of(outcome)]
+        for index, value in enumerate(values):
+            is_unchanged = value is given and isinstance(value, str | bytes | msgspec.Raw)
+            if type(value) is dict or is_unchanged or not self._is_oversized(value):
+                continue
+            if type(value) is not str or not (value in self._texts or self.is_from_line(value)):
+                if before is not None and split_given is not None:
+                    self._serialized[id(before.value)] = split_given
+                self._serialized[id(value)] = partial(self._results_for_pieces, apply, before, values, index)
+        return outcome
+
+    def _results_for_pieces(
+        self, apply: Apply, before: Record | None, values: list[Any], index: int, most: int
+    ) -> list[Any]:
+        """Return what stands for `values[index]` if `apply` gets its input in pieces; nothing if that loses data."""
+        if before is None:  # the input is not oversized
+            return [values[index]]
+        try:
+            for divisor in 1, 2, 4:  # an encoding may need more room than JSON
+                inputs = self._fitted(before.value, most // divisor)
+                records = (before.replace(value=deepcopy(piece), key=deepcopy(before.key)) for piece in inputs)
+                results = [records_of(apply(record)) for record in records]
+                if any(len(result) != len(values) for result in results):
+                    return []
+                parts = [result[index].value for result in results]
+                if max(sizes := list(map(self._measure, parts))) <= most:
+                    break
+        except Exception:  # noqa: BLE001 - a user's transform may raise anything
+            return []
+        # The results are much too small if the function has looked for a large field, which no piece has.
+        share = min(1, sum(map(self._measure, inputs)) / self._measure(before.value))
+        return parts if sum(sizes) >= self._measure(values[index]) * share / 2 else []
+
+    def _is_oversized(self, value: Any) -> bool:
+        try:
+            return self._measure(value) > self._split.most
+        except _NOT_JSON:
+            return False
+
     def fitted(self, value: Any) -> list[Any]:
         """Return the value, or its pieces."""
         try:
@@ -60,16 +121,20 @@ class LongValues:
     def _fitted(self, value: Any, most: int) -> list[Any]:
         if self._measure(value) <= most:
             return [value]
+        if split := self._serialized.get(id(value)):
+            if parts := split(most):
+                return parts
+            if type(value) is not str or value.startswith(("{", "[", "<")):  # only plain text may be split anywhere
+                logger.warning(_NOT_SPLIT)
+                return [value]
         value = parsed(value)
         if type(value) is str:
             return list(pieces(value, most))
-        if type(value) is bytes:
-            size = (most - self._measure(b"")) // 4 * 3  # JSON has them in base64
-            return [value[start : start + size] for start in range(0, len(value), size)]
         if type(value) is not dict:
             return list(pieces(_json(value).decode(), most))
         for name, content in value.items() if self._split.text_field not in value else ():
             is_wrapped = type(content) is dict and name not in self._line_names and self._split.text_field in content
+            is_wrapped = is_wrapped or id(content) in self._serialized
             if is_wrapped and (others := self._measure(value | {name: None})) <= most // 2:  # as by HoistField
                 return [value | {name: piece} for piece in self._fitted(content, most - others)]
         return self._struct_pieces(value, most)

@@ -140,7 +140,9 @@ class SourceConversion:
         assert isinstance(given.values, SplitValues)
         assert isinstance(whole, SameKeyRecords)
         long_values = LongValues(given.values, self._chain)
+        self._chain.call_user_code = long_values.call_user_code
         result = self._chained(whole, given.values.long_lines)
+        self._chain.call_user_code = None
         if isinstance(records := result.records, SameKeyRecords) and records.key == whole.key:
             values = [piece for value in records.values for piece in long_values.fitted(value)]
             return _Transformed(SameKeyRecords(records.topic, records.key, values), range(len(values)), result.failed)

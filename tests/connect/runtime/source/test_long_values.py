@@ -8,6 +8,7 @@ from collections import Counter
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 from moldau.connect.files.source import FileSource
@@ -20,22 +21,31 @@ JSON = {"parser": "json"}
 IN_PIECES = {"parser": "auto", "line.max.bytes": str(MOST), "record.max.bytes": "900000"}
 
 
-def sent(folder: Path, text: str, settings: dict[str, str], steps: dict[str, str]) -> list[tuple[str, Any]]:
-    """The topic and the value of each record."""
+def converted(folder: Path, text: str, settings: dict[str, str], steps: dict[str, str]) -> tuple[list[Any], int]:
+    """The records, and the number of failures."""
     (folder / "a").write_text(text.rstrip("\n") + "\n")
     settings = {"file": str(folder / "a"), "topic": "t", "record.max.bytes": str(MOST), **settings}
     conversion = conversion_of({"connector.class": "FileStreamSource", **settings, **steps})
     source = FileSource("s", settings)
     source.converters = conversion.direct_converters
     results = [conversion.convert(batch) for batch in batches_of(source)]
-    assert not any(failed for _, failed in results)
-    records = [record for converted, _ in results for record in converted]
-    assert max(len(record.value) for record in records) <= int(settings["record.max.bytes"])
+    return [record for records, _ in results for record in records], sum(len(failed) for _, failed in results)
+
+
+def sent(folder: Path, text: str, settings: dict[str, str], steps: dict[str, str]) -> list[tuple[str, Any]]:
+    """The topic and the value of each record."""
+    records, failures = converted(folder, text, settings, steps)
+    assert not failures
+    assert max(len(record.value) for record in records) <= int(settings.get("record.max.bytes", MOST))
     return [(record.topic, json.loads(record.value)) for record in records]
 
 
 def values_of(folder: Path, text: str, settings: dict[str, str], steps: dict[str, str]) -> list[Any]:
     return [value for _, value in sent(folder, text, settings, steps)]
+
+
+def with_functions(*names: str) -> dict[str, str]:
+    return {"transforms": ",".join(names)} | {f"transforms.{name}.type": MINE + name for name in names}
 
 
 def with_condition(kind: str, own: dict[str, str], condition: str) -> dict[str, str]:
@@ -90,6 +100,45 @@ def test_each_piece_of_a_hoisted_line_is_hoisted(settings: dict[str, str], tmp_p
 def test_a_line_that_a_function_makes_bytes_is_split(tmp_path: Path) -> None:
     values = values_of(tmp_path, WORDS, {}, settings_of(f"{MINE}as_bytes", {}))
     assert b"".join(map(base64.b64decode, values)) == WORDS.encode()
+
+
+@pytest.mark.parametrize(
+    ("functions", "decode"),
+    [
+        (["as_msgpack"], lambda value: msgspec.msgpack.decode(base64.b64decode(value))),
+        (["as_json_text"], json.loads),
+        (["only_acme", "as_json_text", "as_bytes"], lambda value: json.loads(base64.b64decode(value))),
+    ],
+)
+def test_each_piece_that_a_function_has_serialized_decodes(functions: list[str], decode: Any, tmp_path: Path) -> None:
+    values = values_of(tmp_path, json.dumps({"msg": WORDS, "tenant": "acme"}), JSON, with_functions(*functions))
+    assert "".join(decode(value)["message"] for value in values) == WORDS
+
+
+def test_the_pieces_of_a_list_are_lists_with_the_changes_of_later_steps(tmp_path: Path) -> None:
+    values = values_of(tmp_path, WORDS, {}, with_functions("as_words", "with_upper_words"))
+    assert [word for value in values for word in value] == WORDS.upper().split()
+
+
+@pytest.mark.parametrize(("function", "field"), [("acme_as_json_text", "message"), ("body_as_json_text", "body")])
+def test_a_serialized_value_stays_whole_if_its_pieces_would_lose_data(
+    function: str, field: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    line = json.dumps({field: WORDS, "tenant": "acme"})
+    [record], _ = converted(tmp_path, line, JSON, settings_of(MINE + function, {}))
+    assert json.loads(json.loads(record.value))[field] == WORDS
+    assert "the value is not split" in caplog.text
+
+
+def test_plain_text_is_split_if_the_function_needs_the_whole_line(tmp_path: Path) -> None:
+    line = json.dumps({"msg": WORDS, "tenant": "acme"})
+    assert "".join(values_of(tmp_path, line, JSON, settings_of(f"{MINE}with_tenant_as_text", {}))) == f"acme: {WORDS}"
+
+
+def test_a_line_above_the_limit_is_skipped_whole_if_its_first_piece_is_rejected(tmp_path: Path) -> None:
+    text = f"2026-01-05 10:11:12 ERROR {WORDS}\n2026-01-05 10:11:13 INFO next"
+    records, failures = converted(tmp_path, text, IN_PIECES, settings_of(f"{MINE}rejecting_errors", {}))
+    assert ([json.loads(record.value)["severity"] for record in records], failures) == (["info"], 1)
 
 
 def test_only_the_first_piece_has_the_fields_that_a_function_has_parsed(tmp_path: Path) -> None:
