@@ -3,7 +3,8 @@
 Start with `Store`, or with `SyncStore` in synchronous code. See also `docs/eventstore.md`.
 
 Example:
-    The examples of this package assume that its names are imported, and use these definitions:
+    The examples of this package assume that its names, and those of `moldau.eventstore.testing`, are imported. They
+    use these definitions:
 
     >>> import asyncio
     >>> import msgspec
@@ -23,6 +24,7 @@ Example:
 from __future__ import annotations
 
 from moldau.client.errors import Unreachable
+from moldau.client.events.produce_errors import ProduceError
 from moldau.eventstore.decider import Decider
 from moldau.eventstore.errors import (
     Conflict,
@@ -75,6 +77,7 @@ __all__ = [
     "Position",
     "Process",
     "ProcessManager",
+    "ProduceError",
     "Progress",
     "Projection",
     "Recorded",

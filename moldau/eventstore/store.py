@@ -229,6 +229,7 @@ class Store:
         Raises:
             Conflict: The stream's version is not `expected`. Nothing was appended.
             InvalidEvent: An event would not read back as it is, or the metadata is not JSON. Nothing was appended.
+            ProduceError: The broker has rejected the events, for example because they exceed `max.message.bytes`.
             Unreachable: The broker did not respond, so the outcome is unknown. Repeat the call with the same `id`.
             ValueError: There are no events, or the stream name, `expected` or `id` is not valid.
             TypeError: An event is not of one of the store's types.
@@ -280,6 +281,7 @@ class Store:
             Conflict: Other writers kept changing the stream for `conflict_timeout` seconds.
             InvalidEvent: An event would not read back as it is, or the metadata is not JSON. Nothing was appended.
             UnknownEvent: A stored event matches neither `events` nor `upcast`.
+            ProduceError: The broker has rejected the events, for example because they exceed `max.message.bytes`.
             Unreachable: The broker did not respond, so the outcome is unknown. Repeat the call with the same `id`.
 
         Example:
@@ -316,6 +318,7 @@ class Store:
 
         Raises:
             Conflict: Other writers kept changing the streams for `conflict_timeout` seconds. Nothing was appended.
+            ProduceError: The broker has rejected the events, for example because they exceed `max.message.bytes`.
             Unreachable: The broker did not respond, so the outcome is unknown. Repeat the call with the same `id`.
             RuntimeError: The function wrote through the store instead of through its transaction.
 

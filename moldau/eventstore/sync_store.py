@@ -263,6 +263,7 @@ class SyncStore:
         Raises:
             Conflict: The stream's version is not `expected`. Nothing was appended.
             InvalidEvent: An event would not read back as it is, or the metadata is not JSON. Nothing was appended.
+            ProduceError: The broker has rejected the events, for example because they exceed `max.message.bytes`.
             Unreachable: The broker did not respond, so the outcome is unknown. Repeat the call with the same `id`.
             ValueError: There are no events, or the stream name, `expected` or `id` is not valid.
             TypeError: An event is not of one of the store's types.
@@ -300,6 +301,7 @@ class SyncStore:
             Conflict: Other writers kept changing the stream for `conflict_timeout` seconds.
             InvalidEvent: An event would not read back as it is, or the metadata is not JSON. Nothing was appended.
             UnknownEvent: A stored event matches neither `events` nor `upcast`.
+            ProduceError: The broker has rejected the events, for example because they exceed `max.message.bytes`.
             Unreachable: The broker did not respond, so the outcome is unknown. Repeat the call with the same `id`.
         """
         return self.run(lambda store: store.handle(decider, stream, command, id=id, metadata=metadata))
@@ -329,6 +331,7 @@ class SyncStore:
 
         Raises:
             Conflict: Other writers kept changing the streams for `conflict_timeout` seconds. Nothing was appended.
+            ProduceError: The broker has rejected the events, for example because they exceed `max.message.bytes`.
             Unreachable: The broker did not respond, so the outcome is unknown. Repeat the call with the same `id`.
             RuntimeError: The function wrote through the store instead of through its transaction.
             TypeError: The function is async.

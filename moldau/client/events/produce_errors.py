@@ -7,7 +7,15 @@ from moldau.core.protocol.messages.produce import PartitionProduceResponse
 
 
 class ProduceError(KafkaError):
-    """`record`: the index in its batch of the first record that was rejected; 0 if the broker named none."""
+    """The broker has rejected a batch, for example because it exceeds the topic's `max.message.bytes`.
+
+    Args:
+        code: Kafka's error code.
+        message: The broker's description of the error.
+
+    Attributes:
+        record: The index in the batch of the first record that was rejected, or 0 if the broker named none.
+    """
 
     record = 0
 

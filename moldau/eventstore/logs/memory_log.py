@@ -32,8 +32,9 @@ def _now_ms() -> int:
 class MemoryLog:
     """A replacement for the broker in tests, which keeps the events in memory.
 
-    Pass it as the `log` of a `Store` or `SyncStore`. It rejects the same appends as a broker. Several stores can share
-    it, also from different threads. Its methods are for the store to call.
+    Pass it as the `log` of a `Store` or `SyncStore`. It checks versions and ids as a broker does, but has no
+    `max.message.bytes`, so it accepts appends of any size. Several stores can share it, also from different threads.
+    Its methods are for the store to call.
 
     Args:
         partitions: The number of partitions.

@@ -54,6 +54,7 @@ class Projection:
 
         A service calls `await view.run(store, "sqlite:///view.db")`. A test needs no store:
 
+        >>> from moldau.eventstore.testing import given, stream
         >>> given(view, stream("acc-1", Deposited(10))).rows(deposits)
         [{'account': 'acc-1', 'amount': 10}]
     """

@@ -53,6 +53,8 @@ class Subscriber(ABC):
             raise ValueError(
                 f"a {self.kind}'s name has 1 to 100 letters, digits, dots, dashes or underscores: {name!r}"
             )
+        if unknown := options.keys() - (known := OptionArguments.__annotations__):
+            raise TypeError(f"a {self.kind} has no option {min(unknown)!r}; the options are {', '.join(known)}")
         self.name = name
         self.options = Options(**options)
 

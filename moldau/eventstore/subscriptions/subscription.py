@@ -41,7 +41,8 @@ class Subscription(Subscriber):
             unfinished events in memory.
 
     Raises:
-        ValueError: The name or an option is not valid.
+        ValueError: The name or an option's value is not valid.
+        TypeError: An option is unknown.
 
     Example:
         >>> receipts = Subscription("receipts")

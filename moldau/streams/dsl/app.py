@@ -188,7 +188,7 @@ class App:
 
         Raises:
             ValueError: An argument is not valid, or the app already has a table with this name.
-            TypeError: The value type is not supported.
+            TypeError: The value type is not supported, or `history` is not a `timedelta`.
         """
         source = table_source(
             topic, value_type(value), format, timestamp, history, history_rows, partitioned_by_key=partitioned_by_key
@@ -234,7 +234,7 @@ class App:
 
         Raises:
             ValueError: An argument is not valid.
-            TypeError: The value type is not supported.
+            TypeError: The value type is not supported, or `history` is not a `timedelta`.
         """
         source = table_source(topic, value_type(value), format, timestamp, history, history_rows, is_global=True)
         return GlobalTable(source)

@@ -64,7 +64,7 @@ class Context(Protocol[S]):
         """Schedule a call of the processor's `on_timer` function for the current key.
 
         Args:
-            time: When the timer fires, in epoch milliseconds or as a `datetime`.
+            time: When the timer fires, in epoch milliseconds or as a `datetime` with a time zone.
             name: The name of the timer. It replaces the key's timer with the same name.
             wall_clock: Whether `time` refers to the wall clock instead of event time. Wall-clock timers do not fire in
                 a run with `once`.
@@ -89,7 +89,8 @@ class Context(Protocol[S]):
         Args:
             value: The value. It is copied, so you may change it afterwards.
             key: The record key, or None for no key. The default is the group's key.
-            timestamp: The record's time, in epoch milliseconds or as a `datetime`. The default is `Context.time`.
+            timestamp: The record's time, in epoch milliseconds or as a `datetime` with a time zone. The default is
+                `Context.time`.
             headers: The headers, as a mapping or as pairs. The default is the headers of the current record.
 
         Raises:

@@ -772,8 +772,9 @@ class Grouped:
     ) -> Stream:
         """Call your own function for each record, with state and timers for each group.
 
-        Records arrive in timestamp order. State and output are committed exactly once, but a call may be repeated after
-        a crash. A call that raises an exception leaves no state change, timer or output.
+        Records arrive in timestamp order, except for a late one: it is not dropped, so it follows newer records. State
+        and output are committed exactly once, but a call may be repeated after a crash. A call that raises an exception
+        leaves no state change, timer or output.
 
         Args:
             name: The name of the processor. It identifies the stored state.

@@ -447,3 +447,8 @@ def test_it_outlasts_a_broker_outage_and_stops_when_its_topic_is_deleted(tmp_pat
     finally:
         for broker in brokers:
             broker.stop()
+
+
+def test_an_unknown_option_is_rejected_with_the_known_ones() -> None:
+    with pytest.raises(TypeError, match="no option 'retry'; the options are start, concurrency, retries"):
+        Subscription("n", retry=3)  # type: ignore[call-arg]

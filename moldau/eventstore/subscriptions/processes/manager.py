@@ -45,13 +45,14 @@ class ProcessManager(Subscriber, ProcessRules[S]):
         **options: The options of `Subscription`.
 
     Raises:
-        ValueError: The name or an option is not valid.
-        TypeError: The state cannot be created without arguments, or cannot be stored.
+        ValueError: The name or an option's value is not valid.
+        TypeError: An option is unknown, or the state cannot be created without arguments, or cannot be stored.
 
     Example:
         Pay a bonus 30 days after an account's latest deposit:
 
         >>> from datetime import timedelta
+        >>> from moldau.eventstore.testing import given, stream
         >>> bonuses = ProcessManager("bonuses")
         >>> @bonuses.on(Deposited)
         ... def deposited(process, recorded):

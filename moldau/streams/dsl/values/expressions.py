@@ -139,7 +139,10 @@ class Expr:
         return OperationExpr("abs", (self,))
 
     def round(self, decimals: int = 0) -> Expr:
-        """Return an expression for the rounded number. A tie goes to the even digit, as in Python.
+        """Return an expression for the rounded number. A tie goes to the even digit.
+
+        A float is first multiplied by a power of ten, so near a tie the result can differ from Python's `round`: 2.675
+        becomes 2.68. A `Decimal` is rounded exactly.
 
         Args:
             decimals: The number of digits to keep after the decimal point.
@@ -159,7 +162,8 @@ class Expr:
             type: The new type: `int`, `float`, `str`, `bytes`, `Decimal`, `datetime` or `date`.
 
         Raises:
-            TypeError: Expressions do not support the type.
+            TypeError: Expressions do not support the type. If only the conversion is not supported, such as that of an
+                `int` to `bool`, the step that uses the expression raises the error.
         """
         return _call("cast", self, _declared(type))
 
