@@ -34,7 +34,7 @@ class ContentChecksums:
         """Extend the checksum to the end of a block that was just read."""
         checksum, end = self.by_generation.get(block.generation, Checksum(0, 0)), block.start + len(block.data)
         if checksum.length < end:
-            crc = _crc_up_to(files, handle, checksum, block.start)  # of the bytes that were skipped
+            crc = crc_up_to(files, handle, checksum, block.start)  # of the bytes that were skipped
             unsummed = block.data[max(0, checksum.length - block.start) :]
             self.by_generation[block.generation] = Checksum(end, zlib.crc32(unsummed, crc))
 
@@ -44,7 +44,7 @@ class ContentChecksums:
         if checksum is None or stat == verified or stat.size < checksum.length:
             return True
         has_grown = verified is not None and verified.id == stat.id and stat.size > verified.size > _SMALL_BYTES
-        if not has_grown and _crc_up_to(files, handle, Checksum(0, 0), checksum.length) != checksum.crc:
+        if not has_grown and crc_up_to(files, handle, Checksum(0, 0), checksum.length) != checksum.crc:
             return False
         self._verified[generation] = stat
         return True
@@ -54,7 +54,8 @@ class ContentChecksums:
         self._verified.pop(generation, None)
 
 
-def _crc_up_to(files: LogFiles, handle: int, checksum: Checksum, end: int) -> int:
+def crc_up_to(files: LogFiles, handle: int, checksum: Checksum, end: int) -> int:
+    """Return the CRC of a file's first `end` bytes, given the checksum of fewer."""
     crc = checksum.crc
     for start in range(checksum.length, end, _READ_BYTES):
         crc = zlib.crc32(files.pread(handle, min(_READ_BYTES, end - start), start), crc)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import nullcontext
 from typing import NamedTuple
 
@@ -27,11 +27,21 @@ class FileSelection(NamedTuple):
 
 
 class FileFinder:
-    """Knows the selected paths that exist. `left_out` receives the reasons why files are excluded."""
+    """Knows the selected paths that exist. `left_out` receives the reasons why files are excluded.
+
+    `read_keys` has the keys of which lines were read.
+    """
 
     def __init__(
-        self, files: LogFiles, selection: FileSelection, left_out: dict[str, str], watched: WatchedFiles | None = None
+        self,
+        files: LogFiles,
+        selection: FileSelection,
+        left_out: dict[str, str],
+        watched: WatchedFiles | None = None,
+        read_keys: Container[str] = (),
     ) -> None:
+        self.olddirs: dict[str, str] = {}  # old/app.log -> app.log, if a search has found that key's lines in old/
+        self._read_keys = read_keys
         self.selection = selection
         self.matched: dict[str, FileStat] = {}
         self.left_out = left_out
@@ -64,8 +74,21 @@ class FileFinder:
     def key_of(self, path: str) -> str:
         """app.log.1 belongs to app.log, but 10.0.0.1 and worker.2 are files of their own."""
         family = original_path(path)
-        is_rotation = family in self.matched or os.path.splitext(family)[1] in (".log", ".txt", ".out", ".err")
-        return family if is_rotation and path not in self.selection.named else path
+        if family == path or path in self.selection.named:
+            return path
+        if family in self.matched:
+            return family
+        return self.owner_of(family) or (family if family.endswith((".log", ".txt", ".out", ".err")) else path)
+
+    def owner_of(self, path: str) -> str | None:
+        """Return the key whose rotations are named after a missing file of another folder, as with `olddir`."""
+        folder, name = os.path.split(path)
+        above = os.path.join(os.path.dirname(folder), name)
+        is_below = above in self._read_keys and path not in self._read_keys and path not in self.selection.named
+        if path in self.matched:
+            self.olddirs.pop(path, None)
+            return None
+        return self.olddirs.get(path) or (above if is_below and self.awaits(path) else None)
 
     def find(self, is_wanted: Callable[[str], bool] | None = None) -> Iterator[tuple[str, FileStat]]:
         """The path and stat of each file. `is_wanted` selects among the named ones."""

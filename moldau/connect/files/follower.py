@@ -60,7 +60,7 @@ class FileFollower:
             SearchSchedule(),
         )
         self._watched = watched
-        self._finder = FileFinder(files, selection, self.notices.left_out, watched)
+        self._finder = FileFinder(files, selection, self.notices.left_out, watched, context.generations.by_key)
         self._losses = Losses(context)
         self._reader = LineReader(context, self._losses)
         self._scanner = FileScanner(context, self._finder, self._reader, self._losses)

@@ -7,7 +7,7 @@ A generation is one file's content from its first byte on: a rename does not end
 from __future__ import annotations
 
 import zlib
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -41,7 +41,7 @@ class FileGenerations:
         self.closed: set[str] = set()  # gone after they were read to their end, or after the loss was reported
         self._closed_changes: set[str] = set()  # those whose stored position does not say that correctly yet
         self._by_inode: dict[str, dict[str, None]] = {}
-        self._files = files
+        self.files = files
         self._most = most
         self.checksums = history.checksums
         self._births = history.births
@@ -77,26 +77,37 @@ class FileGenerations:
         position = self.positions.get(generation)
         return position is not None and self.matches(generation, position, handle)
 
+    def held_by(self, generations: Iterable[str], handle: int) -> list[str]:
+        """Return those of these generations that a file holds. One pass over a gzip file rules out the others."""
+        head = self.files.pread(handle, HEAD_BYTES, 0)
+        alike = {name: self.positions[name] for name in generations if has_head(name, head)}
+        by_start = sorted(alike, key=lambda name: alike[name].start)
+        likely = {name for name in by_start if self._has_line(alike[name], handle)}
+        return [name for name in alike if name in likely and self.is_in(name, handle)]
+
     def matches(self, generation: str, position: FilePosition, handle: int) -> bool:
         """`is_in` for a given position."""
-        if not has_head(generation, self._files.pread(handle, HEAD_BYTES, 0)):
+        if not has_head(generation, self.files.pread(handle, HEAD_BYTES, 0)):
             return False
-        line = self._files.pread(handle, min(position.end - position.start, CHECKSUM_BYTES), position.start)
-        if zlib.crc32(line) != position.check or not self._files.pread(handle, 1, max(0, position.end - 1)):
+        if not self._has_line(position, handle) or not self.files.pread(handle, 1, max(0, position.end - 1)):
             return False
         return self._has_content(generation, position, handle)
+
+    def _has_line(self, position: FilePosition, handle: int) -> bool:
+        line = self.files.pread(handle, min(position.end - position.start, CHECKSUM_BYTES), position.start)
+        return zlib.crc32(line) == position.check
 
     def _has_content(self, generation: str, position: FilePosition, handle: int) -> bool:
         if self.checksums is None:
             return True
-        stat = self._files.fstat(handle)
+        stat = self.files.fstat(handle)
         if generation in self.closed and generation != next(reversed(self.by_key[position.key])):
             with suppress(OSError):
-                if self._files.stat(position.key).id == stat.id:  # an export that undoes a change is news, too
+                if self.files.stat(position.key).id == stat.id:  # an export that undoes a change is news, too
                     return False
         if stat.id == inode_of(generation) and stat.modified_ns // 1_000_000 < position.seen_ms - _CLOCK_ERROR_MS:
             return True
-        return self.checksums.matches(generation, self._files, handle, stat)
+        return self.checksums.matches(generation, self.files, handle, stat)
 
     def remember(self, generation: str, position: FilePosition) -> None:
         self.positions[generation] = position

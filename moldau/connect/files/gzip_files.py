@@ -6,9 +6,12 @@ Reading is sequential: seeking backwards decompresses from the first byte again.
 from __future__ import annotations
 
 import errno
+import struct
 import zlib
+from contextlib import suppress
 from typing import NamedTuple
 
+from moldau.connect.files.birth_times import birth_time_us
 from moldau.connect.files.file_system import FileStat, LogFiles
 
 GZIP = ".gz"
@@ -22,9 +25,10 @@ _SHORTEST = 18
 
 
 class GzipSummary(NamedTuple):
-    """The content's first bytes, and its length modulo LENGTH_MODULUS from the gzip trailer."""
+    """The content's first bytes, and from the gzip trailer its CRC and its length modulo LENGTH_MODULUS."""
 
     head: bytes
+    crc: int
     length: int
 
 
@@ -36,9 +40,25 @@ def peek_gzip(files: LogFiles, path: str) -> GzipSummary:
         if size < _SHORTEST:
             raise _broken(path)
         head = _decompress(zlib.decompressobj(_WINDOW), files.pread(handle, _READ, 0), path, _HEAD)
-        return GzipSummary(head, int.from_bytes(files.pread(handle, 4, size - 4), "little"))
+        return GzipSummary(head, *struct.unpack("<II", files.pread(handle, 8, size - 8).ljust(8)))
     finally:
         files.close(handle)
+
+
+def copied_ns(files: LogFiles, path: str, stat: FileStat) -> int:
+    """Return when a copy was made. logrotate gives a compressed one the time of the original's last write.
+
+    The gzip header has the second of the copying, and the birth time may have the fraction.
+    """
+    if path.endswith(GZIP):
+        with suppress(OSError):
+            handle = files.open(path)
+            try:
+                second, birth_us = int.from_bytes(files.pread(handle, 4, 4), "little"), birth_time_us(path) or 0
+            finally:
+                files.close(handle)
+            return max(stat.modified_ns, birth_us * 1000 if birth_us // 10**6 == second else second * 10**9)
+    return stat.modified_ns
 
 
 class GzipFiles:

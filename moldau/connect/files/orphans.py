@@ -44,8 +44,9 @@ class OrphanedRotations:
                 stat = context.plain_files.stat(path)
                 is_recent = stat.kind == "file" and stat.modified_ns // 1_000_000 > clock.running_since_ms
                 if is_recent and stat.id not in context.trackers.by_id:
+                    if stat not in self._reported and not self._is_of_namesake(key, path):
+                        keys.add(key)
                     present.add(stat)
-                    keys.update([] if stat in self._reported else [key])
         self._reported = present
         return keys
 
@@ -64,7 +65,19 @@ class OrphanedRotations:
             if key == uncompressed(path) or path in finder.matched or path.startswith(selection.excluded_folders):
                 continue
             if key not in finder.matched and not self._is_rotation(key) and finder.awaits(key):
-                yield key, path
+                yield finder.owner_of(key) or key, path
+
+    def _is_of_namesake(self, key: str, path: str) -> bool:
+        """Whether a file has the lines of a log with the same name in another folder. Raises OSError."""
+        files, generations, suffix = self._context.files, self._context.generations, f"/{os.path.basename(key)}"
+        others = (names for other, names in generations.by_key.items() if other != key and other.endswith(suffix))
+        if not (theirs := [name for names in others for name in names]):
+            return False
+        handle = files.open(path)
+        try:
+            return bool(generations.held_by(theirs, handle))
+        finally:
+            files.close(handle)
 
     def _is_rotation(self, path: str) -> bool:
         known = self._context.generations.by_key

@@ -6,18 +6,15 @@ Only their times do: a log that is appended to is longer than its copy if it is 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import NamedTuple
 
+from moldau.connect.files.checksums import Checksum, crc_up_to
 from moldau.connect.files.file_system import COMPRESSED_NAMES, FileStat, LogFiles
-from moldau.connect.files.generations import HEAD_BYTES, FileGenerations, has_head, inode_of
-from moldau.connect.files.gzip_files import GZIP, LENGTH_MODULUS, peek_gzip
+from moldau.connect.files.generations import HEAD_BYTES, FileGenerations, inode_of
+from moldau.connect.files.gzip_files import GZIP, LENGTH_MODULUS, copied_ns, peek_gzip
 from moldau.connect.files.rotation_names import uncompressed
-
-
-class _Content(NamedTuple):
-    head: bytes
-    length: int
+from moldau.connect.files.trackers import same_start
 
 
 class Repeats(NamedTuple):
@@ -26,60 +23,75 @@ class Repeats(NamedTuple):
     paths: list[str]  # written after the last read
     outdated: list[str]  # older than those that were read
     original: str | None  # holds the last generation
+    lookalikes: list[str]  # have the head and the length of another file, whatever their content is
 
 
 def find_repeats(
     files: LogFiles, generations: FileGenerations, key: str, stats: Mapping[str, FileStat], since_ns: int
 ) -> Repeats:
     """Find the new files among those with equal content. `stats` has the key's rotations and its current file."""
-    groups = _by_content(files, stats)
-    current = next((content for content, paths in groups.items() if key in paths), None)
     names = list(generations.by_key.get(key, ()))
     repeats, outdated, original = list[str](), list[str](), None
-    for content, paths in groups.items():
-        if len({stats[path].modified_ns for path in paths}) < max(2, len(paths)):
+    by_age = sorted(stats, key=lambda path: stats[path].modified_ns)
+    lookalikes = [path for paths in _groups(files, by_age, stats, is_whole=False) for path in paths]
+    for paths in _groups(files, lookalikes, stats, is_whole=True):
+        equal = {path: stats[path] for path in paths}
+        if len({stat.modified_ns for stat in equal.values()}) < len(paths):
             continue
-        recent = [path for path in paths if stats[path].modified_ns > since_ns]
-        if current is not None and current.head.startswith(content.head) and current.length >= content.length:
-            recent = recent if paths[-1] == key else []  # otherwise the file was only copied
-        if recent and names and has_head(names[-1], content.head):
-            equal = {path: stats[path] for path in paths}
-            original = _original(generations, key, content.length, equal, stats.get(key), since_ns)
-            recent = [path for path in recent if stats[path].modified_ns > stats[original].modified_ns]
-        repeats += recent
-        if read_count := sum(has_head(name, content.head) for name in names):
-            earlier = [path for path in paths if path not in recent][:-read_count]
+        with suppress(OSError):  # the search reports it
+            length, held, starts_current = _examine(generations, key, paths[0], has_current=key in stats)
+            was_only_copied = starts_current and paths[-1] != key
+            recent = [path for path in paths if stats[path].modified_ns > since_ns and not was_only_copied]
+            if recent and held and held[-1] == names[-1]:
+                original = _original(files, generations, key, length, equal, stats.get(key), since_ns)
+                recent = [path for path in recent if stats[path].modified_ns > stats[original].modified_ns]
+            repeats += recent
+            earlier = [path for path in paths if path not in recent][: -len(held)]
             outdated += [path for path in earlier if stats[path].modified_ns <= since_ns and path != key]
-    return Repeats(repeats, outdated, original)
+    return Repeats(repeats, outdated, original, lookalikes)
 
 
-def _by_content(files: LogFiles, stats: Mapping[str, FileStat]) -> dict[_Content, list[str]]:
-    """Each list is oldest first."""
-    groups: dict[_Content, list[str]] = {}
-    for path in sorted(stats, key=lambda path: stats[path].modified_ns):
+def _groups(files: LogFiles, paths: list[str], stats: Mapping[str, FileStat], *, is_whole: bool) -> list[list[str]]:
+    """The groups of two or more files with the same summary."""
+    groups: dict[tuple[bytes, int, int], list[str]] = {}
+    for path in paths:
         is_unusable = path.endswith(COMPRESSED_NAMES) and (not path.endswith(GZIP) or uncompressed(path) in stats)
         if stats[path].size and not is_unusable:
             with suppress(OSError):  # the search reports it
-                groups.setdefault(_content_of(files, path, stats[path]), []).append(path)
-    return groups
+                groups.setdefault(_summary(files, path, stats[path], is_whole=is_whole), []).append(path)
+    return [group for group in groups.values() if len(group) > 1]
 
 
-def _content_of(files: LogFiles, path: str, stat: FileStat) -> _Content:
+def _summary(files: LogFiles, path: str, stat: FileStat, *, is_whole: bool) -> tuple[bytes, int, int]:
+    """The head, the length and, with `is_whole`, the CRC of a file's content."""
     if path.endswith(GZIP):
-        summary = peek_gzip(files, path)
-        content = _Content(summary.head[:HEAD_BYTES], summary.length)
+        head, crc, length = peek_gzip(files, path)
     else:
         handle = files.open(path)
         try:
-            content = _Content(files.pread(handle, HEAD_BYTES, 0), stat.size % LENGTH_MODULUS)
+            head, length = files.pread(handle, HEAD_BYTES, 0), stat.size % LENGTH_MODULUS
+            crc = crc_up_to(files, handle, Checksum(0, 0), stat.size) if is_whole else 0
         finally:
             files.close(handle)
     if files.stat(path) != stat:  # the content may be another file's
         raise FileNotFoundError(path)
-    return content
+    return head[:HEAD_BYTES], length, crc if is_whole else 0
+
+
+def _examine(generations: FileGenerations, key: str, path: str, *, has_current: bool) -> tuple[int, list[str], bool]:
+    """A file's length, the generations that it holds, and whether the current file begins with it."""
+    files = generations.files
+    with ExitStack() as stack:
+        stack.callback(files.close, handle := files.open(path))
+        length, held = files.fstat(handle).size, generations.held_by(generations.by_key.get(key, ()), handle)
+        if not has_current:
+            return length, held, False
+        stack.callback(files.close, current := files.open(key))
+        return length, held, same_start(files, handle, current, length)
 
 
 def _original(
+    files: LogFiles,
     generations: FileGenerations,
     key: str,
     length: int,
@@ -95,10 +107,14 @@ def _original(
 
     if renamed := [path for path, stat in equal.items() if path != key and began_in(path, stat)]:
         return renamed[0]
-    # gzip keeps the time of a renamed file. The copy of a file that is then truncated has the time of the copying.
-    may_have_grown = length != generations.positions[last].end % LENGTH_MODULUS
+    if current is not None and began_in(key, current):  # the first copy after the last read
+        # If compression is delayed, a gzip header may have the time of that.
+        is_delayed = not all(path == key or path.endswith(GZIP) for path in equal)
+        times = {path: stat.modified_ns if is_delayed else copied_ns(files, path, stat) for path, stat in equal.items()}
+        return next(path for path in equal if times[path] > since_ns)
+    # gzip keeps the time of a renamed file.
+    may_have_grown = length != generations.positions[last].end
     previous_ns = generations.positions[earlier[-1]].seen_ms * 1_000_000 if earlier and may_have_grown else 0
-    compressed = [path for path, stat in equal.items() if previous_ns < stat.modified_ns <= since_ns]
-    if compressed and not (current is not None and began_in(key, current)):
+    if compressed := [path for path, stat in equal.items() if previous_ns < stat.modified_ns <= since_ns]:
         return compressed[-1]
     return next(path for path, stat in equal.items() if stat.modified_ns > since_ns)

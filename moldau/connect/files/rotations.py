@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from moldau.connect.files import rotation_names
 from moldau.connect.files.file_system import COMPRESSED_NAMES, FileId, FileStat, LogFiles, resolved
 from moldau.connect.files.generations import HEAD_BYTES, SHORTEST_HEAD, FileGenerations, has_head, head_of, inode_of
-from moldau.connect.files.gzip_files import GZIP, LENGTH_MODULUS, peek_gzip
+from moldau.connect.files.gzip_files import GZIP, LENGTH_MODULUS, copied_ns, peek_gzip
 from moldau.connect.files.listings import DirectoryListing, DirectoryListings
 from moldau.connect.files.repeats import find_repeats
 from moldau.connect.files.replacements import BACKUP_SUFFIX
@@ -40,6 +40,7 @@ class SearchContext:
     generations: FileGenerations
     trackers: TrackedFiles
     track: Callable[[str, FileId, str, str | None], None]
+    owner_of: Callable[[str], str | None]  # see `FileFinder.owner_of`
     left_out: dict[str, str]
     finished_gzips: dict[str, FileStat] = field(default_factory=dict)  # by generation: not to be uncompressed again
     older_copies: dict[FileId, FileStat] = field(default_factory=dict)  # files with only lines that were read elsewhere
@@ -53,7 +54,9 @@ class SearchContext:
         self.older_copies = {file_id: copy for file_id, copy in self.older_copies.items() if copy in present}
 
 
-def was_copied_and_rewritten(sources: SearchContext, listings: DirectoryListings, tracker: TrackedFile) -> bool:
+def was_copied_and_rewritten(
+    sources: SearchContext, listings: DirectoryListings, tracker: TrackedFile, *, is_first_scan: bool
+) -> bool:
     """Return whether a file was copied, truncated and given the same content again, as a daily job's log may be.
 
     A log that is appended to is longer than its copy if it is newer. One that is newer and equal was written again.
@@ -61,20 +64,38 @@ def was_copied_and_rewritten(sources: SearchContext, listings: DirectoryListings
     stat, position = tracker.stat, tracker.position
     if position is None or tracker.path != tracker.key or stat.modified_ns <= position.seen_ms * 1_000_000:
         return False
-    if tracker not in sources.trackers or not listings.has_rotations(tracker.key):
+    is_complete, seen_ns = stat.size == position.end, position.seen_ms * 1_000_000
+    if tracker not in sources.trackers or not (is_complete or is_first_scan or listings.has_rotations(tracker.key)):
         return False
-    listing = listings.of(os.path.dirname(tracker.key))
-    for path in listing.named_after(os.path.basename(tracker.key)):
-        is_between = position.seen_ms * 1_000_000 < listing.files[path].modified_ns < stat.modified_ns
-        if is_between and rotation_names.is_usual_rotation(path, (tracker.key,)):
-            with suppress(OSError):
-                handle, copy = open_with_stat(sources.files, path)
-                try:
-                    if copy.size == stat.size and sources.trackers.is_copy(handle, copy.size, tracker):
-                        return sources.files.stat(tracker.path) == stat  # a write sets the time before the size
-                finally:
-                    sources.files.close(handle)
+    folder, name = os.path.split(tracker.key)
+    for listing in listings.around(folder, wide=is_complete) if _is_unchanged(sources.files, tracker) else ():
+        for path in listing.named_after(name):
+            if listing.files[path].modified_ns >= stat.modified_ns or not _is_named_for(listings, path, tracker.key):
+                continue
+            if copied_ns(sources.plain_files, path, listing.files[path]) > seen_ns:
+                with suppress(OSError):
+                    handle, copy = open_with_stat(sources.files, path)
+                    try:
+                        if copy.size == stat.size and sources.trackers.is_copy(handle, copy.size, tracker):
+                            return _is_unchanged(sources.files, tracker)
+                    finally:
+                        sources.files.close(handle)
     return False
+
+
+def _is_unchanged(files: LogFiles, tracker: TrackedFile) -> bool:
+    """A write sets the time before the size."""
+    with suppress(OSError):
+        return files.stat(tracker.path) == tracker.stat
+    return False
+
+
+def _is_named_for(listings: DirectoryListings, path: str, key: str) -> bool:
+    """Whether a file has a usual name of the key's rotations, and is not beside another log with the key's name."""
+    folder = os.path.dirname(path)
+    namesake = os.path.join(folder, os.path.basename(key))
+    is_free = namesake == key or namesake not in listings.of(folder).files
+    return is_free and rotation_names.is_usual_rotation(path, (namesake,))
 
 
 def claim_copies(sources: SearchContext, paths: list[str], keys: Iterable[str]) -> None:
@@ -123,6 +144,7 @@ class RotationSearch:
         self.current_head = b""  # the first bytes of the current file before the search, if none of it was read
         self._saw_move = False
         self._outdated: set[str] = set()  # files with a generation's content that are older than it
+        self._lookalikes: set[str] = set()  # files that their head and length do not identify
         self._sources = sources
         self._listings = listings
         self._key = key
@@ -161,17 +183,25 @@ class RotationSearch:
         last = self._names[-1]
         return last if self._located.get(last) in (None, self._target + BACKUP_SUFFIX) else None
 
+    @property
+    def namesakes(self) -> set[str]:
+        """After `run`: the key's name in each other folder to which it is rotated."""
+        paths = (path for path in self._known_rotations() if _is_named_for(self._listings, path, self._key))
+        return {self._namesake(path) for path in paths} - {self._key}
+
     def run(self) -> None:
         """Track every file that has unread lines of this key."""
         self._sources.repeats.clear()
         self._read_current_head()
-        self._locate(wide=False)
-        if self._is_last_missing() and self.path_exists:
+        self._locate(wide=self._may_repeat_last())
+        if self._is_last_missing():
             self._locate(wide=True)
+        if self._is_last_missing() and self.path_exists:
             self._locate_among_unrelated()
         if self._names and self._names[-1] not in self._located:
             self.missing = self._names[-1]
-        self._track_unread()
+        if self._sources.owner_of(self._key) is None:
+            self._track_unread()
 
     def is_settled(self, later: DirectoryListings) -> bool:
         """After `run`: return whether later listings agree with it. If not, it may have missed a file."""
@@ -202,13 +232,14 @@ class RotationSearch:
             del self._seen[self._key]
 
     def _note_repeats(self) -> None:
-        stats = {path: stat for path, stat in self._seen.items() if path == self._key or self._has_usual_name(path)}
+        stats = {path: stat for path, stat in self._seen.items() if path == self._key or self._may_be_rotation(path)}
         sources = self._sources
         may_be_equal = len({stat.size for stat in stats.values()}) < len(stats) or any(GZIP in path for path in stats)
         if may_be_equal and any(stat.id not in sources.trackers.by_id for stat in stats.values()):
             repeats = find_repeats(sources.plain_files, sources.generations, self._key, stats, self._since_ns)
             sources.repeats.update(stats[path].id for path in repeats.paths)
             self._outdated.update(repeats.outdated)
+            self._lookalikes.update(repeats.lookalikes)
             if repeats.original is not None:
                 self._claim(repeats.original, self._names[-1:])
 
@@ -241,6 +272,11 @@ class RotationSearch:
             and path not in self._history
         ]
 
+    def _may_repeat_last(self) -> bool:
+        """Whether an unread current file is as long as the last generation. Only its rotations tell it from a copy."""
+        size = self._current.size if self._current is not None and self.current_head else None
+        return bool(self._names) and size == self._positions[self._names[-1]].end
+
     def _is_last_missing(self) -> bool:
         return bool(self._names) and self._located.get(self._names[-1]) is None
 
@@ -272,8 +308,7 @@ class RotationSearch:
         for listing in self._near:
             related = {path: listing.files[path] for name in self._originals for path in listing.named_after(name)}
             self._seen.update(related)
-        if not wide:
-            self._note_repeats()
+        self._note_repeats()
         for path in sorted(self._in_order(list(self._seen)), key=lambda path: not self._has_usual_name(path)):
             if path in (self._key, self._target) or self._is_beside(path) or self._can_be_proven(path):
                 self._claim(path, self._names)
@@ -295,7 +330,7 @@ class RotationSearch:
     def _can_be_proven(self, path: str) -> bool:
         """Whether equal content is enough. Other programs' live logs can begin with the same lines."""
         if not self._names or not self.path_exists:
-            return False
+            return bool(self._names) and _is_named_for(self._listings, path, self._key)
         folder = os.path.dirname(path)
         namesakes = {os.path.join(folder, name) for name in self._originals} - {self._key, self._target}
         if not self._is_beside(path) and any(namesake in self._listings.of(folder).files for namesake in namesakes):
@@ -348,17 +383,18 @@ class RotationSearch:
         if path.endswith(GZIP):
             first = peek_gzip(sources.plain_files, path)
             names = [name for name in names if has_head(name, first.head)]
+            may_be_other = path in self._lookalikes or self._seen[path].modified_ns > self._since_ns
             for name in names:
                 end = self._positions[name].end
                 is_certain = head_of(name)[0] >= min(HEAD_BYTES, end) and first.head[:1] != b"\0"
+                is_certain &= end <= HEAD_BYTES or not may_be_other
                 is_whole = is_certain and (first.length - end) % LENGTH_MODULUS == 0
                 if is_whole or sources.finished_gzips.get(name) == self._seen[path]:
                     return name, end
         if not names:
             return None, 0
         with self._opened(path) as (handle, found):
-            head = sources.files.pread(handle, HEAD_BYTES, 0)
-            held = (name for name in names if has_head(name, head) and sources.generations.is_in(name, handle))
+            held = sources.generations.held_by(names, handle)
             return max(held, key=lambda name: self._positions[name].end, default=None), found.size
 
     def _track_unread(self) -> None:
@@ -409,7 +445,7 @@ class RotationSearch:
 
     def _candidates(self, known: set[str]) -> set[str]:
         """The files whose names fit a scheme that this key's rotations are known to have, or a usual one."""
-        found = {path for path in self._seen if self._has_usual_name(path)}
+        found = {path for path in self._seen if self._has_usual_name(path) or self._is_in_olddir(path)}
         if not self.path_exists and not os.path.splitext(self._key)[1][1:].isalpha():
             return set()  # worker.1 and worker.2 are not rotations of a file that does not exist
         schemes: dict[tuple[str, str, re.Pattern[str]], int] = {}  # with the time of the oldest file that has it
@@ -444,6 +480,15 @@ class RotationSearch:
     def _has_usual_name(self, path: str) -> bool:
         return rotation_names.is_usual_rotation(path, (self._key, self._target))
 
+    def _may_be_rotation(self, path: str) -> bool:
+        return self._has_usual_name(path) or _is_named_for(self._listings, path, self._key)
+
+    def _is_in_olddir(self, path: str) -> bool:
+        return self._may_be_rotation(path) and self._sources.owner_of(self._namesake(path)) == self._key
+
+    def _namesake(self, path: str) -> str:
+        return os.path.join(os.path.dirname(path), os.path.basename(self._key))
+
     def _is_current(self, path: str) -> bool:
         return self._current is not None and self._seen[path].id == self._current.id
 
@@ -474,7 +519,7 @@ class RotationSearch:
         if not (after_known or self._has_unread_original) or not self._is_unread(path, was_rotated=True):
             return False
         with self._opened(path) as (handle, found):
-            if any(sources.generations.is_in(name, handle) for name in self._names):
+            if sources.generations.held_by(self._names, handle):
                 return False
             originals = sources.trackers.unread_originals(self._key, handle)
         return after_known or any(found.modified_ns > original.stat.modified_ns for original in originals)

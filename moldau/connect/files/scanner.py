@@ -60,12 +60,15 @@ class FileScanner:
         touched += [tracked[matched[path].id] for path in new if matched[path].id in tracked]
         listings = self._listings()
         for tracker in touched:
-            if was_copied_and_rewritten(self._new_files.search_context, listings, tracker):
+            if was_copied_and_rewritten(
+                self._new_files.search_context, listings, tracker, is_first_scan=context.clock.is_first_scan
+            ):
                 context.trackers.remove(tracker)
                 self._new_files.track(tracker.path, tracker.id, tracker.key, None)
                 changed.add(tracker.key)
         changed |= self._keys_with_history(new, listings)
-        doubtful = [key for key in sorted(changed) if not self._search(key, listings, retry=key in retries)]
+        in_order = sorted(changed, key=lambda key: (key not in matched, key.count("/"), key))  # an olddir's owner first
+        doubtful = [key for key in in_order if not self._search(key, listings, retry=key in retries)]
         listings = self._listings() if doubtful else listings
         for key in doubtful:
             self._search(key, listings, retry=key in retries, is_final=True)
@@ -173,6 +176,7 @@ class FileScanner:
         since_ms = 0 if key in context.generations.by_key else clock.running_since_ms or clock.now_ms
         search = RotationSearch(self._new_files.search_context, listings, key, since_ms, retry=retry)
         search.run()
+        self._finder.olddirs.update(dict.fromkeys(search.namesakes, key))
         if search.lost is not None and search.path_exists and not is_final:
             return False
         if not clock.was_watching:

@@ -36,11 +36,12 @@ def interrupted_files(before: Callable[[str, tuple[Any, ...]], None]) -> OsLogFi
 class RotatedLog:
     """A writer and logrotate, which proceed one step at a time."""
 
-    def __init__(self, path: Path, rng: random.Random) -> None:
+    def __init__(self, path: Path, rng: random.Random, olddir: str) -> None:
         self.now_ms = 1_000_000
         self.written: list[str] = []
         self.is_finished = False
-        self._path, self._rng = path, rng
+        self._path, self._rng, self._archived = path, rng, path.parent / olddir / path.name
+        self._archived.parent.mkdir(exist_ok=True)
         self._steps = self._run(copies=rng.random() < 0.5, suffix=rng.choice(["", ".gz"]))
 
     def advance(self, steps: int) -> None:
@@ -58,12 +59,12 @@ class RotatedLog:
         os.utime(path, ns=(self.now_ms * 10**6 + 1,) * 2)
 
     def _run(self, *, copies: bool, suffix: str) -> Iterator[object]:
-        log, rotated, compressed = self._path, Path(f"{self._path}.1"), Path(f"{self._path}.1.gz")
+        log, rotated, compressed = self._path, Path(f"{self._archived}.1"), Path(f"{self._archived}.1.gz")
         for rotations in range(5):
             for _ in range(self._rng.randint(1, 5)):
                 yield self.write()
             for age in range(rotations, 0, -1):
-                yield os.rename(f"{log}.{age}{suffix}", f"{log}.{age + 1}{suffix}")
+                yield os.rename(f"{self._archived}.{age}{suffix}", f"{self._archived}.{age + 1}{suffix}")
             if copies:
                 yield self._append(rotated, b"")
                 yield self._append(rotated, log.read_bytes())
@@ -83,9 +84,10 @@ class RotatedLog:
 def test_rotations_between_system_calls_keep_each_line_once_and_in_order(tmp_path: Path, seed: int) -> None:
     rng, folder = random.Random(seed), tmp_path / "logs"
     folder.mkdir()
-    log, rate = RotatedLog(folder / "app.log", rng), 0.0
+    olddir = rng.choice([".", "old"])
+    log, rate = RotatedLog(folder / "app.log", rng, olddir), 0.0
     files = interrupted_files(lambda *_: log.advance(rng.choice([1, 1, 2, 5, 10]) if rng.random() < rate else 0))
-    follower = follower_of(files, [], [], {}, patterns=[f"{folder}/{rng.choice(['app.log', 'app.log*'])}"])
+    follower = follower_of(files, [], [], {}, patterns=[f"{folder}/{rng.choice(['app.log', 'app.log*', '**/*'])}"])
     log.write()
     lines, rate = drain(follower, {}, log.now_ms), rng.choice([0.02, 0.1, 0.3])
     while not log.is_finished:
