@@ -38,6 +38,7 @@ from moldau.eventstore.writing.arguments import text_of
 logger = logging.getLogger("moldau.eventstore")
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
+_STANDBY_CHECK_S = 5.0
 _LONGEST_PAUSE_S = 5.0
 
 HandlingFactory = Callable[[PartitionWorker], tuple[Handling, Timeouts | None]]
@@ -244,7 +245,8 @@ class _GroupMember:
         try:
             await group.join(self)
             while not await self._is_done():
-                await asyncio.wait([self._failure], timeout=None if self._end is None else min(group.poll_s, 0.05))
+                wait_s = _STANDBY_CHECK_S if self._end is None else min(group.poll_s, 0.05)
+                await asyncio.wait([self._failure], timeout=wait_s)
                 if self._failure.done():
                     raise self._failure.result()
         finally:
@@ -257,6 +259,8 @@ class _GroupMember:
 
     async def _is_done(self) -> bool:
         try:
+            if self._end is None and self._context.status.has_joined and not self._tasks:
+                await self._context.parts.log.end(0)  # a deleted topic's partitions are revoked, so no worker notices
             if self._end is None or not await self._context.has_reached(self._end):
                 return False
         except MoldauError as error:
