@@ -5,8 +5,8 @@ from __future__ import annotations
 import logging
 import sys
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Any
 
 from confluent_kafka import KafkaError, KafkaException, Message, Producer, TopicPartition
@@ -16,6 +16,7 @@ from moldau.client.diagnostics.authorization_errors import (
     TRANSACTIONAL_ID,
     explain_authorization,
 )
+from moldau.client.diagnostics.fatal_errors import unwrap_fatal_errors
 from moldau.client.producer.call_timeout import call_within
 from moldau.streams.engine.error_handling import Headers, OffsetCallback
 from moldau.streams.errors import Unwritable, WriteFailed
@@ -119,7 +120,7 @@ class TransactionalWriter:
                         self._producer.produce(topic, value, key, partition, delivered, None, timestamp or 0)
                     break
                 except BufferError:
-                    with _fatal_errors():
+                    with unwrap_fatal_errors():
                         self._producer.poll(0.1)
         except KafkaException as error:
             if error.args[0].code() in PERMANENT:
@@ -137,7 +138,7 @@ class TransactionalWriter:
         """Wait for the delivery reports. `alone`: the fingerprint, if only one record is in flight."""
         self._refusals.take_error()
         try:
-            with _fatal_errors():
+            with unwrap_fatal_errors():
                 left = self._producer.flush(_REQUEST_TIMEOUT_S)
         except KafkaException as error:
             raise WriteFailed(str(error)) from error
@@ -154,7 +155,7 @@ class TransactionalWriter:
             self.in_transaction = True
 
     def commit(self) -> None:
-        with _fatal_errors():
+        with unwrap_fatal_errors():
             self._producer.commit_transaction(_REQUEST_TIMEOUT_S)
         self._writes, self._room, self.in_transaction = [], self._repeatable_bytes, False
         self._refusals.committed()
@@ -210,22 +211,8 @@ class TransactionalWriter:
 
     def collect_reports(self) -> None:
         """After `close`: the reports of rejected records."""
-        with suppress(KafkaException), _fatal_errors():
+        with suppress(KafkaException), unwrap_fatal_errors():
             self._producer.poll(0)
-
-
-@contextmanager
-def _fatal_errors() -> Iterator[None]:
-    """If confluent-kafka runs a callback while its fatal error is pending, Python wraps that in a SystemError."""
-    try:
-        yield
-    except SystemError as error:
-        cause: BaseException | None = error
-        while isinstance(cause, SystemError):
-            cause = cause.__cause__ or cause.__context__
-        if isinstance(cause, KafkaException):
-            raise cause from None
-        raise
 
 
 def _offset_callback(written: OffsetCallback, refusals: RejectedRecords) -> Callable[[Any, Message], None]:

@@ -24,6 +24,7 @@ from msgspec import structs
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics.authorization_errors import TRANSACTIONAL_ID, explain_authorization
+from moldau.client.diagnostics.fatal_errors import unwrap_fatal_errors
 from moldau.client.net.tls_renewal import TlsWatch
 from moldau.connect.connector import SourceConnector
 from moldau.connect.records import Partition, Position, SameKeyRecords, SourceBatch, SourceRecord
@@ -125,14 +126,25 @@ class SourceTask:
             self._open()
             source.start(self._stored.positions)
             self._task.working()
-            return self._work(source)
+            with unwrap_fatal_errors():
+                return self._work(source)
         except KafkaException as error:
-            if error.args[0].code() not in _FENCED:
+            if (cause := self._cause_of(error.args[0])).code() not in _FENCED:
                 raise
-            raise self._fenced(error.args[0].str()) from error
+            raise self._fenced(cause.str()) from error
         finally:
             self._close()
             source.stop()
+
+    def _cause_of(self, error: KafkaError) -> KafkaError:
+        """`produce` says only that the producer has a fatal error. A transactional call says which."""
+        if error.code() == KafkaError._FATAL and self._in_transaction:
+            self._in_transaction = False
+            try:
+                self._producer.abort_transaction(5.0)
+            except KafkaException as fatal:
+                error = fatal.args[0]
+        return error
 
     def _fenced(self, why: str) -> TaskFenced:
         return TaskFenced(f"another worker has started {self._config.name}, or a transaction took too long: {why}")
@@ -185,9 +197,10 @@ class SourceTask:
                 producer.abort_transaction(5.0)
         except KafkaException as error:
             logger.debug("the last transaction of %s was not aborted: %s", self._config.name, error)
-        producer.purge()
         try:
-            producer.flush(1.0)
+            with unwrap_fatal_errors():
+                producer.purge()
+                producer.flush(1.0)
         except KafkaException as error:  # a fatal error is raised again here; the first one says more
             logger.debug("the producer of %s has failed: %s", self._config.name, error)
 

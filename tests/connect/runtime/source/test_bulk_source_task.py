@@ -174,6 +174,25 @@ def test_settings_that_only_librdkafka_has_are_followed(
     assert lives == ["SourceTask"]
 
 
+def test_a_fence_that_produce_reports_as_a_fatal_error_is_recognized(
+    rig: ConnectRig, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    produce = SourceTask._produce
+
+    def produce_while_fenced(task: SourceTask, records: Any) -> None:
+        task._connection.producer({"transactional.id": task._transactional_id}).init_transactions(30)
+        while True:  # until the broker's rejection makes it raise
+            produce(task, records)
+            time.sleep(0.01)
+
+    monkeypatch.setattr(SourceTask, "_produce", produce_while_fenced)
+    rig.grow(1)
+    with rig.worker() as worker:
+        worker.create(rig.source(**{"producer.override.linger.ms": "1"}) | FILES)
+        until(lambda: "failed:" in caplog.text)
+    assert "another worker has started" in caplog.text
+
+
 def test_a_topic_is_made_and_lines_of_many_files_keep_their_order(rig: ConnectRig, lives: list[str]) -> None:
     folder = rig.input.parent / "many"
     folder.mkdir()
