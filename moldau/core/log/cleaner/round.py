@@ -54,7 +54,7 @@ class CleanerRound:
         bases = [segment.base_offset for segment in job.segments]
         self._ends = dict(zip(bases, [*bases[1:], job.upto], strict=False))
         self._aborted: list[AbortedTransaction] = []
-        self._saw_abort = False
+        self._may_have_aborts = False
         self._read = self._kept = self._before = self._after = 0
 
     def run(self) -> Iterator[CleanerReport]:
@@ -62,7 +62,7 @@ class CleanerRound:
         job = self._job
         self._aborted = self._aborted_transactions()
         upto, found = self._index()
-        if self._aborted or self._saw_abort:
+        if self._aborted or self._may_have_aborts:
             self._check_aborted_transactions()
         end_offset = max(found.latest + 1, job.first_dirty)
         if found.latest < 0 and upto > job.first_dirty and found.count:
@@ -145,8 +145,9 @@ class CleanerRound:
                     track_transactions(batch, header, transactions, MAX_DECOMPRESSED)
                 else:
                     full = not index_batch(batch, header, found, transactions, job.first_dirty, MAX_DECOMPRESSED)
-                self._saw_abort |= transactions.saw_abort
+                self._may_have_aborts |= transactions.saw_abort
                 if full and transactions.first_open is None:
+                    self._may_have_aborts = True  # the rest of this segment is rewritten too, with its markers
                     return None
             if not full:
                 found.latest = max(found.latest, following - 1)  # the segment's last offsets may be gone already

@@ -248,6 +248,14 @@ def test_nothing_is_compacted_while_the_transaction_index_contradicts_the_marker
     assert keys(rig) == before
 
 
+def test_an_unindexed_abort_after_a_full_map_stops_the_round_that_would_rewrite_its_marker() -> None:
+    many = batch_of(2, [(b"%d" % n, b"") for n in range(60)])
+    batches = [batch_of(0, [(b"a", b"1"), (b"a", b"2")]), many, within(62, b"a", 1), marker(63, ABORT, 1)]
+    rig = CleaningRig(MemoryFiles(), [batches])
+    with pytest.raises(CorruptData, match="lacks the abort at offset 63"):
+        rig.clean(map_bytes=TINY_MAP, map_load=0.05)
+
+
 def test_an_abort_in_the_clean_range_does_not_exempt_the_next_commit_of_its_producer_from_compaction() -> None:
     rig = aborted_log()
     rig.clean()
