@@ -210,7 +210,8 @@ class RotationSearch:
             return False
         for tracker in self._sources.trackers.of(self._key):
             listing = later.of(os.path.dirname(tracker.path))
-            is_listed = tracker.id in listing.by_id or (tracker.matched and tracker.path != self._key and listing.files)
+            is_listed = any(tracker.id in other.by_id for other in (listing, *map(later.of, folders)))
+            is_listed |= tracker.matched and tracker.path != self._key and bool(listing.files)
             if is_listed and getattr(listing.files.get(tracker.path), "id", None) != tracker.id:
                 return False
         return True

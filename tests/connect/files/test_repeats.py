@@ -60,9 +60,9 @@ class Job:
         self._written_s = 0  # of the log that was rotated last
         self._open_files = ExitStack()  # a later file could get both the inode and the birth time of a deleted one
 
-    def write(self, day: int, rng: random.Random) -> list[str]:
+    def write(self, day: int, rng: random.Random, *, is_unique: bool = False) -> list[str]:
         content = self.setup.content
-        is_usual = content == "same" or ("mostly" in content and rng.random() < 0.7)
+        is_usual = not is_unique and (content == "same" or ("mostly" in content and rng.random() < 0.7))
         lines = [*(BANNER if "banner" in content else []), f"the backup has ended with status {0 if is_usual else day}"]
         self._create(self.log, "".join(f"{line}\n" for line in lines).encode(), day * DAY_S)
         return lines
@@ -120,7 +120,8 @@ def run(folder: Path, setup: Setup, rng: random.Random) -> tuple[list[str], list
     matches_rotations = setup.pattern == "**/*" or (setup.pattern, setup.olddir) == ("logs/job.log*", ".")
     imported_days = {"none": 2, "delaycompress": 1}.get(setup.compression, 0) if matches_rotations else 0
     for day in range(1, 9):
-        lines = job.write(day, rng)
+        # At the first start, a rotation that equals the current file is reported as its copy.
+        lines = job.write(day, rng, is_unique=first_day - imported_days <= day < first_day)
         written += lines if day >= first_day - imported_days else []
         if day == first_day or (day > first_day and (job.follower or rng.random() < 0.2)):
             job.poll(day * DAY_S)
