@@ -6,6 +6,7 @@ This module does not import that library, which is slow to load.
 from __future__ import annotations
 
 import sys
+from collections.abc import Container, Iterable
 from enum import IntEnum
 
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
@@ -22,6 +23,7 @@ DENIED_RESOURCES: dict[int, str] = {
     ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED: "transactional id",
     ErrorCode.DELEGATION_TOKEN_AUTHORIZATION_FAILED: "delegation token",
 }
+_NAMED_PARTITIONS_MAX = 5
 
 
 class LocalCode(IntEnum):
@@ -69,6 +71,10 @@ class AdvertisedUntrusted(AdvertisedUnreachable):
     """TLS fails at a broker's advertised address, usually because its certificate does not name it."""
 
 
+class OffsetsUnknown(Unreachable):
+    """Some partitions have no leader, or their leader has not reported their offsets."""
+
+
 class NotFound(MoldauError):
     """The topic, partition or group does not exist."""
 
@@ -114,3 +120,11 @@ def raise_for_error(code: int, message: str | None = None, *, resource: str = ""
     if code:
         error = ErrorCode(code)
         raise KafkaError(error, f"{resource}: {message or error.name}" if resource else message)
+
+
+def require_offsets(partitions: Iterable[tuple[str, int]], *known: Container[tuple[str, int]]) -> None:
+    """Raise OffsetsUnknown, which names the partitions that are missing from any of the `known` offsets."""
+    unknown = [f"{key[0]}-{key[1]}" for key in partitions if any(key not in offsets for offsets in known)]
+    if unknown:
+        more = f" and {len(unknown) - _NAMED_PARTITIONS_MAX} more" if len(unknown) > _NAMED_PARTITIONS_MAX else ""
+        raise OffsetsUnknown(f"no leader, or it does not respond: {', '.join(unknown[:_NAMED_PARTITIONS_MAX])}{more}")

@@ -248,7 +248,7 @@ def offsets(connection: Connection, output: str, names: tuple[str, ...], at: str
         with usage_errors("--at"):
             where = parse_start(f"@{at}")
         warn_if_not_milliseconds(f"@{at}")
-        found = _offsets(cluster, where, starts, ends)
+        found = _offsets(cluster, where, {key: start for key, start in starts.items() if key in ends}, ends)
         columns.append("at")
         rows = [{**row, "at": found.get((row["topic"], row["partition"]))} for row in rows]
     emit_rows(output, columns, rows)

@@ -18,6 +18,7 @@ from moldau.client.errors import (
     NoQuorum,
     NotFound,
     NotListening,
+    OffsetsUnknown,
     ServerUnresponsive,
     TlsFailed,
     Unreachable,
@@ -104,6 +105,7 @@ _BY_CLASS: dict[type[Exception], tuple[Exit, str | None]] = {
     NoQuorum: (Exit.TIMEOUT, _HINT_QUORUM),
     InvalidAddress: (Exit.USAGE, "a port alone means localhost:PORT"),
     ServerUnresponsive: (Exit.TIMEOUT, _HINT_TLS_OR_LOGIN),
+    OffsetsUnknown: (Exit.TIMEOUT, _HINT_PARTITIONS),
     Unreachable: (Exit.TIMEOUT, _HINT_START_BROKER),
     NotFound: (Exit.NOT_FOUND, _HINT_LIST),
     TlsFailed: (Exit.ERROR, _HINT_TLS),
@@ -155,7 +157,9 @@ def describe_error(error: BaseException) -> CliError | None:
 def needs_diagnosis(error: BaseException) -> bool:
     """Whether the error only says that the cluster is unavailable, without the cause."""
     if isinstance(error, Unreachable):
-        return not isinstance(error, InvalidAddress | NotListening | ServerUnresponsive | AdvertisedUnreachable)
+        return not isinstance(
+            error, InvalidAddress | NotListening | ServerUnresponsive | AdvertisedUnreachable | OffsetsUnknown
+        )
     code = error.code if isinstance(error, KafkaError) else (kafka_error(error) or (0,))[0]
     return code in (*_NOT_REACHED, *_TIMED_OUT, *_UNAVAILABLE)
 

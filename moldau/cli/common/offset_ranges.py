@@ -8,9 +8,9 @@ from datetime import UTC, datetime
 from moldau.cli.common.errors import CliError
 from moldau.cli.common.output import message
 from moldau.client.admin.admin_client import Admin
+from moldau.client.errors import OffsetsUnknown, require_offsets
 from moldau.client.model import PartitionKey
 
-_NAMED = 5
 # Kafka was first released in 2011. Epoch seconds and dates without dashes are far below this value.
 _FIRST_MS = 1_293_840_000_000
 
@@ -18,15 +18,14 @@ _FIRST_MS = 1_293_840_000_000
 def offset_ranges_of(
     cluster: Admin, keys: Sequence[PartitionKey]
 ) -> tuple[dict[PartitionKey, int], dict[PartitionKey, int]]:
-    """The log start offset and end offset of each partition. Raises CliError if a partition has no leader."""
+    """The log start offset and end offset of each partition. Raises CliError if any of them is unknown."""
     starts, ends = cluster.offsets(keys, latest=False), cluster.offsets(keys, latest=True)
-    unknown = [f"{topic}-{partition}" for topic, partition in keys if (topic, partition) not in starts.keys() & ends]
-    if unknown:
-        more = f" and {len(unknown) - _NAMED} more" if len(unknown) > _NAMED else ""
+    try:
+        require_offsets(keys, starts, ends)
+    except OffsetsUnknown as error:
         raise CliError(
-            f"no leader: {', '.join(unknown[:_NAMED])}{more}",
-            hint="start the brokers that host them, or select the other partitions with TOPIC:0,1",
-        )
+            str(error), hint="start the brokers that host them, or select the other partitions with TOPIC:0,1"
+        ) from None
     return starts, ends
 
 

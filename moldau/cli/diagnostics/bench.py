@@ -102,8 +102,8 @@ def _consume(connection: Connection, topic: str, count: int, check: Callable[[],
     )
 
     (found,) = Admin(connection).topics([topic])
-    ends = Admin(connection).offsets([(topic, part.id) for part in found.partitions], latest=True)
-    starts = Admin(connection).offsets(ends, latest=False)
+    ends = Admin(connection).required_offsets(found.keys, latest=True)
+    starts = Admin(connection).required_offsets(ends, latest=False)
     count = min(count, sum(ends[key] - starts[key] for key in ends))
     measured = BenchResult()
     going = {part.id for part in found.partitions}

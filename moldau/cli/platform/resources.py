@@ -65,7 +65,7 @@ def topic_sizes(connection: Connection, topics: Iterable[str]) -> dict[str, int]
     sizes = dict.fromkeys(topics, 0)
     if sizes:
         cluster = Admin(connection)
-        for (topic, _), offset in cluster.offsets(_partitions(cluster, sizes), latest=True).items():
+        for (topic, _), offset in cluster.required_offsets(_partitions(cluster, sizes), latest=True).items():
             sizes[topic] += offset
     return sizes
 

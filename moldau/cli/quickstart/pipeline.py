@@ -205,7 +205,7 @@ class LogPipeline:
 
     def _ends(self) -> dict[int, int]:
         (topic,) = self._cluster.topics([self.topic])
-        offsets = self._cluster.offsets([(self.topic, partition.id) for partition in topic.partitions], latest=True)
+        offsets = self._cluster.required_offsets(topic.keys, latest=True)
         return {partition: end for (_, partition), end in offsets.items()}
 
 

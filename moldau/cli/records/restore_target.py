@@ -169,7 +169,8 @@ class RestoreTarget:
     def _has_records(self) -> bool:
         partitions = [(self._topic, partition) for partition in range(self.partitions)]
         try:
-            return self._cluster.offsets(partitions, latest=True) != self._cluster.offsets(partitions, latest=False)
+            ends = self._cluster.required_offsets(partitions, latest=True)
+            return ends != self._cluster.required_offsets(partitions, latest=False)
         except (KafkaException, MoldauError):
             message(f"warning: cannot check that topic {self._topic} is empty")
             return False

@@ -8,7 +8,7 @@ Rejections are raised as KafkaException (by the codec as KafkaError), missing re
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -16,7 +16,13 @@ from functools import partial
 from operator import attrgetter
 from typing import Any, TypeVar
 
-from confluent_kafka import ConsumerGroupTopicPartitions, KafkaException, TopicCollection, TopicPartition
+from confluent_kafka import (
+    OFFSET_INVALID,
+    ConsumerGroupTopicPartitions,
+    KafkaException,
+    TopicCollection,
+    TopicPartition,
+)
 from confluent_kafka.admin import (
     AdminClient,
     AlterConfigOpType,
@@ -35,7 +41,7 @@ from moldau.client.admin.topic_bounds import within_bound
 from moldau.client.config import Connection
 from moldau.client.diagnostics.authorization_errors import CLUSTER, GROUP, TOPIC, explain_authorization
 from moldau.client.diagnostics.connectivity import FailureWatch
-from moldau.client.errors import COORDINATOR_NOT_READY, UNKNOWN_TOPIC, NotFound
+from moldau.client.errors import COORDINATOR_NOT_READY, UNKNOWN_TOPIC, NotFound, OffsetsUnknown, require_offsets
 from moldau.client.groups import group_admin
 from moldau.client.model import (
     BrokerNode,
@@ -253,19 +259,18 @@ class Admin:
         return ClusterDescription(answer.cluster_id, answer.controller.id if answer.controller else -1, nodes)
 
     def offsets(self, partitions: Iterable[PartitionKey], *, latest: bool) -> dict[PartitionKey, int]:
-        """The log start offset or the end offset of each partition. Leaderless partitions are omitted."""
-        spec: OffsetSpec = _LATEST if latest else _EARLIEST
-        wanted = {TopicPartition(topic, partition): spec for topic, partition in partitions}
-        if not wanted:
-            return {}
-        found: dict[PartitionKey, int] = {}
-        for key, future in self._admin.list_offsets(wanted, request_timeout=self._timeout_s).items():
-            try:
-                found[key.topic, key.partition] = self._result(future).offset
-            except KafkaException as error:
-                if error.args[0].code() not in _NO_LEADER:
-                    raise
-        return found
+        """The log start offset or the end offset of each partition, except those without a leader that responds."""
+        return self._list_offsets(dict.fromkeys(partitions, _LATEST if latest else _EARLIEST))
+
+    def required_offsets(self, partitions: Collection[PartitionKey], *, latest: bool) -> dict[PartitionKey, int]:
+        """As `offsets`, for all partitions. Waits for leaders, as of a new topic. Raises OffsetsUnknown."""
+
+        def look_up() -> dict[PartitionKey, int]:
+            offsets = self.offsets(partitions, latest=latest)
+            require_offsets(partitions, offsets)
+            return offsets
+
+        return retry_while(OffsetsUnknown, look_up, self._timeout_s)
 
     def groups(self) -> list[GroupDescription]:
         """Every group, sorted by name, without members. Raises the first error of any broker."""
@@ -309,12 +314,13 @@ class Admin:
         return {(item.topic, item.partition): item.offset for item in answer.topic_partitions if item.offset >= 0}
 
     def offsets_at(self, times: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
-        """The first offset at or after a timestamp (ms) in each partition; -1 if no record is that new."""
-        wanted = {TopicPartition(*key): OffsetSpec.for_timestamp(ms) for key, ms in times.items()}
-        if not wanted:
-            return {}
-        answers = self._admin.list_offsets(wanted, request_timeout=self._timeout_s)
-        return {(key.topic, key.partition): self._result(future).offset for key, future in answers.items()}
+        """The first offset at or after a timestamp (ms) in each partition; -1 if no record is that new.
+
+        Raises OffsetsUnknown.
+        """
+        offsets = self._list_offsets({key: OffsetSpec.for_timestamp(ms) for key, ms in times.items()})
+        require_offsets(times, offsets)
+        return offsets
 
     def commit(self, group: str, offsets: Mapping[PartitionKey, int]) -> None:
         """Set committed offsets of a group without members. Raises the first error of a partition."""
@@ -342,6 +348,22 @@ class Admin:
         """Delete committed offsets. Raises the first partition's error; the other offsets are deleted."""
         with BrokerPool(self._connection) as brokers:
             group_admin.delete_offsets(brokers, group, partitions)
+
+    def _list_offsets(self, specs: Mapping[PartitionKey, OffsetSpec]) -> dict[PartitionKey, int]:
+        if not specs:
+            return {}
+        wanted = {TopicPartition(*key): spec for key, spec in specs.items()}
+        offsets: dict[PartitionKey, int] = {}
+        for key, future in self._admin.list_offsets(wanted, request_timeout=self._timeout_s).items():
+            try:
+                offset = self._result(future).offset
+            except KafkaException as error:
+                if error.args[0].code() not in _NO_LEADER:
+                    raise
+            else:
+                if offset != OFFSET_INVALID:  # librdkafka's result, without an error, if the request to a leader fails
+                    offsets[key.topic, key.partition] = offset
+        return offsets
 
     def _configs(self, resource: ConfigResource) -> list[ConfigDescription]:
         entries = self._with_retries(

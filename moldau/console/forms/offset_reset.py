@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 
 from moldau.client.admin.metadata import cluster_state
 from moldau.client.admin.offsets import list_offsets
-from moldau.client.errors import NotFound
+from moldau.client.errors import NotFound, require_offsets
 from moldau.client.groups.group_admin import commit, one_group
 from moldau.client.groups.offset_reset import (
     OffsetBounds,
@@ -138,9 +138,8 @@ def plan_reset(
     target = target_of(kind, value, now_ms)
     if target.kind is ResetStrategy.TIME:
         at = list_offsets(brokers, state.leaders, dict.fromkeys(keys, target.number))
-        bounds = {
-            key: OffsetBounds(held.start, held.end, at[key].offset if key in at else -1) for key, held in bounds.items()
-        }
+        require_offsets(keys, at)
+        bounds = {key: OffsetBounds(held.start, held.end, at[key].offset) for key, held in bounds.items()}
     try:
         return plan(target, committed, bounds)
     except ValueError as error:
@@ -150,9 +149,7 @@ def plan_reset(
 def _bounds(brokers: BrokerPool, leaders: Mapping[Key, int], keys: Sequence[Key]) -> dict[Key, OffsetBounds]:
     starts = list_offsets(brokers, leaders, dict.fromkeys(keys, EARLIEST))
     ends = list_offsets(brokers, leaders, dict.fromkeys(keys, LATEST))
-    silent = [key for key in keys if key not in starts or key not in ends]
-    if silent:
-        raise PageError(f"The leader of {silent[0][0]}-{silent[0][1]} did not report its offsets: try again.", 503)
+    require_offsets(keys, starts, ends)
     return {key: OffsetBounds(starts[key].offset, ends[key].offset) for key in keys}
 
 

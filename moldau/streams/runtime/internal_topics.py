@@ -66,7 +66,7 @@ def _check_no_rows_missed(cluster: Admin, plan: ExecutionPlan, operator: Operato
         if step not in changelogs or cluster.has_topic(operator.changelog):
             continue
         (table,) = cluster.new_topics([changelogs[step]])
-        ends = cluster.offsets([(table.name, partition.id) for partition in table.partitions], latest=True)
+        ends = cluster.required_offsets(table.keys, latest=True)
         # Asked again: another process may have created the topic meanwhile, and written these rows after that.
         if any(ends.values()) and not cluster.has_topic(operator.changelog):
             raise MissedRows(operator.what.name, step.label)

@@ -4,18 +4,27 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from concurrent.futures import Future
+from dataclasses import replace
+from itertools import repeat
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from confluent_kafka import ConsumerGroupState, ConsumerGroupType, KafkaError, KafkaException, TopicPartition
+from confluent_kafka import (
+    OFFSET_INVALID,
+    ConsumerGroupState,
+    ConsumerGroupType,
+    KafkaError,
+    KafkaException,
+    TopicPartition,
+)
 from confluent_kafka.admin import ConfigSource
 
 from moldau.client.admin import admin_client
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics import connectivity
-from moldau.client.errors import AdvertisedUnreachable, LogDirUnwritable, NotFound
+from moldau.client.errors import AdvertisedUnreachable, LogDirUnwritable, NotFound, OffsetsUnknown
 from moldau.client.groups import group_admin
 from moldau.client.model import ConfigDescription, GroupDescription, MemberDescription, PartitionInfo
 from moldau.core.base import errors
@@ -163,6 +172,29 @@ def test_offsets_leave_out_what_has_no_leader(fake: FakeAdmin, cluster: Admin) -
     assert cluster.offsets([], latest=True) == {}
     with pytest.raises(KafkaException):
         cluster.offsets([("a", 0)], latest=False)
+
+
+def one_leader_is_silent() -> dict[TopicPartition, Future[Any]]:
+    return {
+        TopicPartition("a", number): done(SimpleNamespace(offset=at)) for number, at in enumerate((7, OFFSET_INVALID))
+    }
+
+
+def test_the_offset_of_a_leader_that_does_not_respond_is_unknown(fake: FakeAdmin, cluster: Admin) -> None:
+    fake.give("list_offsets", one_leader_is_silent, one_leader_is_silent)
+    assert cluster.offsets([("a", 0), ("a", 1)], latest=True) == {("a", 0): 7}
+    with pytest.raises(OffsetsUnknown, match=r"does not respond: a-1$"):
+        cluster.offsets_at({("a", 0): 1000, ("a", 1): 1000})
+
+
+def test_required_offsets_wait_for_a_leader_and_then_name_the_partition(fake: FakeAdmin, cluster: Admin) -> None:
+    keys = [("a", 0), ("a", 1)]
+    complete = {TopicPartition(*key): done(SimpleNamespace(offset=7)) for key in keys}
+    fake.give("list_offsets", one_leader_is_silent, complete)
+    assert cluster.required_offsets(keys, latest=True) == dict.fromkeys(keys, 7)
+    fake.answers["list_offsets"] = repeat(one_leader_is_silent)
+    with pytest.raises(OffsetsUnknown, match=r"does not respond: a-1$"):
+        Admin(replace(Connection.build("x:1", ""), timeout_s=0.0)).required_offsets(keys, latest=True)
 
 
 def test_groups_are_sorted_and_a_listing_error_is_raised(fake: FakeAdmin, cluster: Admin) -> None:

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from confluent_kafka import KafkaError, KafkaException
 
 from moldau.client.admin.admin_client import ClusterDescription
-from moldau.client.errors import NotFound
+from moldau.client.errors import NotFound, require_offsets
 from moldau.client.model import (
     BrokerNode,
     ConfigDescription,
@@ -76,6 +76,11 @@ class FakeCluster:
 
     def offsets(self, partitions: Iterable[PartitionKey], *, latest: bool) -> dict[PartitionKey, int]:
         return {key: self.ends.get(key, 0) if latest else 0 for key in partitions if key not in self.leaderless}
+
+    def required_offsets(self, partitions: Sequence[PartitionKey], *, latest: bool) -> dict[PartitionKey, int]:
+        offsets = self.offsets(partitions, latest=latest)
+        require_offsets(partitions, offsets)
+        return offsets
 
     def groups(self) -> list[GroupDescription]:
         return [

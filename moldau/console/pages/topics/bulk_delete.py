@@ -6,6 +6,7 @@ from starlette.responses import Response
 
 from moldau.client.admin.offsets import delete_records, topic_offsets
 from moldau.client.consumer.record_counts import total_count
+from moldau.client.errors import require_offsets
 from moldau.client.model import LATEST, TopicDescription
 from moldau.console.errors import PageError, describe_error
 from moldau.console.page import ConsolePage, PageContext, post
@@ -57,6 +58,7 @@ def delete(context: PageContext) -> Response:
                 continue
             with context.login.brokers() as brokers:
                 ends = topic_offsets(brokers, [topic], LATEST)
+            require_offsets(topic.keys, ends)
             delete_records(context.login.connection, ends)
         except Exception as error:
             known = describe_error(error)

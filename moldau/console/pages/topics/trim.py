@@ -7,6 +7,7 @@ from starlette.responses import Response
 from moldau.client.admin.configs import describe_topic_configs
 from moldau.client.admin.offsets import delete_records, topic_offsets
 from moldau.client.consumer.record_counts import total_count
+from moldau.client.errors import require_offsets
 from moldau.client.model import EARLIEST, LATEST, PartitionKey, TopicDescription
 from moldau.console.errors import PageError
 from moldau.console.events.event_topics import is_event_topic
@@ -26,8 +27,9 @@ def trim(context: PageContext) -> Response:
     topic, _, _, _ = find(context)
     chosen = _chosen(context, topic)
     starts, ends = _offsets(context, topic, EARLIEST), _offsets(context, topic, LATEST)
+    require_offsets(chosen, starts, ends)
     before = int_field(context.form, "before", 1 << 62, 1 << 62)
-    wanted = {key: min(before, ends[key]) for key in chosen if min(before, ends.get(key, 0)) > starts.get(key, 0)}
+    wanted = {key: min(before, ends[key]) for key in chosen if min(before, ends[key]) > starts[key]}
     if not wanted:
         raise PageError("Nothing was deleted: there are no records before that offset.")
     count, is_exact = total_count(count_records(context.login, "trim", [topic], starts, wanted).values())

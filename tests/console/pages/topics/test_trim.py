@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import pytest
+
+from moldau.client.admin import offsets
 from moldau.client.config import Connection
 from moldau.console.forms import produce_form
 from tests.support.brokers.in_process import InProcessBroker
@@ -45,3 +48,24 @@ def test_an_event_topic_needs_its_name(web: Web, broker: InProcessBroker) -> Non
     for what in ("records", "topics"):
         assert "history was kept" in web.post("/chosen-topics/delete", {"topic": "history", "what": what}).text
     assert "1 record of history was deleted." in web.post("/topics/history/trim", {"name": "history"}).text
+
+
+def test_no_partition_is_skipped_because_its_offsets_are_unknown(
+    web: Web, broker: InProcessBroker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    address = f"127.0.0.1:{broker.port}"
+    make_topic(address, "halved", 2, {})
+    for partition in range(2):
+        produce_form.send(Connection.build(address, ""), "halved", None, b"x", [], partition)
+    list_offsets = offsets.list_offsets
+
+    def without_one(*arguments, **options):
+        return {key: at for key, at in list_offsets(*arguments, **options).items() if key != ("halved", 1)}
+
+    monkeypatch.setattr(offsets, "list_offsets", without_one)
+    rejected = web.post("/topics/halved/trim", {})
+    assert (rejected.status, "does not respond: halved-1" in rejected.text) == (503, True)
+    assert (
+        "does not respond: halved-1" in web.post("/chosen-topics/delete", {"topic": "halved", "what": "records"}).text
+    )
+    assert "1 record of halved was deleted." in web.post("/topics/halved/trim", {"partition": "0"}).text
