@@ -9,6 +9,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, ClassVar
 
@@ -83,7 +84,10 @@ class Connector:
         """
 
     def stop(self) -> None:
-        """Release all resources. The worker calls it once, even if `start` failed."""
+        """Release all resources. The worker calls it once for each instance, even if `start` failed or was not called.
+
+        The worker also creates instances that it never starts, such as to validate the settings.
+        """
 
     def interrupt(self) -> None:
         """Cancel a call that is blocked, so that it raises an exception.
@@ -407,3 +411,9 @@ def _require_plain_methods(kind: type[Connector]) -> None:
                 require_sync(getattr(kind, name), f"{kind.__name__}.{name}")
             except TypeError as error:
                 raise BadSettings({"connector.class": str(error)}) from None
+
+
+def stop_unstarted(connector: Connector) -> None:
+    """Stop an instance that was never started, whose `stop` may use attributes that only `start` sets."""
+    with suppress(AttributeError):
+        connector.stop()

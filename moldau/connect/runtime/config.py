@@ -14,7 +14,7 @@ from typing import Any
 
 from moldau.client.config import from_java
 from moldau.client.connector_secrets import hide_value
-from moldau.connect.connector import Connector, SourceConnector
+from moldau.connect.connector import Connector, SourceConnector, stop_unstarted
 from moldau.connect.converters import Converter
 from moldau.connect.runtime.plugins import find
 from moldau.connect.runtime.source import topic_creation
@@ -213,7 +213,7 @@ def _validated(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorCon
     except BadSettings as bad:
         problems |= bad.problems
     try:
-        kind(resolved["name"], own).stop()
+        stop_unstarted(kind(resolved["name"], own))
     except BadSettings as bad:
         problems |= {name: _explain_unsupported(name, why) for name, why in bad.problems.items()}
     of_chain = {name: value for name, value in resolved.items() if f"{name}.".startswith(registry.PREFIXES)}

@@ -19,7 +19,7 @@ from confluent_kafka import OFFSET_BEGINNING, KafkaError, KafkaException, Messag
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
-from moldau.connect.connector import SourceConnector
+from moldau.connect.connector import SourceConnector, stop_unstarted
 from moldau.connect.records import Positions
 from moldau.connect.runtime.config import MAX_POLL_RECORDS, ConnectorConfig, SinkSettings
 from moldau.connect.runtime.sink import sink_conversion
@@ -85,7 +85,7 @@ def _of_source(config: ConnectorConfig, timeout_s: float, *, unsplit: bool) -> I
     try:
         shares = divider.divide(1)
     finally:
-        divider.stop()
+        stop_unstarted(divider)
     for share in shares:
         source = _source(config)
         if share:

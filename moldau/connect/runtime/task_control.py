@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 from moldau.client.config import Connection
 from moldau.client.diagnostics.tenant_limits import limit_note
-from moldau.connect.connector import SourceConnector
+from moldau.connect.connector import SourceConnector, stop_unstarted
 from moldau.connect.runtime.config import ConnectorConfig, SourceSettings, validate_config
 from moldau.connect.runtime.sink.sink_task import SinkTask
 from moldau.connect.runtime.source.bulk_source_task import run_source
@@ -109,4 +109,4 @@ def _open_resource(config: ConnectorConfig, task: WorkerTask) -> None:
         if (resource := source.open_resource()) is not None:
             task.keep(resource)
     finally:
-        source.stop()
+        stop_unstarted(source)

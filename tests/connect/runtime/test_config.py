@@ -31,6 +31,12 @@ def test_settings_are_split_between_connector_and_client() -> None:
     assert validate_config({**SINK, "tasks.max": "3"}, WorkerSettings({})).tasks == 3
 
 
+def test_a_connector_whose_stop_needs_start_is_valid(monkeypatch: pytest.MonkeyPatch) -> None:
+    kind = validate_config(SINK, WorkerSettings({})).kind
+    monkeypatch.setattr(kind, "stop", lambda sink: sink.opened_by_start.close())
+    assert validate_config(SINK, WorkerSettings({})).kind is kind
+
+
 def test_the_converter_of_a_connector_overrides_that_of_the_worker() -> None:
     plain = validate_config(SOURCE, WorkerSettings({}))
     assert isinstance(plain.key_converter, StringConverter)

@@ -17,7 +17,7 @@ from moldau.client.config import Connection
 from moldau.client.diagnostics.permission_check import TRANSACTIONAL_ID, RequiredAcl, missing_permissions
 from moldau.client.errors import NotFound, UnsupportedApi
 from moldau.client.producer.bulk_producer import BulkProducer
-from moldau.connect.connector import SourceConnector
+from moldau.connect.connector import SourceConnector, stop_unstarted
 from moldau.connect.runtime.config import ConnectorConfig
 from moldau.connect.runtime.source.source_task import TRANSACTION_TIMEOUT_MS, transactional_id
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
@@ -49,7 +49,7 @@ def divide(config: ConnectorConfig, worker: WorkerSettings, connection: Connecti
     try:
         shares = list(source.divide(tasks_max))
     finally:
-        source.stop()
+        stop_unstarted(source)
     if not 1 <= len(shares) <= tasks_max:
         raise ConnectorTaskFailed(f"{config.kind.__name__}.divide returned {len(shares)} shares, not 1 to {tasks_max}")
     for share in shares:
