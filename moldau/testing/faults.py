@@ -359,6 +359,8 @@ class Faults:
     def freeze(self, topic: str, partition: int = 0) -> Frozen:
         """Stop a partition from acknowledging new records and making them readable. They are still appended.
 
+        While there are such records, a request for the latest offset waits too. Older records can be fetched.
+
         Args:
             topic: The name of the topic.
             partition: The number of the partition.

@@ -18,8 +18,8 @@ _LIVE_MS = 60_000
 _PAUSE_MS = 1000
 _DAY_MS = 86_400_000
 _GUESSED = (
-    "A line's local time is in the hour that came twice at the end of summer time, and no earlier line of its file or "
-    "sender shows which. It is read as the first, so such lines may be an hour early. A zone in the line avoids this."
+    "The local time of a line%s is in the hour that came twice at the end of summer time, and no earlier line shows "
+    "which. It is read as the first, so such lines may be an hour early. A zone in the line avoids this."
 )
 
 
@@ -69,13 +69,14 @@ class RepeatedHours:
             del self.previous[next(iter(self.previous))]
         is_late = read_ms > second_ms + _LIVE_MS
         if is_late and (previous is None or abs(previous.time_ms - first_ms) > _DAY_MS):
-            self._warn_of_guess(first_ms)
+            self._warn_of_guess(first_ms, own)
         return time_ms
 
-    def _warn_of_guess(self, time_ms: int) -> None:
+    def _warn_of_guess(self, time_ms: int, own: Mapping[str, Any]) -> None:
         if abs(time_ms - self._warned_ms) > _DAY_MS:
             self._warned_ms = time_ms
-            logger.warning(_GUESSED)
+            origin = own.get("file") or own.get("sender")
+            logger.warning(_GUESSED, f" from {origin}" if origin else "")
 
 
 def _origin(own: Mapping[str, Any]) -> str:

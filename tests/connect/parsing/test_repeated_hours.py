@@ -134,3 +134,4 @@ def test_a_late_time_without_an_earlier_one_is_warned_of(parser: ValueParser, ca
     minutes_of(parser, [local(70), local(80)])
     minutes_of(parser, [local(70)], file="b")
     assert caplog.text.count("may be an hour early") == 1
+    assert "a line from a is" in caplog.text
