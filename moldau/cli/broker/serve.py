@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from moldau.cli.broker import container as container_mode
-from moldau.cli.common.data_dir import data_dir_option, default_data_dir
+from moldau.cli.common.data_dir import check_data_dir, data_dir_option, default_data_dir
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import KEY_VALUE
 from moldau.cli.common.output import message
@@ -100,15 +100,18 @@ def load_settings(
     flags = {key: RawSetting(text, f"-X {key}") for key, text in overrides}
     if listeners:
         flags["listeners"] = RawSetting(",".join(_endpoint(text) for text in listeners), "--listener")
-    if data_dir is not None:
-        # -X takes precedence, because this value may come from MOLDAU_DATA_DIR.
-        flags.setdefault("log.dirs", RawSetting(data_dir, "--data-dir"))
+    # -X takes precedence, because this value may come from MOLDAU_DATA_DIR.
+    if data_dir is not None and "log.dirs" not in flags:
+        check_data_dir(data_dir)
+        flags["log.dirs"] = RawSetting(data_dir, "--data-dir")
     mode = dict(DEVELOPMENT) if dev else {}
     if container:
         mode |= container_mode.defaults(os.environ)
         files = container_mode.files(files)
     settings = load(options(), flags=flags, environment=os.environ, files=files, mode=mode, offline=offline)
-    settings.values.setdefault("log.dirs", default_data_dir())
+    if "log.dirs" not in settings.values:
+        check_data_dir(default_data_dir())
+        settings.values["log.dirs"] = default_data_dir()
     settings.warnings.extend(config_warnings(parse_node_config(settings.values)))
     return settings
 

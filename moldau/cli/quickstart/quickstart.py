@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from moldau.cli.common.data_dir import data_dir_option, default_data_dir
+from moldau.cli.common.data_dir import check_data_dir, data_dir_option, default_data_dir
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.invocation import command_prefix
 from moldau.cli.common.options import output_option
@@ -64,6 +64,8 @@ def quickstart(
 
     place = Path(data_dir or default_data_dir()).absolute()
     live = sys.stdout.isatty() and not once and output == "table"
+    if bootstrap is None:
+        check_data_dir(str(place))
     _make_data_dir(place)
     with interrupted_by_signals(), ExitStack() as running:
         broker = running.enter_context(closing(QuickstartBroker(place))) if bootstrap is None else None

@@ -9,7 +9,11 @@ import click
 import pytest
 from click.testing import CliRunner
 
+from moldau.cli.broker.serve import load_settings
 from moldau.cli.common.data_dir import data_dir_option, default_data_dir
+from moldau.cli.platform.parts.messages import PartKind, PartSpec
+from moldau.cli.platform.parts.part_commands import prepare
+from moldau.core.base.errors import ConfigError
 
 
 def test_default_follows_xdg(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -35,3 +39,34 @@ def test_the_option_shows_its_default_and_reads_the_variable(monkeypatch: pytest
     assert "~/.local/share/moldau" in runner.invoke(probe, ["--help"]).output
     assert runner.invoke(probe, []).output == "None\n"
     assert runner.invoke(probe, [], env={"MOLDAU_DATA_DIR": "/d"}).output == "/d\n"
+
+
+def log_dirs(data_dir: str | None, *overrides: tuple[str, str]) -> str:
+    return load_settings(data_dir=data_dir, listeners=(), files=(), overrides=overrides, dev=False).values["log.dirs"]
+
+
+@pytest.mark.parametrize("data_dir", ["x,y", "/srv/one, two/data", "/srv/data,", None])
+def test_a_directory_that_a_comma_would_split_is_rejected(
+    data_dir: str | None, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "one,two"))
+    with pytest.raises(ConfigError, match="has a comma"):
+        log_dirs(data_dir)
+    assert log_dirs(data_dir, ("log.dirs", "a,b")) == "a,b"
+
+
+def test_absolute_paths_and_directories_with_data_remain_a_list(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert log_dirs("/a,/b") == "/a,/b"
+    (tmp_path / "x").mkdir()
+    (tmp_path / "x" / "meta.properties").touch()
+    assert log_dirs("x,y") == "x,y"
+
+
+def test_up_rejects_a_data_directory_with_a_comma(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.chdir(tmp_path)
+    result, _ = prepare(PartSpec(PartKind.BROKER, "broker", {"data": "x,y"}, "PLAINTEXT://127.0.0.1:9092"))
+    assert "broker.data: the data directory x,y has a comma" in result.problems[0]

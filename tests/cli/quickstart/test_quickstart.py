@@ -256,6 +256,14 @@ def test_a_path_that_is_not_there_is_wrong_usage(brokers: list[FakeBroker], caps
     assert brokers == []
 
 
+def test_a_data_directory_with_a_comma_is_rejected_before_it_is_created(
+    brokers: list[FakeBroker], tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert run(["quickstart", "--once", "--data-dir", str(tmp_path / "x,y")]) == Exit.USAGE
+    assert "x,y has a comma" in capsys.readouterr().err
+    assert (brokers, list(tmp_path.glob("x*"))) == ([], [])
+
+
 def test_a_data_directory_that_cannot_be_created_is_named(
     brokers: list[FakeBroker], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -21,6 +21,7 @@ import click
 import msgspec
 
 from moldau.cli import main as command_line
+from moldau.cli.common.data_dir import check_data_dir
 from moldau.cli.common.errors import describe_error
 from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest, split_list
 from moldau.core.base.errors import ConfigError
@@ -85,6 +86,10 @@ def _broker(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
         raise _SectionProblems(f"broker.brokers: {brokers} is not a positive integer")
     if "data" in values:
         values["log.dirs"] = os.path.expanduser(values.pop("data"))
+        try:
+            check_data_dir(values["log.dirs"])
+        except ConfigError as error:
+            raise _SectionProblems(f"broker.data: {error}") from None
     flags = {key: RawSetting(text, f"broker.{key}") for key, text in {**values, "listeners": spec.listener}.items()}
     try:
         settings = load(options(), flags=flags, environment=os.environ, files=files, mode=DEVELOPMENT)
