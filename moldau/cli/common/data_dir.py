@@ -18,16 +18,15 @@ def default_data_dir() -> str:
 def check_data_dir(path: str) -> None:
     """Raise ConfigError if `log.dirs`, which is a list, would split one directory at a comma.
 
-    The list is taken as intended if all its entries are absolute paths, or if one of them has a broker's data.
+    The list is taken as intended if all its entries are absolute or exist, or if one of them has a broker's data.
     """
     if "," not in path:
         return
     from moldau.core.base.errors import ConfigError
-    from moldau.core.log.file_names import META_FILE
 
     entries = [entry.strip() for entry in path.split(",") if entry.strip()]
-    is_list = len(entries) > 1 and all(map(os.path.isabs, entries))
-    if not is_list and not any(os.path.exists(os.path.join(entry, META_FILE)) for entry in entries):
+    is_list = len(entries) > 1 and all(os.path.isabs(entry) or os.path.isdir(entry) for entry in entries)
+    if not is_list and not any(os.path.exists(os.path.join(entry, "meta.properties")) for entry in entries):
         raise ConfigError(
             f"the data directory {path} has a comma, where the broker would split it: "
             "choose a path without one, or list several directories in the setting log.dirs"

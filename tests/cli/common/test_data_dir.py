@@ -64,6 +64,8 @@ def test_absolute_paths_and_directories_with_data_remain_a_list(
     (tmp_path / "x").mkdir()
     (tmp_path / "x" / "meta.properties").touch()
     assert log_dirs("x,y") == "x,y"
+    (tmp_path / "empty").mkdir()
+    assert log_dirs("empty,/b") == "empty,/b"
 
 
 def test_up_rejects_a_data_directory_with_a_comma(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
