@@ -8,9 +8,11 @@ from collections.abc import Iterator
 
 import pytest
 
+from moldau.client.admin.offsets import list_offsets
 from moldau.client.config import Connection
 from moldau.client.groups.group_admin import commit, one_group
 from moldau.client.net.broker_pool import BrokerPool
+from moldau.console.forms import offset_reset
 from tests.console.pages.conftest import Full
 from tests.support.console.full_stack import HOSTILE
 
@@ -83,6 +85,17 @@ def test_a_reset_writes_what_it_showed(full: Full, group: str, asked: str, new: 
 )
 def test_an_invalid_reset_is_explained(full: Full, group: str, asked: str, why: str) -> None:
     assert why in full.web.get(f"/groups/reset?group={group}&{asked}").text
+
+
+def test_a_failed_lookup_by_time_does_not_reset_to_the_end(
+    full: Full, group: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def without_times(brokers, leaders, times):
+        return list_offsets(brokers, leaders, {key: time_ms for key, time_ms in times.items() if time_ms < 0})
+
+    monkeypatch.setattr(offset_reset, "list_offsets", without_times)
+    page = full.web.get(f"/groups/reset?group={group}&to=time&value=2020-01-01T00:00&topics=orders:1")
+    assert "does not respond: orders-1" in page.text
 
 
 def test_positions_and_groups_are_deleted(full: Full, group: str) -> None:
