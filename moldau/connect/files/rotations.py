@@ -68,7 +68,9 @@ def was_copied_and_rewritten(
     if tracker not in sources.trackers or not (is_complete or is_first_scan or listings.has_rotations(tracker.key)):
         return False
     folder, name = os.path.split(tracker.key)
-    for listing in listings.around(folder, wide=is_complete) if _is_unchanged(sources.files, tracker) else ():
+    if not _is_unchanged(sources.files, tracker):
+        return False
+    for listing in listings.around(folder, wide=is_complete and not _is_rotated_nearby(listings, tracker.key)):
         for path in listing.named_after(name):
             if listing.files[path].modified_ns >= stat.modified_ns or not _is_named_for(listings, path, tracker.key):
                 continue
@@ -88,6 +90,13 @@ def _is_unchanged(files: LogFiles, tracker: TrackedFile) -> bool:
     with suppress(OSError):
         return files.stat(tracker.path) == tracker.stat
     return False
+
+
+def _is_rotated_nearby(listings: DirectoryListings, key: str) -> bool:
+    """Whether a key has rotations in or below its folder. Equal files in other folders are then another log's."""
+    folder, name = os.path.split(key)
+    paths = (path for listing in listings.around(folder, wide=False) for path in listing.named_after(name))
+    return any(_is_named_for(listings, path, key) for path in paths)
 
 
 def _is_named_for(listings: DirectoryListings, path: str, key: str) -> bool:
@@ -193,9 +202,10 @@ class RotationSearch:
         """Track every file that has unread lines of this key."""
         self._sources.repeats.clear()
         self._read_current_head()
-        self._locate(wide=self._may_repeat_last())
-        if self._is_last_missing():
-            self._locate(wide=True)
+        is_nearby = _is_rotated_nearby(self._listings, self._key)
+        self._locate(wide=not is_nearby and self._may_repeat_last(), finds_repeats=True)
+        if self._is_last_missing() and (self.path_exists or not is_nearby):
+            self._locate(wide=True, finds_repeats=not is_nearby)
         if self._is_last_missing() and self.path_exists:
             self._locate_among_unrelated()
         if self._names and self._names[-1] not in self._located:
@@ -252,7 +262,8 @@ class RotationSearch:
         last = self._located.get(self._names[-1]) if self._names else None
         if last is None or self._current is None or self._is_current(last):
             return
-        if self._has_usual_name(last) and not rotation_names.uncompressed(last).endswith(".old"):
+        is_olddir = self._is_in_olddir(last) and not rotation_names.has_month(os.path.basename(os.path.dirname(last)))
+        if (self._has_usual_name(last) or is_olddir) and not rotation_names.uncompressed(last).endswith(".old"):
             return
         first_ns = max(self._since_ns + 1, watched_ms * 1_000_000, self._seen[last].modified_ns)
         last_ns = self._current.modified_ns + _CLOSING_NS
@@ -281,7 +292,7 @@ class RotationSearch:
     def _is_last_missing(self) -> bool:
         return bool(self._names) and self._located.get(self._names[-1]) is None
 
-    def _locate(self, *, wide: bool) -> None:
+    def _locate(self, *, wide: bool, finds_repeats: bool) -> None:
         folders = dict.fromkeys(map(os.path.dirname, (self._target, self._key)))
         self._near = [listing for folder in folders for listing in self._listings.around(folder, wide=wide)]
         for folder in folders:
@@ -309,7 +320,8 @@ class RotationSearch:
         for listing in self._near:
             related = {path: listing.files[path] for name in self._originals for path in listing.named_after(name)}
             self._seen.update(related)
-        self._note_repeats()
+        if finds_repeats:
+            self._note_repeats()
         for path in sorted(self._in_order(list(self._seen)), key=lambda path: not self._has_usual_name(path)):
             if path in (self._key, self._target) or self._is_beside(path) or self._can_be_proven(path):
                 self._claim(path, self._names)

@@ -6,7 +6,6 @@ import gzip
 import itertools
 import os
 import random
-import shutil
 from contextlib import ExitStack
 from pathlib import Path
 from typing import NamedTuple
@@ -88,7 +87,11 @@ class Job:
 
     def poll(self, now_s: int) -> None:
         ran_ms = max((position.seen_ms for position in self._positions.values()), default=None)
-        selected = {"patterns": [f"{self.log.parent.parent}/{self.setup.pattern}"], "ran_ms": ran_ms, "births": self._births}
+        selected = {
+            "patterns": [f"{self.log.parent.parent}/{self.setup.pattern}"],
+            "ran_ms": ran_ms,
+            "births": self._births,
+        }
         self.follower = self.follower or follower_of(OsLogFiles(), [], [], self._positions, **selected)
         for delay_s in (1, 2, 20, 100):
             self.lines += drain(self.follower, self._positions, (now_s + delay_s) * 1000)

@@ -155,3 +155,20 @@ def test_the_rotation_of_another_folders_log_with_the_same_start_is_not_read(fol
     folder.write("a.log", "ours\n", 4, by_rename=True)
     folder.start()
     assert folder.read(5, 6, 7, 100) == ["ours"]
+
+
+@pytest.mark.parametrize("rotation", ["a.log.1.gz", "old/a.log.1.gz"])
+def test_equal_rotations_of_another_folders_missing_log_are_ignored(folder: Folder, rotation: str) -> None:
+    for name in ("old", "../other"):
+        (folder.path / name).mkdir()
+    folder.write("a.log", f"{FIRST}\n", 1)
+    folder.start()
+    assert folder.read(3) == [FIRST]
+    folder.write(rotation, f"{FIRST}\n", 1)
+    for age, modified_s in ((3, 2), (2, 4), (1, 5)):
+        folder.write(f"../other/a.log.{age}.gz", f"{FIRST}\n", modified_s)
+    folder.write("a.log", f"{FIRST}\n", 6, by_rename=True)
+    folder.start()
+    assert folder.read(7, 8, 100) == [FIRST]
+    assert folder.follower is not None
+    assert folder.follower.notices.left_out == {}
