@@ -92,10 +92,10 @@ def _is_unchanged(files: LogFiles, tracker: TrackedFile) -> bool:
     return False
 
 
-def _is_rotated_nearby(listings: DirectoryListings, key: str) -> bool:
-    """Whether a key has rotations in or below its folder. Equal files in other folders are then another log's."""
+def _is_rotated_nearby(listings: DirectoryListings, key: str, *, wide: bool = False) -> bool:
+    """Whether a key has rotations in or below its folder, or with `wide` beside it. The nearest are its own."""
     folder, name = os.path.split(key)
-    paths = (path for listing in listings.around(folder, wide=False) for path in listing.named_after(name))
+    paths = (path for listing in listings.around(folder, wide=wide) for path in listing.named_after(name))
     return any(_is_named_for(listings, path, key) for path in paths)
 
 
@@ -204,7 +204,9 @@ class RotationSearch:
         self._read_current_head()
         is_nearby = _is_rotated_nearby(self._listings, self._key)
         self._locate(wide=not is_nearby and self._may_repeat_last(), finds_repeats=True)
-        if self._is_last_missing() and (self.path_exists or not is_nearby):
+        if self._is_last_missing() and (
+            self.path_exists or (not is_nearby and _is_rotated_nearby(self._listings, self._key, wide=True))
+        ):
             self._locate(wide=True, finds_repeats=not is_nearby)
         if self._is_last_missing() and self.path_exists:
             self._locate_among_unrelated()
