@@ -32,6 +32,9 @@ def find_repeats(
     """Find the new files among those with equal content. `stats` has the key's rotations and its current file."""
     names = list(generations.by_key.get(key, ()))
     repeats, outdated, original = list[str](), list[str](), None
+    for path, stat in stats.items():  # a follower that was killed while it caught up has left later files unread
+        if names and path != key and _began_in(generations, names[-1], path, stat):
+            since_ns = min(since_ns, stat.modified_ns)
     by_age = sorted(stats, key=lambda path: stats[path].modified_ns)
     lookalikes = [path for paths in _groups(files, by_age, stats, is_whole=False) for path in paths]
     for paths in _groups(files, lookalikes, stats, is_whole=True):
@@ -90,6 +93,10 @@ def _examine(generations: FileGenerations, key: str, path: str, *, has_current: 
         return length, held, same_start(files, handle, current, length)
 
 
+def _began_in(generations: FileGenerations, generation: str, path: str, stat: FileStat) -> bool:
+    return stat.id == inode_of(generation) and not generations.has_reused_inode(generation, path)
+
+
 def _original(
     files: LogFiles,
     generations: FileGenerations,
@@ -101,13 +108,9 @@ def _original(
 ) -> str:
     """Which of the equal files, of which the last is recent, holds the last generation."""
     *earlier, last = generations.by_key[key]
-
-    def began_in(path: str, stat: FileStat) -> bool:
-        return stat.id == inode_of(last) and not generations.has_reused_inode(last, path)
-
-    if renamed := [path for path, stat in equal.items() if path != key and began_in(path, stat)]:
+    if renamed := [path for path, stat in equal.items() if path != key and _began_in(generations, last, path, stat)]:
         return renamed[0]
-    if current is not None and began_in(key, current):  # the first copy after the last read
+    if current is not None and _began_in(generations, last, key, current):  # the first copy after the last read
         # If compression is delayed, a gzip header may have the time of that.
         is_delayed = not all(path == key or path.endswith(GZIP) for path in equal)
         times = {path: stat.modified_ns if is_delayed else copied_ns(files, path, stat) for path, stat in equal.items()}

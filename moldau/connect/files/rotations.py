@@ -203,7 +203,7 @@ class RotationSearch:
         self._sources.repeats.clear()
         self._read_current_head()
         is_nearby = _is_rotated_nearby(self._listings, self._key)
-        self._locate(wide=not is_nearby and self._may_repeat_last(), finds_repeats=True)
+        self._locate(wide=not is_nearby and self._may_be_repeat(), finds_repeats=True)
         if self._is_last_missing() and (
             self.path_exists or (not is_nearby and _is_rotated_nearby(self._listings, self._key, wide=True))
         ):
@@ -286,10 +286,10 @@ class RotationSearch:
             and path not in self._history
         ]
 
-    def _may_repeat_last(self) -> bool:
-        """Whether an unread current file is as long as the last generation. Only its rotations tell it from a copy."""
+    def _may_be_repeat(self) -> bool:
+        """Whether an unread current file is as long as a generation. Only its rotations tell it from a copy."""
         size = self._current.size if self._current is not None and self.current_head else None
-        return bool(self._names) and size == self._positions[self._names[-1]].end
+        return any(size == self._positions[name].end for name in self._names)
 
     def _is_last_missing(self) -> bool:
         return bool(self._names) and self._located.get(self._names[-1]) is None
@@ -518,7 +518,7 @@ class RotationSearch:
             if any(sources.trackers.is_copy(handle, found.size, other) for other in others):
                 return False
             head = sources.files.pread(handle, HEAD_BYTES, 0)
-            if any(self._is_older_copy(name, head, found) for name in self._names):
+            if any(self._is_older_copy(name, handle, head, found) for name in self._names):
                 sources.older_copies[found.id] = found
                 return False
             # A file that seems not to have been rotated may have been truncated and given the same header again.
@@ -546,7 +546,7 @@ class RotationSearch:
         with self._opened(self._key) as (current, _):
             return same_start(self._sources.files, handle, current, size)
 
-    def _is_older_copy(self, name: str, head: bytes, found: FileStat) -> bool:
+    def _is_older_copy(self, name: str, handle: int, head: bytes, found: FileStat) -> bool:
         """Whether the file was copied from a generation before the last lines of that were written."""
         position = self._positions[name]
         if found.size >= position.end or head[:1] == b"\0" or not has_head(name, head):
@@ -555,6 +555,10 @@ class RotationSearch:
             return False
         if head_of(name)[0] < min(SHORTEST_HEAD, found.size):
             return False
+        if (original := self._located.get(name)) is not None:  # otherwise only a banner may be equal
+            with self._opened(original) as (other, _):
+                if not same_start(self._sources.files, handle, other, found.size):
+                    return False
         if self.missing == name:
             self.missing = None
         return True

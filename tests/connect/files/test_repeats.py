@@ -20,7 +20,7 @@ from tests.support.apps.followers import follower_of
 from tests.support.scale import amount
 
 DAY_S = 86_400
-STRIDE = 187  # coprime to the number of setups: a few seeds vary every field, and many reach each setup
+STRIDE = 191  # coprime to the number of setups: a few seeds vary every field, and many reach each setup
 BANNER = [f"# line {number} of the banner with which every report of this job begins" for number in range(20)]
 
 
@@ -41,13 +41,15 @@ SETUPS = [
         ["logs/job.log", "logs/job.log*", "**/*.log", "**/*"],
         [".", "old", "../old"],
     )
+    if fields[-2:] != ("**/*", "../old")  # the manual asks to exclude such a folder
 ]
 
 
 class Job:
     """A daily job's log, logrotate, and a follower that may be stopped."""
 
-    def __init__(self, folder: Path, setup: Setup) -> None:
+    def __init__(self, folder: Path, setup: Setup, *, is_fixed_width: bool) -> None:
+        self._is_fixed_width = is_fixed_width
         self.log, self.setup = folder / "logs/job.log", setup
         self.lines: list[str] = []
         self.follower: FileFollower | None = None
@@ -63,6 +65,7 @@ class Job:
         content = self.setup.content
         is_usual = not is_unique and (content == "same" or ("mostly" in content and rng.random() < 0.7))
         lines = [*(BANNER if "banner" in content else []), f"the backup has ended with status {0 if is_usual else day}"]
+        lines += [f"a further line of day {day}"] * (0 if is_usual or self._is_fixed_width else rng.randrange(3))
         self._create(self.log, "".join(f"{line}\n" for line in lines).encode(), day * DAY_S)
         return lines
 
@@ -85,7 +88,8 @@ class Job:
         if self.setup.compression in ("compress", "script"):
             self._compress(rotated, self._written_s if self.setup.compression == "compress" else None)
 
-    def poll(self, now_s: int) -> None:
+    def poll(self, now_s: int, *, is_killed: bool = False) -> None:
+        """With `is_killed`, the follower is killed after two blocks, and a new one continues."""
         ran_ms = max((position.seen_ms for position in self._positions.values()), default=None)
         selected = {
             "patterns": [f"{self.log.parent.parent}/{self.setup.pattern}"],
@@ -93,6 +97,13 @@ class Job:
             "births": self._births,
         }
         self.follower = self.follower or follower_of(OsLogFiles(), [], [], self._positions, **selected)
+        if is_killed:
+            for block in self.follower.read(now_s * 1000)[:2]:
+                self._positions[block.generation] = block.position(now_s * 1000)
+                self.lines += block.texts()
+            self.stop()
+            self.poll(now_s)
+            return
         for delay_s in (1, 2, 20, 100):
             self.lines += drain(self.follower, self._positions, (now_s + delay_s) * 1000)
 
@@ -118,7 +129,7 @@ class Job:
 
 def run(folder: Path, setup: Setup, rng: random.Random) -> tuple[list[str], list[str]]:
     """Return the lines that were read and those that should be."""
-    job, written = Job(folder, setup), list[str]()
+    job, written = Job(folder, setup, is_fixed_width=rng.random() < 0.5), list[str]()
     first_day, stop_rate = rng.choice([1, 3]), rng.choice([0, 0.6, 0.6])
     matches_rotations = setup.pattern == "**/*" or (setup.pattern, setup.olddir) == ("logs/job.log*", ".")
     imported_days = {"none": 2, "delaycompress": 1}.get(setup.compression, 0) if matches_rotations else 0
@@ -137,7 +148,7 @@ def run(folder: Path, setup: Setup, rng: random.Random) -> tuple[list[str], list
         if day >= first_day and rng.random() < (0.7 if job.follower else 0.2):
             job.poll(day * DAY_S + 2000)
     written += job.write(9, rng)
-    job.poll(9 * DAY_S)
+    job.poll(9 * DAY_S + 1, is_killed=rng.random() < 0.7)
     job.close()
     if imported_days and first_day > 1 and setup.olddir != ".":  # those have a key of their own
         return sorted(job.lines), sorted(written)
