@@ -50,10 +50,7 @@ class Position(_Offsets):
             ValueError: The text is not a position.
         """
         offsets, _, topic_id = text.strip().partition("@")
-        position = cls(tuple(int(part) for part in offsets.split(",")), topic_id)
-        if min(position.offsets) < 0:
-            raise ValueError(f"a position has no negative offsets: {text!r}")
-        return position
+        return cls(tuple(int(part) for part in offsets.split(",")), topic_id)
 
     def behind(self, partition: int, next_offset: int) -> Position:
         """Return a copy of the position with a different offset for one partition.

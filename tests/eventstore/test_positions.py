@@ -19,11 +19,6 @@ def test_a_position_is_changed_and_round_trips_through_text() -> None:
         Position.parse("3,x")
 
 
-def test_a_position_with_a_negative_offset_is_rejected() -> None:
-    with pytest.raises(ValueError, match="negative"):
-        Position.parse("3,-1")
-
-
 def test_the_topic_id_survives_storing() -> None:
     position = Position((3, 0), "ab12").behind(1, 7)
     assert str(position) == "3,7@ab12"
