@@ -19,6 +19,7 @@ from typing import Any
 from confluent_kafka import Consumer, KafkaError, KafkaException
 
 from moldau.client.config import Connection
+from moldau.client.consumer.leaving import leave_group
 from moldau.client.diagnostics.tenant_limits import with_limit_note
 from moldau.client.errors import Unreachable, raise_for_error
 from moldau.client.groups.group_admin import coordinator_of
@@ -191,7 +192,7 @@ class Membership:
                     is_joining = False
                 self._stops.wait(_JOINING_DESCRIBE_S if is_joining else _DESCRIBE_S)
         finally:
-            consumer.close()
+            leave_group(consumer)
 
     def _join(self) -> Consumer:
         settings = self._settings
