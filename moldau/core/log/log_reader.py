@@ -67,7 +67,7 @@ class LogReader:
         self.synced_at: LogPosition = self.written_at
         # Caches where reads started and ended, so that tailing consumers need no index lookup.
         self._positions: dict[int, LogPosition] = {}
-        self._opened: list[LogSegment] = []
+        self._opened: tuple[LogSegment, ...] = ()  # an empty list would cost each idle partition memory
         self.damage: Damage | None = None
         # Offset gaps between segments found at startup. They are damage unless the topic is compacted.
         self.gaps: tuple[tuple[int, int], ...] = ()
@@ -267,7 +267,7 @@ class LogReader:
     def _relocate(self, directory: str) -> None:
         for segment in self.segments:
             segment.relocate(directory)
-        self._opened.clear()
+        self._opened = ()
         self.directory = directory
         self.mark_synced(self.written_offset, self.written_at)
 
@@ -304,9 +304,8 @@ class LogReader:
 
     def _close_removed(self, gone: list[LogSegment]) -> None:
         """Close removed segments. Readers keep their open files."""
+        self._opened = tuple(segment for segment in self._opened if segment not in gone)
         for segment in gone:
-            if segment in self._opened:
-                self._opened.remove(segment)
             segment.close()
         self._positions = {at: place for at, place in self._positions.items() if place[0] not in gone}
 
@@ -346,9 +345,10 @@ class LogReader:
             self.mark_damaged(f"{segment.path()} is missing or truncated", self._following(segment).base_offset)
 
     def _keep_open(self, segment: LogSegment) -> None:
-        self._opened.append(segment)
+        self._opened += (segment,)
         if len(self._opened) > SEALED_OPEN_MAX:
-            self._opened.pop(0).close()
+            self._opened[0].close()
+            self._opened = self._opened[1:]
 
 
 def _base_offset(segment: LogSegment) -> int:

@@ -52,8 +52,9 @@ class CheckpointState:
     """Which index entries and producer snapshots are still to be written, and which snapshots exist."""
 
     unindexed: dict[LogSegment, None] = field(default_factory=dict)  # segments with unwritten index entries
-    captured: list[LogSegment] = field(default_factory=list)  # segments whose indexes a checkpoint is writing
-    snapshots: list[tuple[int, bytes]] = field(default_factory=list)  # unwritten snapshots, with their offsets
+    # Tuples, because empty lists would cost each idle partition memory.
+    captured: tuple[LogSegment, ...] = ()  # segments whose indexes a checkpoint is writing
+    snapshots: tuple[tuple[int, bytes], ...] = ()  # unwritten snapshots, with their offsets
     snapshot_offsets: dict[int, bool] = field(default_factory=dict)  # existing ones: whether known to be valid
     blockers: int = 0  # background jobs during which no checkpoint may touch the log's files
 
@@ -72,27 +73,27 @@ class CheckpointState:
 
     def capture(self, offset: int) -> list[LogSegment]:
         """Take the segments whose indexes a checkpoint at `offset` writes. `complete` or `postpone` follows."""
-        self.captured = [segment for segment in self.unindexed if segment.base_offset < offset]
+        self.captured = tuple(segment for segment in self.unindexed if segment.base_offset < offset)
         self.unindexed.clear()
-        return self.captured
+        return list(self.captured)
 
     def complete(self, snapshot_offsets: Collection[int]) -> None:
         """The captured indexes and these snapshots were written."""
-        self.captured = []
+        self.captured = ()
         self.snapshot_offsets.update(dict.fromkeys(snapshot_offsets, True))
-        self.snapshots = [snapshot for snapshot in self.snapshots if snapshot[0] not in snapshot_offsets]
+        self.snapshots = tuple(snapshot for snapshot in self.snapshots if snapshot[0] not in snapshot_offsets)
 
     def postpone(self, segments: Iterable[LogSegment]) -> None:
         """Give up the capture, and leave `segments` to the next checkpoint."""
         self.unindexed.update(dict.fromkeys(segments))
-        self.captured = []
+        self.captured = ()
 
     def queue_snapshot(self, offset: int, content: bytes) -> None:
-        self.snapshots.append((offset, content))
+        self.snapshots += ((offset, content),)
 
     def roll_back(self, end_offset: int) -> None:
         """Drop the queued snapshots after `end_offset`, because a write failed."""
-        self.snapshots = [snapshot for snapshot in self.snapshots if snapshot[0] <= end_offset]
+        self.snapshots = tuple(snapshot for snapshot in self.snapshots if snapshot[0] <= end_offset)
 
     def add_snapshot_file(self, offset: int, *, valid: bool) -> None:
         self.snapshot_offsets[offset] = valid
@@ -104,7 +105,7 @@ class CheckpointState:
 
     def clear(self) -> None:
         """Forget everything but the blockers, before the log is reloaded."""
-        self.unindexed, self.captured, self.snapshots, self.snapshot_offsets = {}, [], [], {}
+        self.unindexed, self.captured, self.snapshots, self.snapshot_offsets = {}, (), (), {}
 
 
 @dataclass(slots=True)

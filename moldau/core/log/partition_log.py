@@ -239,7 +239,7 @@ class PartitionLog(LogReader):
     def reset_file_state(self) -> None:
         """Reset the file state after a truncation, before the log is reloaded."""
         self.close()
-        self._opened.clear()
+        self._opened = ()
         self.unsynced.clear()
         self.checkpoint.clear()
 
