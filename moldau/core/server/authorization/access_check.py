@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import lru_cache
+from typing import Any
 
 from moldau.core.base.errors import ErrorCode, InvariantBroken, KafkaError
+from moldau.core.server.dispatch.api_registry import Handler
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.security.acl import CLUSTER_NAME, AclOperation, AclResourceType
+
+# Takes a handler and its arguments. Calls it with what the client may do, and rejects the rest.
+Guard = Callable[[Handler, RequestContext, Any, int], Any]
 
 DENIED: dict[AclResourceType, ErrorCode] = {
     AclResourceType.TOPIC: ErrorCode.TOPIC_AUTHORIZATION_FAILED,

@@ -23,8 +23,8 @@ from moldau.core.protocol.messages.elect_leaders import (
 from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from moldau.core.protocol.messages.list_config_resources import ConfigResource, ListConfigResourcesResponse
 from moldau.core.protocol.schema import schema_of
-from moldau.core.server.authorization.access_check import DENIED, AccessCheck
-from moldau.core.server.dispatch.api_registry import Handler, HandlerWrapper
+from moldau.core.server.authorization.access_check import DENIED, AccessCheck, Guard
+from moldau.core.server.dispatch.api_registry import Handler
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.handlers.alter_replica_log_dirs import answer_all
 from moldau.security.acl import CLUSTER_NAME, AclOperation, AclResourceType
@@ -36,49 +36,34 @@ CLUSTER_DENIED_TEXT = "Cluster authorization failed."
 ELECTION_ERROR_SINCE = 1
 
 
-def unguarded(handler: Handler) -> Handler:
-    """For an API that is open to everyone, or whose handler checks ACLs itself."""
-    return handler
-
-
-def cluster(operation: AclOperation) -> HandlerWrapper:
+def cluster(operation: AclOperation) -> Guard:
     """A guard for a cluster API with a top-level error code."""
 
-    def guard(handler: Handler) -> Handler:
-        def guarded(ctx: RequestContext, request: Any, version: int) -> Any:
-            AccessCheck(ctx).require_cluster(operation)
-            return handler(ctx, request, version)
-
-        return guarded
+    def guard(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
+        AccessCheck(ctx).require_cluster(operation)
+        return handler(ctx, request, version)
 
     return guard
 
 
-def real_cluster(operation: AclOperation) -> HandlerWrapper:
+def real_cluster(operation: AclOperation) -> Guard:
     """Like `cluster`, for an API that a right on a tenant's virtual cluster must not open."""
 
-    def guard(handler: Handler) -> Handler:
-        def guarded(ctx: RequestContext, request: Any, version: int) -> Any:
-            if not may_on_real_cluster(ctx, operation):
-                raise KafkaError(CLUSTER_DENIED)
-            return handler(ctx, request, version)
-
-        return guarded
+    def guard(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
+        if not may_on_real_cluster(ctx, operation):
+            raise KafkaError(CLUSTER_DENIED)
+        return handler(ctx, request, version)
 
     return guard
 
 
-def list_config_resources(handler: Handler) -> Handler:
+def list_config_resources(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
     """DESCRIBE_CONFIGS on the cluster. A tenant's user needs nothing to learn the name of its own tenant."""
-    checked = cluster(AclOperation.DESCRIBE_CONFIGS)(handler)
-
-    def guarded(ctx: RequestContext, request: Any, version: int) -> Any:
-        tenant = ctx.tenant
-        if tenant is not None and request.resource_types == [TENANT_RESOURCE]:
-            return ListConfigResourcesResponse(config_resources=[ConfigResource(tenant.name, TENANT_RESOURCE)])
-        return checked(ctx, request, version)
-
-    return guarded
+    tenant = ctx.tenant
+    if tenant is not None and request.resource_types == [TENANT_RESOURCE]:
+        return ListConfigResourcesResponse(config_resources=[ConfigResource(tenant.name, TENANT_RESOURCE)])
+    AccessCheck(ctx).require_cluster(AclOperation.DESCRIBE_CONFIGS)
+    return handler(ctx, request, version)
 
 
 def may_on_real_cluster(ctx: RequestContext, operation: AclOperation) -> bool:
@@ -92,119 +77,101 @@ def may_alter_users(ctx: RequestContext, users: Iterable[str]) -> bool:
     return AccessCheck(ctx).cluster(AclOperation.ALTER) and inside
 
 
-def create_acls(handler: Handler) -> Handler:
+def create_acls(handler: Handler, ctx: RequestContext, request: CreateAclsRequest, version: int) -> Any:
     """ALTER on the cluster."""
-
-    def guarded(ctx: RequestContext, request: CreateAclsRequest, version: int) -> Any:
-        if may_alter_users(ctx, (each.principal.partition(":")[2] for each in request.creations)):
-            return handler(ctx, request, version)
-        return CreateAclsResponse(
-            results=[AclCreationResult(CLUSTER_DENIED, CLUSTER_DENIED_TEXT) for _ in request.creations]
-        )
-
-    return guarded
+    if may_alter_users(ctx, (each.principal.partition(":")[2] for each in request.creations)):
+        return handler(ctx, request, version)
+    return CreateAclsResponse(
+        results=[AclCreationResult(CLUSTER_DENIED, CLUSTER_DENIED_TEXT) for _ in request.creations]
+    )
 
 
-def delete_acls(handler: Handler) -> Handler:
+def delete_acls(handler: Handler, ctx: RequestContext, request: DeleteAclsRequest, version: int) -> Any:
     """ALTER on the cluster."""
-
-    def guarded(ctx: RequestContext, request: DeleteAclsRequest, version: int) -> Any:
-        if AccessCheck(ctx).cluster(AclOperation.ALTER):
-            return handler(ctx, request, version)
-        return DeleteAclsResponse(
-            filter_results=[DeleteAclsFilterResult(CLUSTER_DENIED, CLUSTER_DENIED_TEXT) for _ in request.filters]
-        )
-
-    return guarded
+    if AccessCheck(ctx).cluster(AclOperation.ALTER):
+        return handler(ctx, request, version)
+    return DeleteAclsResponse(
+        filter_results=[DeleteAclsFilterResult(CLUSTER_DENIED, CLUSTER_DENIED_TEXT) for _ in request.filters]
+    )
 
 
-def describe_cluster(handler: Handler) -> Handler:
+def describe_cluster(handler: Handler, ctx: RequestContext, request: DescribeClusterRequest, version: int) -> Any:
     """Open to everyone; fills in the client's authorized operations."""
-
-    def guarded(ctx: RequestContext, request: DescribeClusterRequest, version: int) -> Any:
-        answer: DescribeClusterResponse = handler(ctx, request, version)
-        if request.include_cluster_authorized_operations and not answer.error_code:
-            answer.cluster_authorized_operations = AccessCheck(ctx).cluster_operations()
-        return answer
-
-    return guarded
+    answer: DescribeClusterResponse = handler(ctx, request, version)
+    if request.include_cluster_authorized_operations and not answer.error_code:
+        answer.cluster_authorized_operations = AccessCheck(ctx).cluster_operations()
+    return answer
 
 
-def describe_log_dirs(handler: Handler) -> Handler:
+def describe_controllers(handler: Handler, ctx: RequestContext, request: DescribeClusterRequest, version: int) -> Any:
+    """Only administrators may list the controllers."""
+    if not may_on_real_cluster(ctx, AclOperation.ALTER):
+        raise KafkaError(CLUSTER_DENIED)
+    return describe_cluster(handler, ctx, request, version)
+
+
+def describe_log_dirs(handler: Handler, ctx: RequestContext, request: DescribeLogDirsRequest, version: int) -> Any:
     """DESCRIBE on the cluster. Old versions have no error field and get an empty response."""
-
-    def guarded(ctx: RequestContext, request: DescribeLogDirsRequest, version: int) -> Any:
-        if AccessCheck(ctx).cluster(AclOperation.DESCRIBE):
-            return handler(ctx, request, version)
-        return DescribeLogDirsResponse(error_code=CLUSTER_DENIED)
-
-    return guarded
+    if AccessCheck(ctx).cluster(AclOperation.DESCRIBE):
+        return handler(ctx, request, version)
+    return DescribeLogDirsResponse(error_code=CLUSTER_DENIED)
 
 
-def alter_replica_log_dirs(handler: Handler) -> Handler:
+def alter_replica_log_dirs(
+    handler: Handler, ctx: RequestContext, request: AlterReplicaLogDirsRequest, version: int
+) -> Any:
     """ALTER on the cluster. The response has only per-partition errors."""
-
-    def guarded(ctx: RequestContext, request: AlterReplicaLogDirsRequest, version: int) -> Any:
-        if may_on_real_cluster(ctx, AclOperation.ALTER):
-            return handler(ctx, request, version)
-        return answer_all(request, CLUSTER_DENIED)
-
-    return guarded
+    if may_on_real_cluster(ctx, AclOperation.ALTER):
+        return handler(ctx, request, version)
+    return answer_all(request, CLUSTER_DENIED)
 
 
-def elect_leaders(handler: Handler) -> Handler:
+def elect_leaders(handler: Handler, ctx: RequestContext, request: ElectLeadersRequest, version: int) -> Any:
     """ALTER on the cluster."""
-
-    def guarded(ctx: RequestContext, request: ElectLeadersRequest, version: int) -> Any:
-        if may_on_real_cluster(ctx, AclOperation.ALTER):
-            return handler(ctx, request, version)
-        answer = ElectLeadersResponse()
-        if version >= ELECTION_ERROR_SINCE:
-            answer.error_code = CLUSTER_DENIED
-        for topic in request.topic_partitions or ():
-            parts = [PartitionResult(index, CLUSTER_DENIED, None) for index in topic.partitions]
-            answer.replica_election_results.append(ReplicaElectionResult(topic.topic, parts))
-        return answer
-
-    return guarded
+    if may_on_real_cluster(ctx, AclOperation.ALTER):
+        return handler(ctx, request, version)
+    answer = ElectLeadersResponse()
+    if version >= ELECTION_ERROR_SINCE:
+        answer.error_code = CLUSTER_DENIED
+    for topic in request.topic_partitions or ():
+        parts = [PartitionResult(index, CLUSTER_DENIED, None) for index in topic.partitions]
+        answer.replica_election_results.append(ReplicaElectionResult(topic.topic, parts))
+    return answer
 
 
-def configs(operation: AclOperation) -> HandlerWrapper:
+def configs(operation: AclOperation) -> Guard:
     """A guard for a config API: checks topics and groups individually, and other resources against the cluster."""
 
-    def guard(handler: Handler) -> Handler:
-        def guarded(ctx: RequestContext, request: Any, version: int) -> Any:
-            ask = AccessCheck(ctx)
-            kept: list[Any] = []
-            refused: list[Any] = []
-            for each in request.resources:
-                kind = _resource_of(each.resource_type)
-                name = CLUSTER_NAME if kind == AclResourceType.CLUSTER else each.resource_name
-                allowed = ask.may(operation, kind, name)
-                if allowed and kind == AclResourceType.CLUSTER:
-                    allowed = _open_to(ctx.tenant, operation, each)
-                (kept if allowed else refused).append(each)
-            if not refused:
-                return handler(ctx, request, version)
-            request.resources = kept
-            response = APIS[schema_of(type(request)).key].response
-            # The first array of the response has a row for each resource.
-            field = next(field for field in schema_of(response).fields if field.item is not None)
-            assert field.item is not None
-            row = field.item.struct
-            assert row is not None
-            rows = []
-            for each in refused:
-                code = DENIED[_resource_of(each.resource_type)]
-                rows.append(row(code, _TEXTS[code], each.resource_type, each.resource_name))
+    def guard(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
+        ask = AccessCheck(ctx)
+        kept: list[Any] = []
+        refused: list[Any] = []
+        for each in request.resources:
+            kind = _resource_of(each.resource_type)
+            name = CLUSTER_NAME if kind == AclResourceType.CLUSTER else each.resource_name
+            allowed = ask.may(operation, kind, name)
+            if allowed and kind == AclResourceType.CLUSTER:
+                allowed = _open_to(ctx.tenant, operation, each)
+            (kept if allowed else refused).append(each)
+        if not refused:
+            return handler(ctx, request, version)
+        request.resources = kept
+        response = APIS[schema_of(type(request)).key].response
+        # The first array of the response has a row for each resource.
+        field = next(field for field in schema_of(response).fields if field.item is not None)
+        assert field.item is not None
+        row = field.item.struct
+        assert row is not None
+        rows = []
+        for each in refused:
+            code = DENIED[_resource_of(each.resource_type)]
+            rows.append(row(code, _TEXTS[code], each.resource_type, each.resource_name))
 
-            def add(answer: Any) -> Any:
-                setattr(answer, field.name, getattr(answer, field.name) + rows)
-                return answer
+        def add(answer: Any) -> Any:
+            setattr(answer, field.name, getattr(answer, field.name) + rows)
+            return answer
 
-            return map_pending(handler(ctx, request, version), add) if kept else add(response())
-
-        return guarded
+        return map_pending(handler(ctx, request, version), add) if kept else add(response())
 
     return guard
 
@@ -231,24 +198,18 @@ def _resource_of(kind: int) -> AclResourceType:
     return AclResourceType.GROUP if kind == ResourceType.GROUP else AclResourceType.CLUSTER
 
 
-def init_producer_id(handler: Handler) -> Handler:
+def init_producer_id(handler: Handler, ctx: RequestContext, request: InitProducerIdRequest, version: int) -> Any:
     """WRITE on the transactional id; without one IDEMPOTENT_WRITE on the cluster, or WRITE on some topic (KIP-679)."""
-
-    def guarded(ctx: RequestContext, request: InitProducerIdRequest, version: int) -> Any:
-        ask = AccessCheck(ctx)
-        name = request.transactional_id
-        if name is not None:
-            if not ask.may(AclOperation.WRITE, AclResourceType.TRANSACTIONAL_ID, name):
-                return _no_producer(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
-            if request.enable2_pc and not ask.may(
-                AclOperation.TWO_PHASE_COMMIT, AclResourceType.TRANSACTIONAL_ID, name
-            ):
-                return _no_producer(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
-        elif not ask.cluster(AclOperation.IDEMPOTENT_WRITE) and not ask.any_topic(AclOperation.WRITE):
-            return _no_producer(CLUSTER_DENIED)
-        return handler(ctx, request, version)
-
-    return guarded
+    ask = AccessCheck(ctx)
+    name = request.transactional_id
+    if name is not None:
+        if not ask.may(AclOperation.WRITE, AclResourceType.TRANSACTIONAL_ID, name):
+            return _no_producer(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+        if request.enable2_pc and not ask.may(AclOperation.TWO_PHASE_COMMIT, AclResourceType.TRANSACTIONAL_ID, name):
+            return _no_producer(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+    elif not ask.cluster(AclOperation.IDEMPOTENT_WRITE) and not ask.any_topic(AclOperation.WRITE):
+        return _no_producer(CLUSTER_DENIED)
+    return handler(ctx, request, version)
 
 
 def _no_producer(code: ErrorCode) -> InitProducerIdResponse:

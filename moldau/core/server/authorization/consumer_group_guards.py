@@ -20,44 +20,36 @@ from moldau.security.acl import AclOperation, AclResourceType
 HIDDEN_TOPICS = "The group has described topic(s) that the client is not authorized to describe."
 
 
-def heartbeat(handler: Handler) -> Handler:
+def heartbeat(handler: Handler, ctx: RequestContext, request: ConsumerGroupHeartbeatRequest, version: int) -> Any:
     """READ on the group, DESCRIBE on each topic that is subscribed by its name."""
-
-    def guarded(ctx: RequestContext, request: ConsumerGroupHeartbeatRequest, version: int) -> Any:
-        ask = AccessCheck(ctx)
-        if not ask.group(AclOperation.READ, request.group_id):
-            raise KafkaError(ErrorCode.GROUP_AUTHORIZATION_FAILED)
-        if not all(ask.topic(AclOperation.DESCRIBE, name) for name in request.subscribed_topic_names or ()):
-            raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
-        return handler(ctx, request, version)
-
-    return guarded
+    ask = AccessCheck(ctx)
+    if not ask.group(AclOperation.READ, request.group_id):
+        raise KafkaError(ErrorCode.GROUP_AUTHORIZATION_FAILED)
+    if not all(ask.topic(AclOperation.DESCRIBE, name) for name in request.subscribed_topic_names or ()):
+        raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+    return handler(ctx, request, version)
 
 
-def describe(handler: Handler) -> Handler:
+def describe(handler: Handler, ctx: RequestContext, request: ConsumerGroupDescribeRequest, version: int) -> Any:
     """DESCRIBE on each group and on all topics assigned to its members."""
+    ask = AccessCheck(ctx)
+    refused = {name for name in request.group_ids if not ask.group(AclOperation.DESCRIBE, name)}
+    rows = [
+        DescribedGroup(ErrorCode.GROUP_AUTHORIZATION_FAILED, group_id=name)
+        for name in request.group_ids
+        if name in refused
+    ]
+    request.group_ids = [name for name in request.group_ids if name not in refused]
 
-    def guarded(ctx: RequestContext, request: ConsumerGroupDescribeRequest, version: int) -> Any:
-        ask = AccessCheck(ctx)
-        refused = {name for name in request.group_ids if not ask.group(AclOperation.DESCRIBE, name)}
-        rows = [
-            DescribedGroup(ErrorCode.GROUP_AUTHORIZATION_FAILED, group_id=name)
-            for name in request.group_ids
-            if name in refused
-        ]
-        request.group_ids = [name for name in request.group_ids if name not in refused]
+    def look(answer: ConsumerGroupDescribeResponse) -> ConsumerGroupDescribeResponse:
+        answer.groups = rows + [_described(ask, group) for group in answer.groups]
+        if request.include_authorized_operations:
+            for group in answer.groups:
+                if not group.error_code:
+                    group.authorized_operations = ask.operations(AclResourceType.GROUP, group.group_id)
+        return answer
 
-        def look(answer: ConsumerGroupDescribeResponse) -> ConsumerGroupDescribeResponse:
-            answer.groups = rows + [_described(ask, group) for group in answer.groups]
-            if request.include_authorized_operations:
-                for group in answer.groups:
-                    if not group.error_code:
-                        group.authorized_operations = ask.operations(AclResourceType.GROUP, group.group_id)
-            return answer
-
-        return map_pending(handler(ctx, request, version), look)
-
-    return guarded
+    return map_pending(handler(ctx, request, version), look)
 
 
 def _described(ask: AccessCheck, group: DescribedGroup) -> DescribedGroup:

@@ -7,6 +7,7 @@ row repeats the topic's name, id and partitions.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cache
 from typing import Any, NamedTuple
 
 from moldau.core.base.errors import ErrorCode, InvariantBroken
@@ -26,18 +27,9 @@ class TopicFields(NamedTuple):
     parts: FieldSpec | None
 
 
-_PLACES: dict[type[Any], TopicFields] = {}  # by message class, so it is bounded
-
-
-def topic_fields(message: type[Any]) -> TopicFields:
+@cache
+def topic_fields(message: type) -> TopicFields:
     """Where a message has its topics. Raises InvariantBroken for one that has none."""
-    known = _PLACES.get(message)
-    if known is None:
-        known = _PLACES[message] = _find_topic_fields(message)
-    return known
-
-
-def _find_topic_fields(message: type[Any]) -> TopicFields:
     for field in schema_of(message).fields:
         struct = field.item.struct if field.item is not None else None
         if struct is None:

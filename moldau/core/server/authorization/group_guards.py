@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError
@@ -34,7 +35,7 @@ from moldau.core.protocol.messages.offset_fetch import (
     OffsetFetchResponse,
     OffsetFetchResponseGroup,
 )
-from moldau.core.server.authorization.access_check import AccessCheck
+from moldau.core.server.authorization.access_check import AccessCheck, Guard
 from moldau.core.server.authorization.denied_topics import (
     add_denied_topics,
     remove_denied_topics,
@@ -42,7 +43,7 @@ from moldau.core.server.authorization.denied_topics import (
     topic_name_of,
 )
 from moldau.core.server.authorization.topic_guards import serve_allowed_topics
-from moldau.core.server.dispatch.api_registry import Handler, HandlerWrapper
+from moldau.core.server.dispatch.api_registry import Handler
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.security.acl import AclOperation, AclResourceType
 
@@ -51,65 +52,52 @@ TOPIC_DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
 SEVERAL_SINCE = 8  # groups in one OffsetFetch
 WHOLE_ERROR_SINCE = 2  # of OffsetFetch
 KEYS_SINCE = 4  # of FindCoordinator
+KEY_TYPES = {0: AclResourceType.GROUP, 1: AclResourceType.TRANSACTIONAL_ID}  # of FindCoordinator
 VERSION_BYTES = 2  # prefix of a member's subscription or assignment
 NO_OFFSET = {"committed_offset": -1, "metadata": ""}
 
 
-def group(operation: AclOperation) -> HandlerWrapper:
+def group(operation: AclOperation) -> Guard:
     """A guard for an API with one group id and a top-level error code."""
 
-    def guard(handler: Handler) -> Handler:
-        def guarded(ctx: RequestContext, request: Any, version: int) -> Any:
-            if not AccessCheck(ctx).group(operation, request.group_id):
-                raise KafkaError(DENIED)
-            return handler(ctx, request, version)
-
-        return guarded
+    def guard(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
+        if not AccessCheck(ctx).group(operation, request.group_id):
+            raise KafkaError(DENIED)
+        return handler(ctx, request, version)
 
     return guard
 
 
-def offset_commit(handler: Handler) -> Handler:
+def offset_commit(handler: Handler, ctx: RequestContext, request: OffsetCommitRequest, version: int) -> Any:
     """READ on the group and on the topics."""
-
-    def guarded(ctx: RequestContext, request: OffsetCommitRequest, version: int) -> Any:
-        ask = AccessCheck(ctx)
-        if not ask.group(AclOperation.READ, request.group_id):
-            answer = OffsetCommitResponse()
-            add_denied_topics(answer, type(request), request.topics, DENIED)
-            return answer
-        return serve_allowed_topics(ctx, (handler, request, version), lambda name: ask.topic(AclOperation.READ, name))
-
-    return guarded
+    ask = AccessCheck(ctx)
+    if not ask.group(AclOperation.READ, request.group_id):
+        answer = OffsetCommitResponse()
+        add_denied_topics(answer, type(request), request.topics, DENIED)
+        return answer
+    return serve_allowed_topics(handler, ctx, request, version, partial(ask.topic, AclOperation.READ))
 
 
-def offset_delete(handler: Handler) -> Handler:
+def offset_delete(handler: Handler, ctx: RequestContext, request: OffsetDeleteRequest, version: int) -> Any:
     """DELETE on the group, READ on the topics."""
-
-    def guarded(ctx: RequestContext, request: OffsetDeleteRequest, version: int) -> Any:
-        ask = AccessCheck(ctx)
-        if not ask.group(AclOperation.DELETE, request.group_id):
-            raise KafkaError(DENIED)
-        return serve_allowed_topics(ctx, (handler, request, version), lambda name: ask.topic(AclOperation.READ, name))
-
-    return guarded
+    ask = AccessCheck(ctx)
+    if not ask.group(AclOperation.DELETE, request.group_id):
+        raise KafkaError(DENIED)
+    return serve_allowed_topics(handler, ctx, request, version, partial(ask.topic, AclOperation.READ))
 
 
-def offset_fetch(handler: Handler) -> Handler:
+def offset_fetch(handler: Handler, ctx: RequestContext, request: OffsetFetchRequest, version: int) -> Any:
     """DESCRIBE on the groups and topics. A request for all topics silently omits unauthorized ones."""
-
-    def guarded(ctx: RequestContext, request: OffsetFetchRequest, version: int) -> Any:
-        ask = AccessCheck(ctx)
-        if version < SEVERAL_SINCE:
-            return _fetch_one(ctx, ask, (handler, request, version))
-        answers = gather_pending([_fetch_group(ctx, ask, (handler, request, version), each) for each in request.groups])
-        return map_pending(answers, lambda groups: OffsetFetchResponse(groups=groups))
-
-    return guarded
+    ask = AccessCheck(ctx)
+    if version < SEVERAL_SINCE:
+        return _fetch_one(handler, ctx, request, version, ask)
+    answers = gather_pending([_fetch_group(handler, ctx, request, version, ask, each) for each in request.groups])
+    return map_pending(answers, lambda groups: OffsetFetchResponse(groups=groups))
 
 
-def _fetch_one(ctx: RequestContext, ask: AccessCheck, call: tuple[Handler, OffsetFetchRequest, int]) -> Any:
-    handler, request, version = call
+def _fetch_one(
+    handler: Handler, ctx: RequestContext, request: OffsetFetchRequest, version: int, ask: AccessCheck
+) -> Any:
     if not ask.group(AclOperation.DESCRIBE, request.group_id):
         if version >= WHOLE_ERROR_SINCE:
             raise KafkaError(DENIED)
@@ -120,9 +108,13 @@ def _fetch_one(ctx: RequestContext, ask: AccessCheck, call: tuple[Handler, Offse
 
 
 def _fetch_group(
-    ctx: RequestContext, ask: AccessCheck, call: tuple[Handler, OffsetFetchRequest, int], group: OffsetFetchRequestGroup
+    handler: Handler,
+    ctx: RequestContext,
+    request: OffsetFetchRequest,
+    version: int,
+    ask: AccessCheck,
+    group: OffsetFetchRequestGroup,
 ) -> Any:
-    handler, request, version = call
     if not ask.group(AclOperation.DESCRIBE, group.group_id):
         return OffsetFetchResponseGroup(group.group_id, error_code=DENIED)
     alone = OffsetFetchRequest(groups=[group], require_stable=request.require_stable)
@@ -132,9 +124,7 @@ def _fetch_group(
 
 
 def _fetch_topics(ctx: RequestContext, ask: AccessCheck, asked: Any, fetch: Any) -> Any:
-    def allowed(name: str) -> bool:
-        return ask.topic(AclOperation.DESCRIBE, name)
-
+    allowed = partial(ask.topic, AclOperation.DESCRIBE)
     everything = asked.topics is None
     kind = type(asked)
     refused = remove_denied_topics(ctx, asked, allowed)
@@ -151,91 +141,76 @@ def _fetch_topics(ctx: RequestContext, ask: AccessCheck, asked: Any, fetch: Any)
     return map_pending(fetch(), add)
 
 
-def find_coordinator(handler: Handler) -> Handler:
+def find_coordinator(handler: Handler, ctx: RequestContext, request: FindCoordinatorRequest, version: int) -> Any:
     """DESCRIBE on the group or transactional id."""
-    kinds = {0: AclResourceType.GROUP, 1: AclResourceType.TRANSACTIONAL_ID}
-
-    def guarded(ctx: RequestContext, request: FindCoordinatorRequest, version: int) -> Any:
-        ask = AccessCheck(ctx)
-        kind = kinds.get(request.key_type)
-        if kind is None:
-            ask.require_cluster(AclOperation.CLUSTER_ACTION)
+    ask = AccessCheck(ctx)
+    kind = KEY_TYPES.get(request.key_type)
+    if kind is None:
+        ask.require_cluster(AclOperation.CLUSTER_ACTION)
+        return handler(ctx, request, version)
+    code = DENIED if kind == AclResourceType.GROUP else ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+    if version < KEYS_SINCE:
+        if ask.may(AclOperation.DESCRIBE, kind, request.key):
             return handler(ctx, request, version)
-        code = DENIED if kind == AclResourceType.GROUP else ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-        if version < KEYS_SINCE:
-            if ask.may(AclOperation.DESCRIBE, kind, request.key):
-                return handler(ctx, request, version)
-            return FindCoordinatorResponse(error_code=code, error_message=code.name, node_id=-1, port=-1)
-        rows = [
-            Coordinator(key, -1, "", -1, code, "")
-            for key in request.coordinator_keys
-            if not ask.may(AclOperation.DESCRIBE, kind, key)
-        ]
-        denied = {row.key for row in rows}
-        request.coordinator_keys = [key for key in request.coordinator_keys if key not in denied]
+        return FindCoordinatorResponse(error_code=code, error_message=code.name, node_id=-1, port=-1)
+    rows = [
+        Coordinator(key, -1, "", -1, code, "")
+        for key in request.coordinator_keys
+        if not ask.may(AclOperation.DESCRIBE, kind, key)
+    ]
+    denied = {row.key for row in rows}
+    request.coordinator_keys = [key for key in request.coordinator_keys if key not in denied]
 
-        def add(answer: FindCoordinatorResponse) -> FindCoordinatorResponse:
-            answer.coordinators += rows
-            return answer
+    def add(answer: FindCoordinatorResponse) -> FindCoordinatorResponse:
+        answer.coordinators += rows
+        return answer
 
-        if rows and not request.coordinator_keys:
-            return add(FindCoordinatorResponse())
-        return map_pending(handler(ctx, request, version), add)
-
-    return guarded
+    if rows and not request.coordinator_keys:
+        return add(FindCoordinatorResponse())
+    return map_pending(handler(ctx, request, version), add)
 
 
-def list_groups(handler: Handler) -> Handler:
+def list_groups(handler: Handler, ctx: RequestContext, request: ListGroupsRequest, version: int) -> Any:
     """All groups with DESCRIBE on the cluster; otherwise those that the client may describe."""
+    ask = AccessCheck(ctx)
 
-    def guarded(ctx: RequestContext, request: ListGroupsRequest, version: int) -> Any:
-        ask = AccessCheck(ctx)
+    everywhere = ask.cluster(AclOperation.DESCRIBE)
 
-        everywhere = ask.cluster(AclOperation.DESCRIBE)
+    def listed(name: str) -> bool:
+        inside = ask.reaches(AclOperation.DESCRIBE, AclResourceType.GROUP, name)
+        return inside and (everywhere or ask.group(AclOperation.DESCRIBE, name))
 
-        def listed(name: str) -> bool:
-            inside = ask.reaches(AclOperation.DESCRIBE, AclResourceType.GROUP, name)
-            return inside and (everywhere or ask.group(AclOperation.DESCRIBE, name))
+    def narrow(answer: ListGroupsResponse) -> ListGroupsResponse:
+        answer.groups = [each for each in answer.groups if listed(each.group_id)]
+        return answer
 
-        def narrow(answer: ListGroupsResponse) -> ListGroupsResponse:
-            answer.groups = [each for each in answer.groups if listed(each.group_id)]
-            return answer
-
-        answer = handler(ctx, request, version)
-        return answer if everywhere and ctx.tenant is None else map_pending(answer, narrow)
-
-    return guarded
+    answer = handler(ctx, request, version)
+    return answer if everywhere and ctx.tenant is None else map_pending(answer, narrow)
 
 
-def describe_groups(handler: Handler) -> Handler:
+def describe_groups(handler: Handler, ctx: RequestContext, request: DescribeGroupsRequest, version: int) -> Any:
     """DESCRIBE on each group. Subscriptions and assignments with unauthorized topics are omitted."""
+    ask = AccessCheck(ctx)
+    rows = [DescribedGroup(DENIED, None, name) for name in request.groups if not ask.group(AclOperation.DESCRIBE, name)]
+    denied = {row.group_id for row in rows}
+    request.groups = [name for name in request.groups if name not in denied]
 
-    def guarded(ctx: RequestContext, request: DescribeGroupsRequest, version: int) -> Any:
-        ask = AccessCheck(ctx)
-        rows = [
-            DescribedGroup(DENIED, None, name) for name in request.groups if not ask.group(AclOperation.DESCRIBE, name)
-        ]
-        denied = {row.group_id for row in rows}
-        request.groups = [name for name in request.groups if name not in denied]
-
-        def add(answer: DescribeGroupsResponse) -> DescribeGroupsResponse:
-            if request.include_authorized_operations:
-                for each in answer.groups:
-                    if not each.error_code:
-                        each.authorized_operations = ask.operations(AclResourceType.GROUP, each.group_id)
+    def add(answer: DescribeGroupsResponse) -> DescribeGroupsResponse:
+        if request.include_authorized_operations:
             for each in answer.groups:
-                prefix = prefix_of(ctx.image, each.group_id)
-                for member in each.members if each.protocol_type == CONSUMER else ():
-                    if not _may_read(ask, member.member_metadata, ConsumerProtocolSubscription, prefix):
-                        member.member_metadata = b""
-                    if not _may_read(ask, member.member_assignment, ConsumerProtocolAssignment, prefix):
-                        member.member_assignment = b""
-            answer.groups += rows
-            return answer
+                if not each.error_code:
+                    each.authorized_operations = ask.operations(AclResourceType.GROUP, each.group_id)
+        for each in answer.groups:
+            prefix = prefix_of(ctx.image, each.group_id)
+            for member in each.members if each.protocol_type == CONSUMER else ():
+                if not _may_read(ask, member.member_metadata, ConsumerProtocolSubscription, prefix):
+                    member.member_metadata = b""
+                if not _may_read(ask, member.member_assignment, ConsumerProtocolAssignment, prefix):
+                    member.member_assignment = b""
+        answer.groups += rows
+        return answer
 
-        return map_pending(handler(ctx, request, version), add)
-
-    return guarded
+    return map_pending(handler(ctx, request, version), add)
 
 
 def _may_read(ask: AccessCheck, said: bytes, kind: type[Any], prefix: str) -> bool:
@@ -250,19 +225,15 @@ def _may_read(ask: AccessCheck, said: bytes, kind: type[Any], prefix: str) -> bo
     return all(ask.topic(AclOperation.DESCRIBE, prefix + name) for name in names)
 
 
-def delete_groups(handler: Handler) -> Handler:
+def delete_groups(handler: Handler, ctx: RequestContext, request: DeleteGroupsRequest, version: int) -> Any:
     """DELETE on each group."""
+    ask = AccessCheck(ctx)
+    names = dict.fromkeys(request.groups_names)
+    denied = {name: None for name in names if not ask.group(AclOperation.DELETE, name)}
+    request.groups_names = [name for name in request.groups_names if name not in denied]
 
-    def guarded(ctx: RequestContext, request: DeleteGroupsRequest, version: int) -> Any:
-        ask = AccessCheck(ctx)
-        names = dict.fromkeys(request.groups_names)
-        denied = {name: None for name in names if not ask.group(AclOperation.DELETE, name)}
-        request.groups_names = [name for name in request.groups_names if name not in denied]
+    def add(answer: DeleteGroupsResponse) -> DeleteGroupsResponse:
+        answer.results += [DeletableGroupResult(name, DENIED) for name in denied]
+        return answer
 
-        def add(answer: DeleteGroupsResponse) -> DeleteGroupsResponse:
-            answer.results += [DeletableGroupResult(name, DENIED) for name in denied]
-            return answer
-
-        return map_pending(handler(ctx, request, version), add)
-
-    return guarded
+    return map_pending(handler(ctx, request, version), add)

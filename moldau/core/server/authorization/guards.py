@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from functools import partial
 
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.protocol.api_keys import ListenerKind
@@ -15,20 +16,23 @@ from moldau.core.server.authorization import (
     transaction_guards,
     user_guards,
 )
-from moldau.core.server.authorization.cluster_guards import cluster, configs, real_cluster, unguarded
+from moldau.core.server.authorization.access_check import Guard
+from moldau.core.server.authorization.cluster_guards import cluster, configs, real_cluster
 from moldau.core.server.authorization.group_guards import group
 from moldau.core.server.authorization.redaction import with_redaction
 from moldau.core.server.authorization.topic_guards import topics
 from moldau.core.server.config.broker_config import BrokerConfig, parse_super_users
-from moldau.core.server.dispatch.api_registry import DispatchTable, HandlerWrapper
+from moldau.core.server.dispatch.api_registry import DispatchTable
 from moldau.security.acl import AclOperation, Authorizer
 from moldau.security.tenants.authorizer import TenantAuthorizer
 
 log = logging.getLogger("moldau.server")
 
-GUARDS: dict[int, HandlerWrapper] = {
+UNGUARDED = None  # the API is open to everyone, or its handler checks ACLs itself
+
+GUARDS: dict[int, Guard | None] = {
     0: topic_guards.produce,
-    1: unguarded,  # Fetch checks each read, because sessions outlive requests
+    1: UNGUARDED,  # Fetch checks each read, because sessions outlive requests
     2: topics(AclOperation.DESCRIBE),  # ListOffsets
     3: metadata_guards.metadata,
     8: group_guards.offset_commit,
@@ -40,8 +44,8 @@ GUARDS: dict[int, HandlerWrapper] = {
     14: group(AclOperation.READ),  # SyncGroup
     15: group_guards.describe_groups,
     16: group_guards.list_groups,
-    17: unguarded,  # SaslHandshake
-    18: unguarded,  # ApiVersions
+    17: UNGUARDED,  # SaslHandshake
+    18: UNGUARDED,  # ApiVersions
     19: topic_guards.create_topics,
     20: topic_guards.delete_topics,
     21: topics(AclOperation.DELETE, low_watermark=-1),  # DeleteRecords
@@ -59,12 +63,12 @@ GUARDS: dict[int, HandlerWrapper] = {
     33: configs(AclOperation.ALTER_CONFIGS),
     34: cluster_guards.alter_replica_log_dirs,
     35: cluster_guards.describe_log_dirs,
-    36: unguarded,  # SaslAuthenticate
+    36: UNGUARDED,  # SaslAuthenticate
     37: topics(AclOperation.ALTER),  # CreatePartitions
     38: user_guards.create_token,
-    39: unguarded,  # RenewDelegationToken: the token lists its renewers
-    40: unguarded,  # ExpireDelegationToken
-    41: unguarded,  # DescribeDelegationToken checks each token
+    39: UNGUARDED,  # RenewDelegationToken: the token lists its renewers
+    40: UNGUARDED,  # ExpireDelegationToken
+    41: UNGUARDED,  # DescribeDelegationToken checks each token
     42: group_guards.delete_groups,
     43: cluster_guards.elect_leaders,
     44: configs(AclOperation.ALTER_CONFIGS),
@@ -103,10 +107,9 @@ GUARDS: dict[int, HandlerWrapper] = {
 }
 
 # Overrides for controller listeners.
-CONTROLLER_GUARDS: dict[int, HandlerWrapper] = {
+CONTROLLER_GUARDS: dict[int, Guard] = {
     1: cluster(AclOperation.CLUSTER_ACTION),  # Fetch, of the metadata
-    # Only administrators may list the controllers.
-    60: lambda handler: real_cluster(AclOperation.ALTER)(cluster_guards.describe_cluster(handler)),
+    60: cluster_guards.describe_controllers,
 }
 
 
@@ -115,7 +118,8 @@ def install_guards(table: DispatchTable) -> None:
     guards = GUARDS if table.kind is ListenerKind.BROKER else {**GUARDS, **CONTROLLER_GUARDS}
     for key, api in list(table.apis.items()):
         if key in guards:
-            table.set_handler(key, with_redaction(api, guards[key](table.handler(key))))
+            guard, handler = guards[key], table.handler(key)
+            table.set_handler(key, with_redaction(api, handler if guard is None else partial(guard, handler)))
         else:
             log.warning("%s is disabled because it has no authorization check", api.name)
             table.remove(key)

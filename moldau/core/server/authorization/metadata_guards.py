@@ -30,42 +30,38 @@ from moldau.security.acl import AclOperation, AclResourceType
 DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
 
 
-def metadata(_handler: Handler) -> Handler:
+def metadata(_handler: Handler, ctx: RequestContext, request: MetadataRequest, version: int) -> Any:
     """DESCRIBE on each topic, and CREATE for one that would be auto-created.
 
     Encoded responses are shared by clients that see the same topics. Those with authorized operations are not cached.
     """
-
-    def guarded(ctx: RequestContext, request: MetadataRequest, version: int) -> Any:
-        topics = request.topics
-        if topics is not None and any(topic.topic_id != ZERO_UUID or topic.name is None for topic in topics):
-            refused = metadata_handler.refuse_ids(topics, version)
-            if refused is not None:
-                return refused
-        ask = AccessCheck(ctx)
-        if topics is None or (version == 0 and not topics):
-            return _all_visible_topics(ctx, ask, request, version)
-        denied = _remove_denied(ctx, ask, request)
-        missing = metadata_handler.to_create(ctx, request)
-        if missing:
-            uncreatable = set(ask.uncreatable(missing))
-            denied += [_denied(name, ZERO_UUID) for name in missing if name in uncreatable]
-            request.topics = [topic for topic in request.topics or () if topic.name not in uncreatable]
-            missing = [name for name in missing if name not in uncreatable]
-        if not missing:
-            own = denied or _wants_authorized_operations(request)
-            if own:
-                return _visible_metadata(ctx, ask, request, denied)
-            return RedactedResponse(metadata_handler.answer(ctx, request, version, look=redact))
-        pending: Pending[MetadataResponse] = Pending()
-        pending.weight += metadata_handler.WEIGHT_EACH * len(topics)
-        admit = ctx.mutations(strict=True).admit
-        ctx.controller.ensure_topics(missing, admit).then(
-            lambda _outcome: pending.complete(_visible_metadata(ctx, ask, request, denied))
-        )
-        return pending
-
-    return guarded
+    topics = request.topics
+    if topics is not None and any(topic.topic_id != ZERO_UUID or topic.name is None for topic in topics):
+        refused = metadata_handler.refuse_ids(topics, version)
+        if refused is not None:
+            return refused
+    ask = AccessCheck(ctx)
+    if topics is None or (version == 0 and not topics):
+        return _all_visible_topics(ctx, ask, request, version)
+    denied = _remove_denied(ctx, ask, request)
+    missing = metadata_handler.to_create(ctx, request)
+    if missing:
+        uncreatable = set(ask.uncreatable(missing))
+        denied += [_denied(name, ZERO_UUID) for name in missing if name in uncreatable]
+        request.topics = [topic for topic in request.topics or () if topic.name not in uncreatable]
+        missing = [name for name in missing if name not in uncreatable]
+    if not missing:
+        own = denied or _wants_authorized_operations(request)
+        if own:
+            return _visible_metadata(ctx, ask, request, denied)
+        return RedactedResponse(metadata_handler.answer(ctx, request, version, look=redact))
+    pending: Pending[MetadataResponse] = Pending()
+    pending.weight += metadata_handler.WEIGHT_EACH * len(topics)
+    admit = ctx.mutations(strict=True).admit
+    ctx.controller.ensure_topics(missing, admit).then(
+        lambda _outcome: pending.complete(_visible_metadata(ctx, ask, request, denied))
+    )
+    return pending
 
 
 def _wants_authorized_operations(request: MetadataRequest) -> bool:
@@ -140,28 +136,26 @@ def _visible_metadata(
     return response
 
 
-def describe_topic_partitions(handler: Handler) -> Handler:
+def describe_topic_partitions(
+    handler: Handler, ctx: RequestContext, request: DescribeTopicPartitionsRequest, version: int
+) -> Any:
     """DESCRIBE on each topic."""
-
-    def guarded(ctx: RequestContext, request: DescribeTopicPartitionsRequest, version: int) -> Any:
-        ask = AccessCheck(ctx)
-        cursor = request.cursor
-        first = "" if cursor is None else cursor.topic_name
-        asked = list(dict.fromkeys(topic.name for topic in request.topics))
-        bad = cursor is not None and (cursor.partition_index < 0 or (asked and first not in asked))
-        if bad:
-            return handler(ctx, request, version)  # the handler rejects the invalid cursor
-        names = [name for name in asked or ctx.image.topics_by_name if name >= first]
-        allowed = [name for name in names if ask.topic(AclOperation.DESCRIBE, name)]
-        denied = sorted(set(names).difference(allowed)) if asked else []
-        if first not in allowed:
-            request.cursor = None
-        request.topics = [TopicRequest(name) for name in allowed]
-        # An empty list would mean all topics.
-        response = handler(ctx, request, version) if allowed else DescribeTopicPartitionsResponse()
-        for topic in response.topics:
-            topic.topic_authorized_operations = ask.operations(AclResourceType.TOPIC, topic.name or "")
-        response.topics += [DescribeTopicPartitionsResponseTopic(DENIED, name) for name in denied]
-        return response
-
-    return guarded
+    ask = AccessCheck(ctx)
+    cursor = request.cursor
+    first = "" if cursor is None else cursor.topic_name
+    asked = list(dict.fromkeys(topic.name for topic in request.topics))
+    bad = cursor is not None and (cursor.partition_index < 0 or (asked and first not in asked))
+    if bad:
+        return handler(ctx, request, version)  # the handler rejects the invalid cursor
+    names = [name for name in asked or ctx.image.topics_by_name if name >= first]
+    allowed = [name for name in names if ask.topic(AclOperation.DESCRIBE, name)]
+    denied = sorted(set(names).difference(allowed)) if asked else []
+    if first not in allowed:
+        request.cursor = None
+    request.topics = [TopicRequest(name) for name in allowed]
+    # An empty list would mean all topics.
+    response = handler(ctx, request, version) if allowed else DescribeTopicPartitionsResponse()
+    for topic in response.topics:
+        topic.topic_authorized_operations = ask.operations(AclResourceType.TOPIC, topic.name or "")
+    response.topics += [DescribeTopicPartitionsResponseTopic(DENIED, name) for name in denied]
+    return response

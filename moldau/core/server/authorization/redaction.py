@@ -11,6 +11,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Mapping
 from copy import copy
+from functools import cache
 from typing import Any, NamedTuple
 
 from msgspec import Struct
@@ -38,17 +39,9 @@ class NameFields(NamedTuple):
     has_code: bool
 
 
-_PLACES: dict[type[Any], NameFields | None] = {}  # by message class, so it is bounded
-
-
-def name_fields(message: type[Any]) -> NameFields | None:
+@cache
+def name_fields(message: type) -> NameFields | None:
     """Where a message type has names; None if it has none."""
-    if message not in _PLACES:
-        _PLACES[message] = _find(message)
-    return _PLACES[message]
-
-
-def _find(message: type[Any]) -> NameFields | None:
     own: list[tuple[str, AclResourceType]] = []
     lists: list[tuple[str, AclResourceType]] = []
     inside: list[tuple[str, bool, NameFields]] = []
@@ -139,7 +132,7 @@ class ResponseRedactor:
         return (kind, name) in self._requested
 
     def _text_allowed(self, text: str) -> bool:
-        words = {form for word in _TOPIC.findall(text) for form in (word, word.rstrip("."))}
+        words = words_of(text)
         hidden = {
             word for word in words if word in self._topics and not self._may_be_named(AclResourceType.TOPIC, word)
         }

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
 from typing import Any
 from weakref import WeakKeyDictionary
 
@@ -21,9 +23,14 @@ from moldau.core.protocol.messages.offset_for_leader_epoch import OffsetForLeade
 from moldau.core.protocol.messages.produce import ProduceRequest, ProduceResponse, TopicProduceData
 from moldau.core.protocol.produce_fast_path import SingleBatchProduce
 from moldau.core.protocol.schema import schema_of
-from moldau.core.server.authorization.access_check import AccessCheck
-from moldau.core.server.authorization.denied_topics import add_denied_topics, remove_denied_topics, topic_fields
-from moldau.core.server.dispatch.api_registry import PRODUCE, DispatchTable, Handler, HandlerWrapper, decodes_with
+from moldau.core.server.authorization.access_check import AccessCheck, Guard
+from moldau.core.server.authorization.denied_topics import (
+    add_denied_topics,
+    remove_denied_topics,
+    topic_fields,
+    topic_name_of,
+)
+from moldau.core.server.dispatch.api_registry import PRODUCE, DispatchTable, Handler, decodes_with
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.network.session import NO_RESPONSE, CloseConnection
 from moldau.security.acl import AclOperation, AclResourceType
@@ -40,24 +47,21 @@ IDS_SINCE = 6
 AFTER_FAST_PATH: WeakKeyDictionary[Handler, Handler] = WeakKeyDictionary()
 
 
-def topics(operation: AclOperation, **values: Any) -> HandlerWrapper:
+def topics(operation: AclOperation, **values: Any) -> Guard:
     """A guard that requires `operation` on each topic. `values`: extra fields of an error row."""
 
-    def guard(handler: Handler) -> Handler:
-        def guarded(ctx: RequestContext, request: Any, version: int) -> Any:
-            ask = AccessCheck(ctx)
-            return serve_allowed_topics(
-                ctx, (handler, request, version), lambda name: ask.topic(operation, name), **values
-            )
-
-        return guarded
+    def guard(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
+        return serve_allowed_topics(
+            handler, ctx, request, version, partial(AccessCheck(ctx).topic, operation), **values
+        )
 
     return guard
 
 
-def serve_allowed_topics(ctx: RequestContext, call: tuple[Handler, Any, int], allowed: Any, **values: Any) -> Any:
+def serve_allowed_topics(
+    handler: Handler, ctx: RequestContext, request: Any, version: int, allowed: Callable[[str], bool], **values: Any
+) -> Any:
     """Let the handler serve the allowed topics, and add errors for the others."""
-    handler, request, version = call
     kind = type(request)
     refused = remove_denied_topics(ctx, request, allowed)
     if not refused:
@@ -67,59 +71,44 @@ def serve_allowed_topics(ctx: RequestContext, call: tuple[Handler, Any, int], al
         add_denied_topics(answer, kind, refused, DENIED, **values)
         return answer
 
-    if not any_left(request):
+    if not getattr(request, topic_fields(kind).array):
         return add(APIS[schema_of(kind).key].response())
     return map_pending(handler(ctx, request, version), add)
 
 
-def any_left(request: Any) -> bool:
-    """Whether any topic is left in a request."""
-    return bool(getattr(request, topic_fields(type(request)).array))
-
-
-def offset_for_leader_epoch(handler: Handler) -> Handler:
+def offset_for_leader_epoch(
+    handler: Handler, ctx: RequestContext, request: OffsetForLeaderEpochRequest, version: int
+) -> Any:
     """CLUSTER_ACTION, or DESCRIBE on each topic."""
-
-    def guarded(ctx: RequestContext, request: OffsetForLeaderEpochRequest, version: int) -> Any:
-        ask = AccessCheck(ctx)
-        if ask.cluster(AclOperation.CLUSTER_ACTION):
-            return handler(ctx, request, version)
-        return serve_allowed_topics(
-            ctx, (handler, request, version), lambda name: ask.topic(AclOperation.DESCRIBE, name)
-        )
-
-    return guarded
+    ask = AccessCheck(ctx)
+    if ask.cluster(AclOperation.CLUSTER_ACTION):
+        return handler(ctx, request, version)
+    return serve_allowed_topics(handler, ctx, request, version, partial(ask.topic, AclOperation.DESCRIBE))
 
 
-def produce(handler: Handler) -> Handler:
+def produce(handler: Handler, ctx: RequestContext, request: ProduceRequest, version: int) -> Any:
     """WRITE on the topics, and on the transactional id if a batch is transactional."""
-
-    def guarded(ctx: RequestContext, request: ProduceRequest, version: int) -> Any:
-        ask = AccessCheck(ctx)
+    ask = AccessCheck(ctx)
+    name = request.transactional_id
+    if _transactional(request) and (
+        name is None or not ask.may(AclOperation.WRITE, AclResourceType.TRANSACTIONAL_ID, name)
+    ):
+        code = ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+        refused, request.topic_data = request.topic_data, []  # unknown topic ids are rejected too
+    else:
         code = DENIED
-        allowed = _by_topic(ask)
-        if _transactional(request):
-            name = request.transactional_id
-            if name is None or not ask.may(AclOperation.WRITE, AclResourceType.TRANSACTIONAL_ID, name):
-                code, allowed = ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, _nothing
-        kind = type(request)
-        refused = remove_denied_topics(ctx, request, allowed)
-        if code != DENIED and request.topic_data:  # unknown topic ids are rejected too
-            refused += request.topic_data
-            request.topic_data = []
-        if not refused:
-            return handler(ctx, request, version)
+        refused = remove_denied_topics(ctx, request, partial(ask.topic, AclOperation.WRITE))
+    if not refused:
+        return handler(ctx, request, version)
 
-        def add(answer: ProduceResponse) -> ProduceResponse:
-            add_denied_topics(answer, kind, refused, code, base_offset=-1)
-            return answer
+    def add(answer: ProduceResponse) -> ProduceResponse:
+        add_denied_topics(answer, ProduceRequest, refused, code, base_offset=-1)
+        return answer
 
-        answer = handler(ctx, request, version) if request.topic_data else ProduceResponse()
-        if answer is NO_RESPONSE or request.acks == 0:
-            raise CloseConnection(f"acks=0 was rejected: {code.name}")
-        return map_pending(answer, add)
-
-    return guarded
+    answer = handler(ctx, request, version) if request.topic_data else ProduceResponse()
+    if answer is NO_RESPONSE or request.acks == 0:
+        raise CloseConnection(f"acks=0 was rejected: {code.name}")
+    return map_pending(answer, add)
 
 
 def install_produce_fast_path(table: DispatchTable) -> None:
@@ -154,21 +143,8 @@ def install_produce_fast_path(table: DispatchTable) -> None:
 
 
 def _may_write(ctx: RequestContext, topic: TopicProduceData) -> bool:
-    name = topic.name
-    if not name:
-        image = ctx.image.topics_by_id.get(topic.topic_id)
-        if image is None:
-            return False
-        name = image.name
-    return AccessCheck(ctx).topic(AclOperation.WRITE, name)
-
-
-def _by_topic(ask: AccessCheck) -> Any:
-    return lambda name: ask.topic(AclOperation.WRITE, name)
-
-
-def _nothing(_name: str) -> bool:
-    return False
+    name = topic_name_of(ctx, topic, topic_fields(ProduceRequest))
+    return name is not None and AccessCheck(ctx).topic(AclOperation.WRITE, name)
 
 
 def _transactional(request: ProduceRequest) -> bool:
@@ -184,70 +160,62 @@ def _is_transactional_batch(records: Any) -> bool:
     return len(records) > ATTRIBUTES_LOW_BYTE and bool(records[ATTRIBUTES_LOW_BYTE] & TRANSACTIONAL)
 
 
-def create_topics(handler: Handler) -> Handler:
+def create_topics(handler: Handler, ctx: RequestContext, request: CreateTopicsRequest, version: int) -> Any:
     """CREATE on the cluster or the topic. Its configs are returned only with DESCRIBE_CONFIGS."""
+    ask = AccessCheck(ctx)
+    refused = ask.uncreatable(topic.name for topic in request.topics)
+    denied = set(refused)
+    request.topics = [topic for topic in request.topics if topic.name not in denied]
 
-    def guarded(ctx: RequestContext, request: CreateTopicsRequest, version: int) -> Any:
-        ask = AccessCheck(ctx)
-        refused = ask.uncreatable(topic.name for topic in request.topics)
-        denied = set(refused)
-        request.topics = [topic for topic in request.topics if topic.name not in denied]
+    def add(answer: CreateTopicsResponse) -> CreateTopicsResponse:
+        for row in answer.topics:
+            if not row.error_code and not ask.topic(AclOperation.DESCRIBE_CONFIGS, row.name):
+                row.topic_config_error_code = DENIED
+                row.num_partitions = row.replication_factor = -1
+                row.configs = []
+        answer.topics += [
+            CreatableTopicResult(name, error_code=DENIED, error_message="Authorization failed.", configs=[])
+            for name in dict.fromkeys(refused)
+        ]
+        return answer
 
-        def add(answer: CreateTopicsResponse) -> CreateTopicsResponse:
-            for row in answer.topics:
-                if not row.error_code and not ask.topic(AclOperation.DESCRIBE_CONFIGS, row.name):
-                    row.topic_config_error_code = DENIED
-                    row.num_partitions = row.replication_factor = -1
-                    row.configs = []
-            answer.topics += [
-                CreatableTopicResult(name, error_code=DENIED, error_message="Authorization failed.", configs=[])
-                for name in dict.fromkeys(refused)
-            ]
-            return answer
-
-        if not request.topics:
-            return add(CreateTopicsResponse())
-        return map_pending(handler(ctx, request, version), add)
-
-    return guarded
+    if not request.topics:
+        return add(CreateTopicsResponse())
+    return map_pending(handler(ctx, request, version), add)
 
 
-def delete_topics(handler: Handler) -> Handler:
+def delete_topics(handler: Handler, ctx: RequestContext, request: DeleteTopicsRequest, version: int) -> Any:
     """DELETE on the cluster or the topic. Without DESCRIBE, the name for a topic id is not revealed."""
+    ask = AccessCheck(ctx)
+    everywhere = ask.cluster(AclOperation.DELETE)
+    if everywhere and ctx.tenant is None:
+        return handler(ctx, request, version)
+    rows: list[DeletableTopicResult] = []
 
-    def guarded(ctx: RequestContext, request: DeleteTopicsRequest, version: int) -> Any:
-        ask = AccessCheck(ctx)
-        everywhere = ask.cluster(AclOperation.DELETE)
-        if everywhere and ctx.tenant is None:
-            return handler(ctx, request, version)
-        rows: list[DeletableTopicResult] = []
+    def passes(topic: DeleteTopicState) -> bool:
+        name, by_id = topic.name, topic.topic_id != ZERO_UUID and topic.name is None
+        image = ctx.image.topics_by_id.get(topic.topic_id) if by_id else ctx.image.topics_by_name.get(name or "")
+        if by_id and image is not None:
+            name = image.name
+        if name is None or (everywhere and ask.reaches(AclOperation.DELETE, AclResourceType.TOPIC, name)):
+            return True
+        described = ask.topic(AclOperation.DESCRIBE, name)
+        # A client with DESCRIBE may learn that the topic does not exist.
+        if described and (image is None or ask.topic(AclOperation.DELETE, name)):
+            return True
+        shown_name = None if by_id and not described else name
+        rows.append(DeletableTopicResult(shown_name, topic.topic_id, DENIED, DENIED_TEXT))
+        return False
 
-        def passes(topic: DeleteTopicState) -> bool:
-            name, by_id = topic.name, topic.topic_id != ZERO_UUID and topic.name is None
-            image = ctx.image.topics_by_id.get(topic.topic_id) if by_id else ctx.image.topics_by_name.get(name or "")
-            if by_id and image is not None:
-                name = image.name
-            if name is None or (everywhere and ask.reaches(AclOperation.DELETE, AclResourceType.TOPIC, name)):
-                return True
-            described = ask.topic(AclOperation.DESCRIBE, name)
-            # A client with DESCRIBE may learn that the topic does not exist.
-            if described and (image is None or ask.topic(AclOperation.DELETE, name)):
-                return True
-            shown_name = None if by_id and not described else name
-            rows.append(DeletableTopicResult(shown_name, topic.topic_id, DENIED, DENIED_TEXT))
-            return False
+    if version < IDS_SINCE:
+        request.topic_names = [name for name in request.topic_names if passes(DeleteTopicState(name))]
+    else:
+        request.topics = [topic for topic in request.topics if passes(topic)]
 
-        if version < IDS_SINCE:
-            request.topic_names = [name for name in request.topic_names if passes(DeleteTopicState(name))]
-        else:
-            request.topics = [topic for topic in request.topics if passes(topic)]
+    def add(answer: DeleteTopicsResponse) -> DeleteTopicsResponse:
+        answer.responses += rows
+        return answer
 
-        def add(answer: DeleteTopicsResponse) -> DeleteTopicsResponse:
-            answer.responses += rows
-            return answer
-
-        if rows and not (request.topics or request.topic_names):
-            return add(DeleteTopicsResponse())
-        return map_pending(handler(ctx, request, version), add)
-
-    return guarded
+    if rows and not (request.topics or request.topic_names):
+        return add(DeleteTopicsResponse())
+    return map_pending(handler(ctx, request, version), add)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from moldau.core.base.errors import ErrorCode, KafkaError
@@ -37,29 +38,25 @@ def _may(ask: AccessCheck, operation: AclOperation, name: str) -> bool:
     return ask.may(operation, AclResourceType.TRANSACTIONAL_ID, name)
 
 
-def add_partitions(handler: Handler) -> Handler:
+def add_partitions(handler: Handler, ctx: RequestContext, request: AddPartitionsToTxnRequest, version: int) -> Any:
     """WRITE on the transactional id and on every topic. From version 4, which brokers send, CLUSTER_ACTION."""
+    ask = AccessCheck(ctx)
+    if version >= SEVERAL_SINCE:
+        ask.require_cluster(AclOperation.CLUSTER_ACTION)
+        return handler(ctx, request, version)
+    if not _may(ask, AclOperation.WRITE, request.v3_and_below_transactional_id):
+        return _refused(request, lambda _name, _index: DENIED)
+    names = {topic.name for topic in request.v3_and_below_topics}
+    denied = {name for name in names if not ask.topic(AclOperation.WRITE, name)}
+    if not denied:
+        return handler(ctx, request, version)
 
-    def guarded(ctx: RequestContext, request: AddPartitionsToTxnRequest, version: int) -> Any:
-        ask = AccessCheck(ctx)
-        if version >= SEVERAL_SINCE:
-            ask.require_cluster(AclOperation.CLUSTER_ACTION)
-            return handler(ctx, request, version)
-        if not _may(ask, AclOperation.WRITE, request.v3_and_below_transactional_id):
-            return _refused(request, lambda _name, _index: DENIED)
-        names = {topic.name for topic in request.v3_and_below_topics}
-        denied = {name for name in names if not ask.topic(AclOperation.WRITE, name)}
-        if not denied:
-            return handler(ctx, request, version)
+    def error(name: str, index: int) -> ErrorCode:
+        if name in denied:
+            return ErrorCode.TOPIC_AUTHORIZATION_FAILED
+        return problem_of(ctx, (name, index), of_client=True) or ErrorCode.OPERATION_NOT_ATTEMPTED
 
-        def error(name: str, index: int) -> ErrorCode:
-            if name in denied:
-                return ErrorCode.TOPIC_AUTHORIZATION_FAILED
-            return problem_of(ctx, (name, index), of_client=True) or ErrorCode.OPERATION_NOT_ATTEMPTED
-
-        return _refused(request, error)
-
-    return guarded
+    return _refused(request, error)
 
 
 def _refused(request: AddPartitionsToTxnRequest, error: Callable[[str, int], ErrorCode]) -> AddPartitionsToTxnResponse:
@@ -74,95 +71,71 @@ def _refused(request: AddPartitionsToTxnRequest, error: Callable[[str, int], Err
     )
 
 
-def add_offsets(handler: Handler) -> Handler:
+def add_offsets(handler: Handler, ctx: RequestContext, request: AddOffsetsToTxnRequest, version: int) -> Any:
     """WRITE on the transactional id, READ on the group."""
-
-    def guarded(ctx: RequestContext, request: AddOffsetsToTxnRequest, version: int) -> Any:
-        ask = AccessCheck(ctx)
-        if not _may(ask, AclOperation.WRITE, request.transactional_id):
-            raise KafkaError(DENIED)
-        if not ask.group(AclOperation.READ, request.group_id):
-            raise KafkaError(ErrorCode.GROUP_AUTHORIZATION_FAILED)
-        return handler(ctx, request, version)
-
-    return guarded
+    ask = AccessCheck(ctx)
+    if not _may(ask, AclOperation.WRITE, request.transactional_id):
+        raise KafkaError(DENIED)
+    if not ask.group(AclOperation.READ, request.group_id):
+        raise KafkaError(ErrorCode.GROUP_AUTHORIZATION_FAILED)
+    return handler(ctx, request, version)
 
 
-def end(handler: Handler) -> Handler:
+def end(handler: Handler, ctx: RequestContext, request: EndTxnRequest, version: int) -> Any:
     """WRITE on the transactional id."""
-
-    def guarded(ctx: RequestContext, request: EndTxnRequest, version: int) -> Any:
-        if not _may(AccessCheck(ctx), AclOperation.WRITE, request.transactional_id):
-            raise KafkaError(DENIED)
-        return handler(ctx, request, version)
-
-    return guarded
+    if not _may(AccessCheck(ctx), AclOperation.WRITE, request.transactional_id):
+        raise KafkaError(DENIED)
+    return handler(ctx, request, version)
 
 
-def write_markers(handler: Handler) -> Handler:
+def write_markers(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
     """ALTER on the cluster, for administrators, or CLUSTER_ACTION, for brokers."""
-
-    def guarded(ctx: RequestContext, request: Any, version: int) -> Any:
-        ask = AccessCheck(ctx)
-        if ctx.tenant is not None or not ask.cluster(AclOperation.ALTER):
-            ask.require_cluster(AclOperation.CLUSTER_ACTION)
-        return handler(ctx, request, version)
-
-    return guarded
+    ask = AccessCheck(ctx)
+    if ctx.tenant is not None or not ask.cluster(AclOperation.ALTER):
+        ask.require_cluster(AclOperation.CLUSTER_ACTION)
+    return handler(ctx, request, version)
 
 
-def commit_offsets(handler: Handler) -> Handler:
+def commit_offsets(handler: Handler, ctx: RequestContext, request: TxnOffsetCommitRequest, version: int) -> Any:
     """WRITE on the transactional id, READ on the group and on the topics."""
-
-    def guarded(ctx: RequestContext, request: TxnOffsetCommitRequest, version: int) -> Any:
-        ask = AccessCheck(ctx)
-        code = ErrorCode.NONE
-        if not _may(ask, AclOperation.WRITE, request.transactional_id):
-            code = DENIED
-        elif not ask.group(AclOperation.READ, request.group_id):
-            code = ErrorCode.GROUP_AUTHORIZATION_FAILED
-        if code:
-            answer = TxnOffsetCommitResponse()
-            add_denied_topics(answer, type(request), request.topics, code)
-            return answer
-        return serve_allowed_topics(ctx, (handler, request, version), lambda name: ask.topic(AclOperation.READ, name))
-
-    return guarded
+    ask = AccessCheck(ctx)
+    code = ErrorCode.NONE
+    if not _may(ask, AclOperation.WRITE, request.transactional_id):
+        code = DENIED
+    elif not ask.group(AclOperation.READ, request.group_id):
+        code = ErrorCode.GROUP_AUTHORIZATION_FAILED
+    if code:
+        answer = TxnOffsetCommitResponse()
+        add_denied_topics(answer, type(request), request.topics, code)
+        return answer
+    return serve_allowed_topics(handler, ctx, request, version, partial(ask.topic, AclOperation.READ))
 
 
-def describe(handler: Handler) -> Handler:
+def describe(handler: Handler, ctx: RequestContext, request: DescribeTransactionsRequest, version: int) -> Any:
     """DESCRIBE on each transactional id. Unauthorized topics are omitted."""
+    ask = AccessCheck(ctx)
+    allowed: list[str] = []
+    denied: list[str] = []
+    for name in request.transactional_ids:
+        (allowed if _may(ask, AclOperation.DESCRIBE, name) else denied).append(name)
+    request.transactional_ids = allowed
 
-    def guarded(ctx: RequestContext, request: DescribeTransactionsRequest, version: int) -> Any:
-        ask = AccessCheck(ctx)
-        allowed: list[str] = []
-        denied: list[str] = []
-        for name in request.transactional_ids:
-            (allowed if _may(ask, AclOperation.DESCRIBE, name) else denied).append(name)
-        request.transactional_ids = allowed
+    def add(answer: DescribeTransactionsResponse) -> DescribeTransactionsResponse:
+        for state in answer.transaction_states:
+            state.topics = [each for each in state.topics if ask.topic(AclOperation.DESCRIBE, each.topic)]
+        answer.transaction_states += [TransactionState(DENIED, name) for name in denied]
+        return answer
 
-        def add(answer: DescribeTransactionsResponse) -> DescribeTransactionsResponse:
-            for state in answer.transaction_states:
-                state.topics = [each for each in state.topics if ask.topic(AclOperation.DESCRIBE, each.topic)]
-            answer.transaction_states += [TransactionState(DENIED, name) for name in denied]
-            return answer
-
-        return map_pending(handler(ctx, request, version), add)
-
-    return guarded
+    return map_pending(handler(ctx, request, version), add)
 
 
-def list_all(handler: Handler) -> Handler:
+def list_all(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
     """Lists only the transactional ids that the client may describe."""
+    ask = AccessCheck(ctx)
 
-    def guarded(ctx: RequestContext, request: Any, version: int) -> Any:
-        ask = AccessCheck(ctx)
+    def narrow(answer: ListTransactionsResponse) -> ListTransactionsResponse:
+        rows = answer.transaction_states
+        answer.transaction_states = [row for row in rows if _may(ask, AclOperation.DESCRIBE, row.transactional_id)]
+        return answer
 
-        def narrow(answer: ListTransactionsResponse) -> ListTransactionsResponse:
-            rows = answer.transaction_states
-            answer.transaction_states = [row for row in rows if _may(ask, AclOperation.DESCRIBE, row.transactional_id)]
-            return answer
-
-        return map_pending(handler(ctx, request, version), narrow)
-
-    return guarded
+    return map_pending(handler(ctx, request, version), narrow)

@@ -31,35 +31,27 @@ from moldau.security.acl import AclOperation, AclResourceType
 from moldau.security.tenants.tenant import Tenant
 
 
-def alter_scram_credentials(handler: Handler) -> Handler:
+def alter_scram_credentials(
+    handler: Handler, ctx: RequestContext, request: AlterUserScramCredentialsRequest, version: int
+) -> Any:
     """ALTER on the cluster."""
-
-    def guarded(ctx: RequestContext, request: AlterUserScramCredentialsRequest, version: int) -> Any:
-        names = dict.fromkeys([*(each.name for each in request.deletions), *(each.name for each in request.upsertions)])
-        if may_alter_users(ctx, names):
-            return handler(ctx, request, version)
-        return AlterUserScramCredentialsResponse(
-            results=[AlterUserScramCredentialsResult(name, CLUSTER_DENIED, CLUSTER_DENIED_TEXT) for name in names]
-        )
-
-    return guarded
+    names = dict.fromkeys([*(each.name for each in request.deletions), *(each.name for each in request.upsertions)])
+    if may_alter_users(ctx, names):
+        return handler(ctx, request, version)
+    return AlterUserScramCredentialsResponse(
+        results=[AlterUserScramCredentialsResult(name, CLUSTER_DENIED, CLUSTER_DENIED_TEXT) for name in names]
+    )
 
 
-def alter_quotas(handler: Handler) -> Handler:
+def alter_quotas(handler: Handler, ctx: RequestContext, request: AlterClientQuotasRequest, version: int) -> Any:
     """ALTER_CONFIGS on the cluster; a tenant's reaches only the entities with one of its users."""
-
-    def guarded(ctx: RequestContext, request: AlterClientQuotasRequest, version: int) -> Any:
-        tenant = ctx.tenant
-        inside = tenant is None or all(_is_tenants(tenant, each.entity) for each in request.entries)
-        if AccessCheck(ctx).cluster(AclOperation.ALTER_CONFIGS) and inside:
-            return handler(ctx, request, version)
-        return AlterClientQuotasResponse(
-            entries=[
-                AlterResponseEntryData(CLUSTER_DENIED, CLUSTER_DENIED_TEXT, each.entity) for each in request.entries
-            ]
-        )
-
-    return guarded
+    tenant = ctx.tenant
+    inside = tenant is None or all(_is_tenants(tenant, each.entity) for each in request.entries)
+    if AccessCheck(ctx).cluster(AclOperation.ALTER_CONFIGS) and inside:
+        return handler(ctx, request, version)
+    return AlterClientQuotasResponse(
+        entries=[AlterResponseEntryData(CLUSTER_DENIED, CLUSTER_DENIED_TEXT, each.entity) for each in request.entries]
+    )
 
 
 def _is_tenants(tenant: Tenant, entity: list[AlterEntityData]) -> bool:
@@ -68,25 +60,21 @@ def _is_tenants(tenant: Tenant, entity: list[AlterEntityData]) -> bool:
     return not entity or user == "" or tenant.own_user(user or "") is not None
 
 
-def create_token(handler: Handler) -> Handler:
+def create_token(handler: Handler, ctx: RequestContext, request: CreateDelegationTokenRequest, version: int) -> Any:
     """Users may create tokens for themselves; for another user they need CREATE_TOKENS on that user (KIP-373).
 
     A token has no groups, so a member of groups gets none for itself: it would escape the ACLs that deny them.
     """
-
-    def guarded(ctx: RequestContext, request: CreateDelegationTokenRequest, version: int) -> Any:
-        owner = owner_of(ctx, request)
-        if ctx.principal_groups and owner == ctx.principal:
-            code = ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED
-        elif (
-            token_request_error(ctx)
-            or owner == ctx.principal
-            or AccessCheck(ctx).may(AclOperation.CREATE_TOKENS, AclResourceType.USER, owner)
-        ):
-            return handler(ctx, request, version)
-        else:
-            code = ErrorCode.DELEGATION_TOKEN_AUTHORIZATION_FAILED
-        response = CreateDelegationTokenResponse(0, *split_principal(owner), *requester(ctx.principal, version))
-        return refused(response, code)
-
-    return guarded
+    owner = owner_of(ctx, request)
+    if ctx.principal_groups and owner == ctx.principal:
+        code = ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED
+    elif (
+        token_request_error(ctx)
+        or owner == ctx.principal
+        or AccessCheck(ctx).may(AclOperation.CREATE_TOKENS, AclResourceType.USER, owner)
+    ):
+        return handler(ctx, request, version)
+    else:
+        code = ErrorCode.DELEGATION_TOKEN_AUTHORIZATION_FAILED
+    response = CreateDelegationTokenResponse(0, *split_principal(owner), *requester(ctx.principal, version))
+    return refused(response, code)

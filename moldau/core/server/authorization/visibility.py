@@ -6,6 +6,8 @@ because Kafka's listings for administrators contain everything. A tenant's clust
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 from moldau.core.protocol.schema import EntityType
 from moldau.core.server.authorization.access_check import java_host
 from moldau.core.server.dispatch.context import RequestContext
@@ -19,35 +21,30 @@ ENTITIES: dict[EntityType, AclResourceType] = {
 }
 
 
-class NameVisibility:
+class NameVisibility(NamedTuple):
     """What one reader may see."""
 
-    __slots__ = ("_authorizer", "_groups", "_host", "_principal")
-
-    def __init__(self, authorizer: Authorizer, principal: str, host: str, groups: frozenset[str] = NO_GROUPS) -> None:
-        self._groups = groups
-        self._authorizer = authorizer
-        self._principal = principal
-        self._host = host
+    authorizer: Authorizer
+    principal: str
+    host: str
+    groups: frozenset[str] = NO_GROUPS
 
     def sees(self, kind: AclResourceType, name: str) -> bool:
         """Whether the client may learn that this resource exists."""
         if self._may(AclOperation.DESCRIBE, kind, name):
             return True
-        return self._authorizer.reaches(self._principal, AclOperation.DESCRIBE, kind, name) and (
+        return self.authorizer.reaches(self.principal, AclOperation.DESCRIBE, kind, name) and (
             self._may(AclOperation.DESCRIBE, AclResourceType.CLUSTER, CLUSTER_NAME)
             or self._may(AclOperation.DESCRIBE_CONFIGS, AclResourceType.CLUSTER, CLUSTER_NAME)
         )
 
     def _may(self, operation: AclOperation, kind: AclResourceType, name: str) -> bool:
-        return self._authorizer.allows(self._principal, self._host, operation, kind, name, self._groups)
+        return self.authorizer.allows(self.principal, self.host, operation, kind, name, self.groups)
 
 
 def visibility_for(ctx: RequestContext) -> NameVisibility | None:
     """What the sender of a request may see; None without an authorizer, when everything is visible."""
     authorizer = ctx.services.authorizer
-    return (
-        None
-        if authorizer is None
-        else NameVisibility(authorizer, ctx.principal, java_host(ctx.client_host), ctx.principal_groups)
-    )
+    if authorizer is None:
+        return None
+    return NameVisibility(authorizer, ctx.principal, java_host(ctx.client_host), ctx.principal_groups)

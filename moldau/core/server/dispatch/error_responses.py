@@ -7,7 +7,7 @@ requested key. Used where a request is rejected before its handler runs: forward
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, NamedTuple
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.api_keys import ApiSpec
@@ -68,15 +68,12 @@ def error_response(api: ApiSpec, request: Any, version: int, code: ErrorCode, me
     return answer if placed else None
 
 
-class _ErrorSpec:
+class _ErrorSpec(NamedTuple):
     """The error to write. `inside`: skip the outermost error field."""
 
-    __slots__ = ("code", "inside", "message")
-
-    def __init__(self, code: ErrorCode, message: str | None, inside: bool) -> None:
-        self.code = code
-        self.message = message
-        self.inside = inside
+    code: ErrorCode
+    message: str | None
+    inside: bool
 
 
 def _skips_outermost(api: ApiSpec, request: Any, code: ErrorCode) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator
+from functools import partial
 from random import Random
 
 import pytest
@@ -44,8 +45,8 @@ from moldau.core.protocol.messages.offset_commit import (
 )
 from moldau.core.protocol.messages.produce import ProduceRequest
 from moldau.core.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse
-from moldau.core.server.authorization.guards import GUARDS
 from moldau.core.server.authorization.redaction import with_redaction
+from moldau.core.server.authorization.topic_guards import create_topics
 from moldau.core.server.dispatch.api_registry import DispatchTable, Handler
 from moldau.core.server.quotas.client_quotas import ClientMeters, ClientQuotaManager
 from moldau.core.server.quotas.rates import QuotaConfig
@@ -189,7 +190,7 @@ def test_names_that_a_guard_misses_are_redacted(broker: InProcessBroker, name: s
     table = broker.broker.handling.table
     (api,) = (api for api in APIS.values() if api.name == name)
     plain = DispatchTable().handler(api.key)
-    forgetful = GUARDS[api.key](plain) if name == "CreateTopics" else plain
+    forgetful = partial(create_topics, plain) if name == "CreateTopics" else plain
     whole = table.handler(api.key)
 
     def leaks(handler: Handler) -> list[Leak]:
