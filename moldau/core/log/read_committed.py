@@ -99,15 +99,18 @@ class _OutcomeCheck:
         try:
             problem = self._first_problem()
         except OSError as error:
-            if not isinstance(error, FilesGone):
+            if not isinstance(error, FilesGone) and not self._is_outdated():
                 logger.warning("%s: the markers of its transactions cannot be read: %s", path, error)
             raise
         if problem is None:
             outcomes.add(VerifiedRange(self._start, self._confirmed, 0))
-        elif self._files.gone or not set(self._segments).issubset(self._log.segments):
+        elif self._is_outdated():
             raise FilesGone(f"{path} was truncated or compacted meanwhile")  # no damage: the client fetches again
         else:
-            outcomes.fail(path, self._start, problem, self._log.end_offset)
+            outcomes.fail(path, self._start, problem, self._log.end_offset, readers="read_committed consumers")
+
+    def _is_outdated(self) -> bool:
+        return self._files.gone or not set(self._segments).issubset(self._log.segments)
 
     def _first_problem(self) -> str | None:
         with closing(self._markers()) as scan:

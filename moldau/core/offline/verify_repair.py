@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import pairwise, takewhile
+from itertools import chain, pairwise, takewhile
 from operator import attrgetter
 from typing import Any
 
@@ -26,7 +26,7 @@ from moldau.core.log.file_names import (
     segment_file,
 )
 from moldau.core.log.log_dirs.startup import read_offsets
-from moldau.core.log.producer_state.abort_scan import AbortCheck, AbortScan
+from moldau.core.log.producer_state.abort_scan import AbortCheck, AbortScan, ScannedMarker
 from moldau.core.log.producer_state.transaction_index import ENTRY, AbortedTransaction, decode_aborted, encode_aborted
 from moldau.core.log.producer_state.transactions import content_at
 from moldau.core.log.segments.batch_scan import (
@@ -84,9 +84,10 @@ class _TransactionIndexCheck:
         self._report = report
         self._stored = {base: _stored_aborts(self._path(base), files) for base in report.segments}
         self._entries = AbortCheck(entry for entries in self._stored.values() for entry in entries)
+        self._entries_by_segment = {base: AbortCheck(entries) for base, entries in self._stored.items()}
         self._scan = AbortScan()
         self._derived: dict[int, list[AbortedTransaction]] = {base: [] for base in report.segments}
-        self._problem: str | None = None
+        self._problems: dict[int, str] = {}  # the first one of each index that contradicts the log
 
     def add(self, base: int, header: BatchHeader, content: Callable[[], bytes]) -> None:
         """Take the next transactional batch, which is in the segment `base`."""
@@ -99,14 +100,23 @@ class _TransactionIndexCheck:
             self._derived[base].append(
                 AbortedTransaction(marker.first_offset, marker.producer_id, marker.offset, stable)
             )
-        if self._problem is None and marker.offset < self._synced:
-            self._problem = self._entries.problem(marker)
+        if marker.offset < self._synced and self._entries.problem(marker):
+            self._blame(base, marker)
+
+    def _blame(self, base: int, marker: ScannedMarker) -> None:
+        """Find the index that contradicts a marker in the segment `base`. Only that segment's must have its abort."""
+        elsewhere = marker._replace(first_offset=None) if marker.is_abort else marker
+        for suspect in chain([base], self._problems, self._stored):
+            if problem := self._entries_by_segment[suspect].problem(marker if suspect == base else elsewhere):
+                self._problems.setdefault(suspect, problem)
+                return
 
     def finish(self) -> None:
-        """After a contradiction, report every index that differs from the log: any of them may be the cause."""
+        """Report the indexes that contradict the log. Intact ones can differ from it too, as after a compaction."""
         for base, derived in self._derived.items():
-            if self._problem is not None and derived != self._stored[base]:
-                self._report.problems.append(FileProblem(self._path(base), self._problem, "rebuilt"))
+            if base in self._problems:
+                self._report.problems.append(FileProblem(self._path(base), self._problems[base], "rebuilt"))
+            if self._problems and derived != self._stored[base]:  # one contradiction can conceal another
                 self._report.rebuilt[self._path(base)] = derived
 
     def _path(self, base: int) -> str:

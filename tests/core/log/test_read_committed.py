@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from moldau.core.base.errors import CorruptData
+from moldau.core.base.files import OsFiles
 from moldau.core.log.config import LogConfig
+from moldau.core.log.file_names import RECOVERY_POINTS_FILE
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.producer_state.transaction_index import ENTRY
+from moldau.core.log.producer_state.transaction_index import ENTRY, decode_aborted, encode_aborted
 from moldau.core.log.producer_state.transactions import build_marker
 from moldau.core.log.read_committed import collect_aborted_transactions
-from moldau.core.log.segments.log_segment import FileSlice
+from moldau.core.log.segments.log_segment import FileSlice, LogSegment
+from moldau.core.offline.verify_repair import verify_partition
 from moldau.core.protocol.batch import TRANSACTIONAL, read_batches
 from tests.support.log.log_batches import Sender, make_batch
 from tests.support.log.log_rig import LogRig
@@ -111,3 +116,45 @@ def test_a_range_is_checked_only_once() -> None:
     assert isinstance(piece, FileSlice)
     collect_aborted_transactions(log, 0, piece, log.end_offset)
     assert piece.unverified is None
+
+
+def test_a_wrong_index_is_said_to_stop_only_read_committed_consumers(caplog: pytest.LogCaptureFixture) -> None:
+    rig, indexes = stopped_broker()
+    rig.disk.unlink(next(iter(indexes)))
+    assert assert_right_or_rejected(rig, 0, WHOLE_SEGMENT)
+    assert "read_committed consumers cannot read the rest of the segment" in caplog.text
+
+
+@pytest.mark.parametrize("is_replaced", [True, False])
+def test_a_missing_segment_is_logged_unless_compaction_replaced_it(
+    is_replaced: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    rig, _ = stopped_broker()
+    rig.open()
+    log = rig.log()
+    piece = log.read(0, WHOLE_SEGMENT, upto=log.end_offset, at_least_one=True)
+    assert isinstance(piece, FileSlice)
+    collect_aborted_transactions(log, 0, piece, log.end_offset)
+    old = log.segments[1]
+    rig.disk.unlink(old.path())
+    if is_replaced:
+        log.replace_segments([old], LogSegment(rig.disk, log.directory, old.base_offset))
+    with pytest.raises(FileNotFoundError):
+        piece.verify()
+    piece.release()
+    assert ("cannot be read" in caplog.text) is not is_replaced
+
+
+@pytest.mark.parametrize("number", [1, 2])
+def test_verify_names_only_the_index_that_contradicts_the_log(number: int, tmp_path: Path) -> None:
+    rig, indexes = stopped_broker()
+    directory = Path(next(iter(indexes))).parent
+    (tmp_path / directory.name).mkdir()
+    for name in (RECOVERY_POINTS_FILE, *(f"{directory.name}/{name}" for name in rig.disk.list(str(directory)))):
+        (tmp_path / name).write_bytes(rig.disk.read_file(f"{directory.parent}/{name}"))
+    copies = [tmp_path / directory.name / Path(path).name for path in indexes]
+    harmless = [entry._replace(last_stable_offset=-1) for entry in decode_aborted(copies[0].read_bytes())]
+    copies[0].write_bytes(encode_aborted(harmless))
+    copies[number].unlink()
+    report = verify_partition(str(tmp_path / directory.name), OsFiles())
+    assert [problem.path for problem in report.problems] == [str(copies[number])]

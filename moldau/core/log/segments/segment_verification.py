@@ -75,12 +75,12 @@ class SegmentVerification:
                 fresh = VerifiedRange(min(each.start, fresh.start), last.end, last.next_offset)
         self._ranges = (*kept[-RANGES_MAX:], fresh)
 
-    def fail(self, path: str, position: int, problem: str, limit: int) -> NoReturn:
+    def fail(self, path: str, position: int, problem: str, limit: int, *, readers: str = "consumers") -> NoReturn:
         """Withhold the bytes from `position` on, report damage below the offset `limit`, and raise CorruptData."""
         self.broken_at = position if self.broken_at is None else min(position, self.broken_at)
         text = f"{path}: at byte {position}: {problem}"
         logger.error(
-            "%s: the rest of the segment cannot be read; see `moldau log verify` and `moldau log repair`", text
+            "%s: %s cannot read the rest of the segment; see `moldau log verify` and `moldau log repair`", text, readers
         )
         if self.on_broken is not None:
             self.on_broken(text, limit)
