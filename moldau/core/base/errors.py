@@ -176,6 +176,11 @@ class Refusal(NamedTuple):
     records: tuple[tuple[int, str], ...] = ()
 
 
+def code_and_message(refusal: Refusal | None) -> tuple[ErrorCode, str | None]:
+    """The error fields of a response; NONE and null without a refusal."""
+    return (ErrorCode.NONE, None) if refusal is None else (refusal.code, refusal.message)
+
+
 def invalid_request(message: str) -> Refusal:
     return Refusal(ErrorCode.INVALID_REQUEST, message)
 

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Generic, TypeVar
 
 T = TypeVar("T")
-
+U = TypeVar("U")
 # Approximate memory of a small waiting response, in bytes.
 WEIGHT = 1024
 
@@ -49,6 +49,12 @@ class Pending(Generic[T]):
             raise RuntimeError("a pending response can have only one listener")
         self._listener = listener
 
+    def map(self, change: Callable[[T], U]) -> Pending[U]:
+        """Completes with `change(response)`. Abandoning the result abandons this one, and skips `change`."""
+        result: Pending[U] = Pending(self.abandon)
+        self.then(lambda value: result.complete(change(value)))
+        return result
+
     def abandon(self) -> None:
         """The response is no longer wanted; whatever would complete it may drop its state."""
         if self.done:
@@ -58,3 +64,10 @@ class Pending(Generic[T]):
         hook, self.on_abandoned = self.on_abandoned, None
         if hook is not None:
             hook()
+
+
+def completed(value: T) -> Pending[T]:
+    """A response that is known at once."""
+    pending: Pending[T] = Pending()
+    pending.complete(value)
+    return pending

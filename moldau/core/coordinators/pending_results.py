@@ -16,11 +16,7 @@ ENTRY_WEIGHT = 400  # bytes of memory for one entry of a request and its part of
 
 def map_pending(answer: T | Pending[T], change: Callable[[T], U]) -> U | Pending[U]:
     """`change(answer)`, now or once it is complete. Abandoning the result abandons `answer`."""
-    if not isinstance(answer, Pending):
-        return change(answer)
-    result: Pending[U] = Pending(answer.abandon)
-    answer.then(lambda value: result.complete(change(value)))
-    return result
+    return answer.map(change) if isinstance(answer, Pending) else change(answer)
 
 
 def when_complete(answer: Any, then: Callable[[Any], None]) -> None:
@@ -57,7 +53,7 @@ def gather_pending(answers: Sequence[T | Pending[T]]) -> list[T] | Pending[list[
     return result
 
 
-def with_weight(answer: T | Pending[T], entries: int) -> T | Pending[T]:
+def with_weight(answer: T, entries: int) -> T:
     """Charge a pending `answer` to the memory budget for a request with this many entries."""
     if isinstance(answer, Pending):
         answer.weight += ENTRY_WEIGHT * entries

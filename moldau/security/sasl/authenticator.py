@@ -113,9 +113,7 @@ class SaslServerAuthenticator:
             self.state = SaslState.FAILED
             raise
         self.state = SaslState.CHECKING
-        checked: Pending[SaslResult] = Pending(answer.abandon)
-        answer.then(lambda value: checked.complete(self._checked(exchange, value)))
-        return checked
+        return answer.map(lambda value: self._checked(exchange, value))
 
     def _checked(self, exchange: SaslServer, answer: SaslResult) -> SaslResult:
         self.state = SaslState.TOKENS

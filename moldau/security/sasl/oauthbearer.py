@@ -75,11 +75,7 @@ class OAuthBearerSaslServer(SaslServer):
         if self._refused:
             raise AuthenticationFailed(_REFUSAL if token == _ACKNOWLEDGED else "Invalid OAUTHBEARER message")
         authzid, bearer_token = parse_first(token)
-        answer: Pending[SaslResult] = Pending()
-        checking = self._check(bearer_token)
-        answer.on_abandoned = checking.abandon
-        checking.then(lambda bearer: answer.complete(self._checked(authzid, bearer)))
-        return answer
+        return self._check(bearer_token).map(lambda bearer: self._checked(authzid, bearer))
 
     def _checked(self, authzid: str, bearer: ValidatedToken | InvalidToken) -> SaslResult:
         if isinstance(bearer, InvalidToken):

@@ -134,9 +134,7 @@ class ScramSaslServer(SaslServer):
         found = self._lookup(self._name, self.by_token)
         if isinstance(found, ScramLookupResult):
             return self._challenge(match["bare"], found)
-        answer: Pending[SaslResult] = Pending(found.abandon)
-        found.then(lambda known: answer.complete(self._challenge(match["bare"], known)))
-        return answer
+        return found.map(lambda known: self._challenge(match["bare"], known))
 
     def _challenge(self, said: str, known: ScramLookupResult) -> bytes:
         self._known = known

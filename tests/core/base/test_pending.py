@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.core.base.pending import Pending
+from moldau.core.base.pending import Pending, completed
 
 
 def test_complete_calls_the_listener_at_once_and_only_once() -> None:
@@ -50,3 +50,14 @@ def test_two_listeners_are_a_bug() -> None:
     pending.then(lambda _: None)
     with pytest.raises(RuntimeError):
         pending.then(lambda _: None)
+
+
+def test_a_mapped_response_completes_and_is_abandoned_with_its_source() -> None:
+    assert completed(7).map(str).value == "7"
+    source: Pending[int] = Pending()
+    mapped = source.map(str)
+    source.complete(8)
+    assert mapped.value == "8"
+    source = Pending()
+    source.map(str).abandon()
+    assert (source.done, source.value) == (True, None)

@@ -10,10 +10,11 @@ import logging
 from collections import deque
 from collections.abc import Callable, Collection, Iterator
 from itertools import islice
+from typing import Any, TypeVar
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.base.pending import Pending
+from moldau.core.base.pending import Pending, completed
 from moldau.core.metadata import producer_ids
 from moldau.core.metadata.brokers import broker_registration, broker_state
 from moldau.core.metadata.brokers.broker_state import BrokerControlState, MetadataOffsets
@@ -43,6 +44,8 @@ from moldau.core.protocol.messages.controller_registration import (
 )
 
 log = logging.getLogger("moldau.metadata")
+
+R = TypeVar("R", bound=Any)  # a response with a top-level error code
 
 PROBE_TIMEOUT_DIVISOR = 4  # a probe gets 1/4 of moldau.broker.silence.max.ms
 CHANGES_PER_SLICE = 100  # partition changes per loop iteration: a few milliseconds
@@ -130,11 +133,7 @@ class ClusterControlManager:
                 self._replaced.append(known.incarnation_id)
             if refused is not None:
                 log.warning("broker %d is not registered: %s", request.broker_id, refused.message or refused.code.name)
-            self._answer(
-                refused,
-                lambda: answer.complete(BrokerRegistrationResponse(broker_epoch=epoch)),
-                lambda code: answer.complete(BrokerRegistrationResponse(error_code=code)),
-            )
+            self._respond(refused, BrokerRegistrationResponse(broker_epoch=epoch)).then(answer.complete)
 
         if refused is not None:
             registered(refused)
@@ -158,8 +157,7 @@ class ClusterControlManager:
         refused = None if writer.active else NOT_ACTIVE
         refused = refused or broker_state.epoch_problem(writer.latest, *broker)
         if refused is not None:
-            answer.complete(BrokerHeartbeatResponse(error_code=refused.code))
-            return answer
+            return completed(BrokerHeartbeatResponse(error_code=refused.code))
         fenced = writer.latest.brokers[request.broker_id].fenced
         # A heartbeat with want_fence may be another process reporting this broker's exit, so it is no sign of life.
         if (
@@ -168,8 +166,7 @@ class ClusterControlManager:
             and self.liveness_probe is not None
             and not self.liveness_probe.heartbeat_proves_alive(broker)
         ):
-            answer.complete(BrokerHeartbeatResponse(is_fenced=True))
-            return answer
+            return completed(BrokerHeartbeatResponse(is_fenced=True))
         session = self._sessions.record_heartbeat(broker, request.current_metadata_offset, self._clock.monotonic_ms())
         standing = MetadataOffsets(self._sessions.lowest_offset(writer.latest), writer.latest.offset)
         state = broker_state.next_state(writer.latest, request, session, standing)
@@ -191,11 +188,7 @@ class ClusterControlManager:
                 refused = writer.append_all(leader_changes.in_chunks(news))
                 self.log_comparisons.record(*broker, request.log_ends)
                 self._elect_by_log_ends({(end.topic_id, end.partition): None for end in request.log_ends})
-            self._answer(
-                refused,
-                lambda: answer.complete(response),
-                lambda code: answer.complete(BrokerHeartbeatResponse(error_code=code)),
-            )
+            self._respond(refused, response).then(answer.complete)
 
         self._transition(broker, state, done)
         return answer
@@ -210,74 +203,54 @@ class ClusterControlManager:
             self._rebalance_due_ms = min(self._rebalance_due_ms, now_ms + RESTART_REBALANCE_MS)
 
     def alter_partition(self, request: AlterPartitionRequest, version: int) -> Pending[AlterPartitionResponse]:
-        answer: Pending[AlterPartitionResponse] = Pending()
         refused = self._problem(request.broker_id, request.broker_epoch)
         topics: list[TopicData] = []
         if refused is None:
             decision = decide_alter_partition(self._writer.latest, request, version, self._settings)
             topics = decision.answer
             refused = self._writer.append(decision.records) if decision.records else None
-        self._answer(
-            refused,
-            lambda: answer.complete(AlterPartitionResponse(topics=topics)),
-            lambda code: answer.complete(AlterPartitionResponse(error_code=code)),
-        )
-        return answer
+        return self._respond(refused, AlterPartitionResponse(topics=topics))
 
     def allocate_producer_ids(self, request: AllocateProducerIdsRequest) -> Pending[AllocateProducerIdsResponse]:
-        answer: Pending[AllocateProducerIdsResponse] = Pending()
         if not self._writer.active:
-            answer.complete(AllocateProducerIdsResponse(error_code=NOT_ACTIVE.code))
-            return answer
+            return completed(AllocateProducerIdsResponse(error_code=NOT_ACTIVE.code))
         decision = producer_ids.decide_block(self._writer.latest, request.broker_id, request.broker_epoch)
 
-        def decided(block: range | Refusal) -> None:
+        def decided(block: range | Refusal) -> AllocateProducerIdsResponse:
             if isinstance(block, Refusal):
-                answer.complete(AllocateProducerIdsResponse(error_code=block.code))
-            else:
-                answer.complete(AllocateProducerIdsResponse(producer_id_start=block.start, producer_id_len=len(block)))
+                return AllocateProducerIdsResponse(error_code=block.code)
+            return AllocateProducerIdsResponse(producer_id_start=block.start, producer_id_len=len(block))
 
-        self._writer.submit(decision).then(decided)
-        return answer
+        return self._writer.submit(decision).map(decided)
 
     def assign_replicas(self, request: AssignReplicasToDirsRequest) -> Pending[AssignReplicasToDirsResponse]:
         """Record the log directories of a broker's replicas."""
-        answer: Pending[AssignReplicasToDirsResponse] = Pending()
         refused = self._problem(request.broker_id, request.broker_epoch)
         placed: list[DirectoryData] = []
         if refused is None:
             decision = decide_directories(self._writer.latest, request, self._settings)
             placed = decision.answer
             refused = self._writer.append_all(leader_changes.in_chunks(decision.records))
-        self._answer(
-            refused,
-            lambda: answer.complete(AssignReplicasToDirsResponse(directories=placed)),
-            lambda code: answer.complete(AssignReplicasToDirsResponse(error_code=code)),
-        )
-        return answer
+        return self._respond(refused, AssignReplicasToDirsResponse(directories=placed))
 
     def register_controller(self, request: ControllerRegistrationRequest) -> Pending[ControllerRegistrationResponse]:
-        answer: Pending[ControllerRegistrationResponse] = Pending()
 
-        def decided(outcome: Refusal | bool) -> None:
+        def decided(outcome: Refusal | bool) -> ControllerRegistrationResponse:
             refused = outcome if isinstance(outcome, Refusal) else Refusal(ErrorCode.NONE)
-            answer.complete(ControllerRegistrationResponse(0, refused.code, refused.message))
+            return ControllerRegistrationResponse(0, refused.code, refused.message)
 
         has_tenants = bool(self._writer.latest.tenants)
-        self._writer.accept(broker_registration.decide_controller_registration(request, has_tenants=has_tenants)).then(
-            decided
-        )
-        return answer
+        decision = broker_registration.decide_controller_registration(request, has_tenants=has_tenants)
+        return self._writer.accept(decision).map(decided)
 
     def _problem(self, broker_id: int, epoch: int) -> Refusal | None:
         return broker_state.epoch_problem(self._writer.latest, broker_id, epoch) if self._writer.active else NOT_ACTIVE
 
-    def _answer(self, refused: Refusal | None, answer: Callable[[], None], refuse: Callable[[ErrorCode], None]) -> None:
+    def _respond(self, refused: Refusal | None, response: R) -> Pending[R]:
         """Reject at once, or respond when everything appended so far is committed."""
-        if refused is not None:
-            refuse(refused.code)
-        else:
-            self._writer.wait(answer, lambda late: refuse(late.code))
+        return self._writer.respond(refused, response).map(
+            lambda outcome: type(response)(error_code=outcome.code) if isinstance(outcome, Refusal) else response
+        )
 
     # --- fencing and periodic elections ----------------------------------------------------------------------------
 

@@ -12,12 +12,12 @@ from __future__ import annotations
 import logging
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal, StorageError
 from moldau.core.base.executors import do_nothing
-from moldau.core.base.pending import Pending
+from moldau.core.base.pending import Pending, completed
 from moldau.core.metadata import features, record_serde
 from moldau.core.metadata.configs import shadow_topic_configs
 from moldau.core.metadata.decision import Decision, MetadataRecord
@@ -49,8 +49,8 @@ class _DeferredResponse(NamedTuple):
 
     end: int
     deadline_ms: int
-    answer: Callable[[], None]
-    refuse: Callable[[Refusal], None]
+    answer: Any
+    pending: Pending[Any]
 
 
 class _UncommittedImage(NamedTuple):
@@ -115,29 +115,14 @@ class MetadataWriter:
 
     # --- decide, append, replay ------------------------------------------------------------------------------------
 
-    def submit(
-        self, decision: Decision[A], timeout_ms: int = COMMIT_TIMEOUT_MS, then: Callable[[A], None] | None = None
-    ) -> Pending[A | Refusal]:
-        """Append a decision made on `latest`. After the commit, call `then` and complete with its response."""
-        pending: Pending[A | Refusal] = Pending()
-        outcome = self.append(decision.records) if decision.records or not self.active else None
-        if outcome is not None:
-            pending.complete(outcome)
-            return pending
-
-        def answer() -> None:
-            if then is not None and decision.records:
-                then(decision.answer)
-            pending.complete(decision.answer)
-
-        self.wait(answer, pending.complete, timeout_ms)
-        return pending
+    def submit(self, decision: Decision[A], timeout_ms: int = COMMIT_TIMEOUT_MS) -> Pending[A | Refusal]:
+        """Append a decision made on `latest`, and complete with its response after the commit."""
+        refused = self.append(decision.records) if decision.records or not self.active else None
+        return self.respond(refused, decision.answer, timeout_ms)
 
     def accept(self, decision: Decision[Refusal | None]) -> Pending[Refusal | bool]:
         """Submit a decision whose result is a rejection, or True once it is committed."""
-        answer: Pending[Refusal | bool] = Pending()
-        self.submit(Decision(decision.records, decision.answer or True)).then(answer.complete)
-        return answer
+        return self.submit(Decision(decision.records, decision.answer or True))
 
     def append_all(self, decisions: Iterable[Decision[None]]) -> Refusal | None:
         """Append decisions one by one, and stop at the first failure."""
@@ -149,13 +134,7 @@ class MetadataWriter:
 
     def accept_all(self, decisions: Iterable[Decision[None]]) -> Pending[Refusal | bool]:
         """`append_all`, and true once all of it is committed."""
-        pending: Pending[Refusal | bool] = Pending()
-        refused = self.append_all(decisions)
-        if refused is not None:
-            pending.complete(refused)
-        else:
-            self.wait(lambda: pending.complete(True), pending.complete)
-        return pending
+        return self.respond(self.append_all(decisions), True)
 
     def append(self, new: Sequence[MetadataRecord]) -> Refusal | None:
         """Append records atomically, and replay them into `latest`."""
@@ -183,29 +162,21 @@ class MetadataWriter:
         text = f"The active controller appears to be node {leader}." if leader >= 0 else NOT_ACTIVE.message
         return NOT_ACTIVE._replace(message=text)
 
-    def wait(
-        self, answer: Callable[[], None], refuse: Callable[[Refusal], None], timeout_ms: int = COMMIT_TIMEOUT_MS
-    ) -> None:
-        """Call `answer` once everything appended so far is committed, possibly at once."""
-        if self._appended:
-            self._wait_for(self._appended[-1].end, answer, refuse, timeout_ms)
-        else:
-            answer()
+    def respond(self, refused: Refusal | None, answer: A, timeout_ms: int = COMMIT_TIMEOUT_MS) -> Pending[A | Refusal]:
+        """`refused` at once, or else `answer` once everything appended so far is committed."""
+        if refused is not None or not self._appended:
+            return completed(refused or answer)
+        return self._wait_for(self._appended[-1].end, answer, timeout_ms)
 
     def when_committed(self) -> Pending[Refusal | bool]:
         """True once the whole log is committed, including the quorum's control records."""
-        pending: Pending[Refusal | bool] = Pending()
         end = self.quorum.end_offset
-        if end > self.quorum.high_watermark:
-            self._wait_for(end, lambda: pending.complete(True), pending.complete, COMMIT_TIMEOUT_MS)
-        else:
-            pending.complete(True)
-        return pending
+        return self._wait_for(end, True, COMMIT_TIMEOUT_MS) if end > self.quorum.high_watermark else completed(True)
 
-    def _wait_for(
-        self, end: int, answer: Callable[[], None], refuse: Callable[[Refusal], None], timeout_ms: int
-    ) -> None:
-        self._waiting.append(_DeferredResponse(end, self._clock.monotonic_ms() + timeout_ms, answer, refuse))
+    def _wait_for(self, end: int, answer: A, timeout_ms: int) -> Pending[A | Refusal]:
+        pending: Pending[A | Refusal] = Pending()
+        self._waiting.append(_DeferredResponse(end, self._clock.monotonic_ms() + timeout_ms, answer, pending))
+        return pending
 
     def tick(self) -> None:
         """Time out responses whose commit is late (it may still happen), and retry a failed bootstrap write."""
@@ -216,7 +187,7 @@ class MetadataWriter:
         if late:
             self._waiting = deque(waiting for waiting in self._waiting if waiting.deadline_ms > now)
             for waiting in late:
-                waiting.refuse(Refusal(ErrorCode.REQUEST_TIMED_OUT))
+                waiting.pending.complete(Refusal(ErrorCode.REQUEST_TIMED_OUT))
 
     # --- the quorum's callbacks ------------------------------------------------------------------------------------
 
@@ -281,7 +252,7 @@ class MetadataWriter:
         self._aborted = -1
         refused, self._waiting = self._waiting, deque()
         for waiting in refused:
-            waiting.refuse(NOT_ACTIVE)
+            waiting.pending.complete(NOT_ACTIVE)
 
     def _publish(self, image: MetadataImage) -> None:
         old, self.image = self.image, image
@@ -301,7 +272,8 @@ class MetadataWriter:
         if newest is not None:
             self._publish(newest)
         while self._waiting and self._waiting[0].end <= offset:
-            self._waiting.popleft().answer()
+            waiting = self._waiting.popleft()
+            waiting.pending.complete(waiting.answer)
         self._take_snapshot_when_due()
 
     def failed(self, end_offset: int) -> None:
@@ -315,7 +287,7 @@ class MetadataWriter:
         refused = [waiting for waiting in self._waiting if waiting.end > end_offset]
         self._waiting = deque(waiting for waiting in self._waiting if waiting.end <= end_offset)
         for waiting in refused:
-            waiting.refuse(Refusal(ErrorCode.KAFKA_STORAGE_ERROR, "the metadata log could not be written"))
+            waiting.pending.complete(Refusal(ErrorCode.KAFKA_STORAGE_ERROR, "the metadata log could not be written"))
         if len(self.quorum.voters.ids) > 2:  # the others are a majority
             # Resign: this controller cannot even fence a broker, and is not replaced while it responds to fetches.
             self.quorum.host.defer(self.quorum.resign)

@@ -12,7 +12,7 @@ from typing import NamedTuple, TypeVar
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.options import Option
-from moldau.core.base.pending import Pending
+from moldau.core.base.pending import Pending, completed
 from moldau.core.metadata import features, producer_ids
 from moldau.core.metadata.brokers import broker_records, log_directories
 from moldau.core.metadata.brokers.broker_records import LocalRegistration
@@ -42,7 +42,6 @@ from moldau.core.metadata.topics.partition_creation import NewPartitions, Partit
 from moldau.core.metadata.topics.replica_placer import usable_brokers
 from moldau.core.metadata.topics.tenant_policy import TenantTopicPolicy, ignore_rejection
 from moldau.core.metadata.topics.topic_creation import (
-    CreatedTopic,
     NewTopic,
     RandomBytes,
     TopicCreationResults,
@@ -147,7 +146,7 @@ class QuorumController:
         self.broker_id, self.broker_epoch = registration.broker_id, decision.answer
         refused = self.writer.append(decision.records)
         if refused is not None:
-            return _completed(refused)
+            return completed(refused)
         return self.writer.accept_all(
             broker_records.decide_startup_leaders(self.latest, registration.broker_id, self._settings.topics)
         )
@@ -163,13 +162,13 @@ class QuorumController:
         admit: MutationQuotaCheck = unlimited,
     ) -> Pending[TopicCreationResults | Refusal]:
         if timeout_ms <= 0:
-            return _completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
+            return completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
         decision = topic_creation.decide_creation(
             self.latest, wanted, self._settings.defaults, self._random, admit, self._topic_policy()
         )
         if validate_only:
-            decision = Decision([], decision.answer)
-        return self.writer.submit(decision, timeout_ms, _warn_about_ineffective_configs)
+            return self.writer.submit(Decision([], decision.answer), timeout_ms)
+        return _observed(self.writer.submit(decision, timeout_ms), _warn_about_ineffective_configs)
 
     def create_partitions(
         self,
@@ -181,7 +180,7 @@ class QuorumController:
     ) -> Pending[PartitionCreationResults | Refusal]:
         """Add partitions to topics, with one result per name."""
         if timeout_ms <= 0:
-            return _completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
+            return completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
         decision = partition_creation.decide_partition_creation(
             self.latest, growths, self._random, admit, self._topic_policy()
         )
@@ -193,7 +192,7 @@ class QuorumController:
         self, wanted: ElectionPartitions, kind: ElectionType, *, timeout_ms: int = COMMIT_TIMEOUT_MS
     ) -> Pending[ElectionResults | Refusal]:
         if timeout_ms <= 0:
-            return _completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
+            return completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
         best_leader = self.membership.log_comparisons.best_leader
         return self.writer.submit(
             leader_elections.decide_elections(self.latest, wanted, kind, self._settings.topics, best_leader), timeout_ms
@@ -208,44 +207,22 @@ class QuorumController:
     ) -> Pending[list[TopicDeletionResult] | Refusal]:
         """Delete topics by name or id."""
         if timeout_ms <= 0:
-            return _completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
+            return completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
         decision = topic_records.decide_deletion(self.latest, doomed, admit)
         if not decision.records and not self.writer.active:  # unknown topics need no active controller
-            return _completed(decision.answer)
+            return completed(decision.answer)
         decision.records.extend(shares.ended_shares(self.latest, decision.records))
         return self.writer.submit(decision, timeout_ms)
-
-    def ensure_topic(self, name: str) -> Pending[Refusal | bool]:
-        """Auto-create a topic unless it exists. True once it exists and is committed.
-
-        An internal topic gets its own settings, any other the broker's defaults.
-        """
-        answer: Pending[Refusal | bool] = Pending()
-
-        def created(outcome: TopicCreationResults | Refusal) -> None:
-            made = outcome if isinstance(outcome, Refusal) else outcome[name]
-            exists = isinstance(made, CreatedTopic) or made.code == ErrorCode.TOPIC_ALREADY_EXISTS
-            answer.complete(True if exists else made)  # type: ignore[arg-type]
-
-        self.ensure_topics([name]).then(created)
-        return answer
 
     def ensure_topics(
         self, names: Sequence[str], admit: MutationQuotaCheck = unlimited
     ) -> Pending[TopicCreationResults | Refusal]:
-        """Like `ensure_topic`, for several topics in one decision, with one result per name."""
+        """Auto-create topics, with one result per name. Internal ones have their own settings, others the defaults."""
         wanted = self.auto_create_specs(names)
         elsewhere = self._remote_controller
         if elsewhere is None:
             return self.create_topics(wanted, admit=admit)
-        answer: Pending[TopicCreationResults | Refusal] = Pending()
-
-        def heard(outcome: TopicCreationResults | Refusal) -> None:
-            self._warn_if_denied(outcome)
-            answer.complete(outcome)
-
-        controller_client.create_topics(elsewhere, wanted).then(heard)
-        return answer
+        return _observed(controller_client.create_topics(elsewhere, wanted), self._warn_if_denied)
 
     def _warn_if_denied(self, outcome: TopicCreationResults | Refusal) -> None:
         """Log the first denial. Clients only see that no coordinator is available, and retry forever."""
@@ -286,7 +263,7 @@ class QuorumController:
             given_up = leader_changes.remove_from_isrs(image, broker_id, self._settings.topics, directories=gone)
             refused = self.writer.append_all(leader_changes.in_chunks(given_up))
             if refused is not None:
-                return _completed(refused)
+                return completed(refused)
         return self.writer.accept_all(log_directories.decide_online(self.latest, broker_id, online))
 
     def alter_configs(
@@ -303,7 +280,7 @@ class QuorumController:
             around = tenant_alteration.Surroundings(voters, self._random)
             decision = tenant_alteration.decide_tenants(self.latest, alterations, around)
         else:
-            return _completed(Refusal(ErrorCode.INVALID_REQUEST, "Tenants and other resources need separate requests."))
+            return completed(Refusal(ErrorCode.INVALID_REQUEST, "Tenants and other resources need separate requests."))
         return self._submit_within_caps(decision, validate_only=validate_only)
 
     def create_acls(self, wanted: Sequence[AclBinding]) -> Pending[list[acls.CreateAclOutcome] | Refusal]:
@@ -339,7 +316,7 @@ class QuorumController:
     ) -> Pending[list[Refusal | None] | Refusal]:
         """Start or cancel partition reassignments, with one result each."""
         if timeout_ms <= 0:
-            return _completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
+            return completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
         decision = partition_reassignment.decide_reassignments(
             self.latest, wanted, self._settings.topics, factor_may_change=factor_may_change
         )
@@ -387,7 +364,7 @@ class QuorumController:
         reached = exceeded_cap(self.latest, decision.records, self._settings.tenant_limits)
         if reached is not None and self.writer.active:
             self.on_limit_reached(reached)
-            return _completed(reached.refusal())
+            return completed(reached.refusal())
         return self.writer.submit(Decision([], decision.answer) if validate_only else decision, COMMIT_TIMEOUT_MS)
 
     def auto_create_specs(self, names: Sequence[str]) -> list[NewTopic]:
@@ -406,14 +383,20 @@ class QuorumController:
         return internal._replace(replication_factor=max(1, min(internal.replication_factor, len(places))))
 
 
-def _completed(answer: A) -> Pending[A]:
-    pending: Pending[A] = Pending()
-    pending.complete(answer)
-    return pending
+def _observed(source: Pending[A], observe: Callable[[A], None]) -> Pending[A]:
+    """The same result. `observe` sees it first, even if the client has gone."""
+    result: Pending[A] = Pending()
+
+    def arrived(outcome: A) -> None:
+        observe(outcome)
+        result.complete(outcome)
+
+    source.then(arrived)
+    return result
 
 
-def _warn_about_ineffective_configs(answers: TopicCreationResults) -> None:
-    for name, made in answers.items():
+def _warn_about_ineffective_configs(outcome: TopicCreationResults | Refusal) -> None:
+    for name, made in () if isinstance(outcome, Refusal) else outcome.items():
         if isinstance(made, Refusal) or name.startswith("__"):  # internal topics have Kafka's usual configs
             continue
         idle = ineffective_configs(made.configs)

@@ -17,7 +17,7 @@ from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.executors import Executor
 from moldau.core.base.extras import install_command
-from moldau.core.base.pending import Pending
+from moldau.core.base.pending import Pending, completed
 from moldau.core.server.authentication.jwks import fetch_jwks
 from moldau.core.server.config.oauth_config import OAuthListenerSettings
 from moldau.security.errors import InvalidToken, UnknownSigningKey
@@ -49,10 +49,9 @@ class OAuthTokenValidator:
 
     def check(self, token: str) -> Pending[ValidationOutcome]:
         """The token's subject, or the reason why it is rejected."""
-        answer: Pending[ValidationOutcome] = Pending()
         if self._checking >= WAITING_MAX:
-            answer.complete(InvalidToken("too many tokens are being checked"))
-            return answer
+            return completed(InvalidToken("too many tokens are being checked"))
+        answer: Pending[ValidationOutcome] = Pending()
         self._submit(token, answer, again=True)
         return answer
 

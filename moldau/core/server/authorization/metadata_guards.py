@@ -6,7 +6,6 @@ from typing import Any
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.ids import ZERO_UUID
-from moldau.core.base.pending import Pending
 from moldau.core.metadata.topics.topic_names import INTERNAL_TOPICS
 from moldau.core.protocol.messages.describe_topic_partitions import (
     DescribeTopicPartitionsRequest,
@@ -55,12 +54,9 @@ def metadata(_handler: Handler, ctx: RequestContext, request: MetadataRequest, v
         if own:
             return _visible_metadata(ctx, ask, request, denied)
         return RedactedResponse(metadata_handler.answer(ctx, request, version, look=redact))
-    pending: Pending[MetadataResponse] = Pending()
+    creating = ctx.controller.ensure_topics(missing, ctx.mutations(strict=True).admit)
+    pending = creating.map(lambda _outcome: _visible_metadata(ctx, ask, request, denied))
     pending.weight += metadata_handler.WEIGHT_EACH * len(topics)
-    admit = ctx.mutations(strict=True).admit
-    ctx.controller.ensure_topics(missing, admit).then(
-        lambda _outcome: pending.complete(_visible_metadata(ctx, ask, request, denied))
-    )
     return pending
 
 

@@ -70,15 +70,10 @@ def is_active_controller(ctx: RequestContext) -> bool:
 def forward_to_controller(ctx: RequestContext, request: Any, version: int) -> Pending[Any]:
     """Forward a request, or the controller's part of one. Completes with the decoded response."""
     api = APIS[schema_of(type(request)).key]
-    answer: Pending[Any] = Pending()
-
-    def heard(response: Any) -> None:
-        if isinstance(response, bytes):
-            response = codec.decoder(api.response, version)(response, 0, len(response))[0]
-        answer.complete(response)
-
-    _send(ctx, api, request, version).then(heard)
-    return answer
+    decode = codec.decoder(api.response, version)
+    return _send(ctx, api, request, version).map(
+        lambda response: decode(response, 0, len(response))[0] if isinstance(response, bytes) else response
+    )
 
 
 def _send(ctx: RequestContext, api: ApiSpec, request: Any, version: int) -> Pending[Any]:

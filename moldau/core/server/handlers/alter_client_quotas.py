@@ -7,7 +7,7 @@ literal address or localhost, since names are not resolved.
 
 from __future__ import annotations
 
-from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.errors import ErrorCode, Refusal, code_and_message
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.pending_results import map_pending, with_weight
 from moldau.core.metadata.image.metadata_image import QuotaEntity
@@ -50,9 +50,7 @@ def alter_client_quotas(
 
 def _entry(entity: QuotaEntity, refusal: Refusal | None) -> AlterResponseEntryData:
     parts = [AlterEntityData(kind, name) for kind, name in parts_of(entity)]
-    if refusal is None:
-        return AlterResponseEntryData(ErrorCode.NONE, None, parts)
-    return AlterResponseEntryData(refusal.code, refusal.message, parts)
+    return AlterResponseEntryData(*code_and_message(refusal), parts)
 
 
 def _duplicate_entity(names: dict[str, str | None]) -> Refusal:

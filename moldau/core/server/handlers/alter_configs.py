@@ -9,7 +9,6 @@ from __future__ import annotations
 from moldau.core.base.pending import Pending
 from moldau.core.metadata.configs.config_alteration import (
     AlterConfigOp,
-    AlterConfigResult,
     ConfigAlteration,
     ConfigChange,
 )
@@ -20,7 +19,7 @@ from moldau.core.protocol.messages.alter_configs import (
 )
 from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
-from moldau.core.server.handlers.common.config_changes import alter, result_fields
+from moldau.core.server.handlers.common.config_changes import alter
 
 
 @handles(AlterConfigsRequest)
@@ -34,11 +33,6 @@ def alter_configs(ctx: RequestContext, request: AlterConfigsRequest, version: in
         )
         for resource in request.resources
     ]
-    answer: Pending[AlterConfigsResponse] = Pending()
-
-    def decided(outcomes: list[AlterConfigResult]) -> None:
-        results = [AlterConfigsResourceResponse(*result_fields(*pair)) for pair in zip(wanted, outcomes, strict=True)]
-        answer.complete(AlterConfigsResponse(responses=results))
-
-    alter(ctx, request, wanted, version).then(decided)
-    return answer
+    return alter(ctx, request, wanted, version).map(
+        lambda results: AlterConfigsResponse(responses=[AlterConfigsResourceResponse(*result) for result in results])
+    )

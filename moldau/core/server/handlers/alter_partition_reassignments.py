@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.errors import Refusal, code_and_message
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.pending_results import ENTRY_WEIGHT
+from moldau.core.coordinators.pending_results import with_weight
 from moldau.core.metadata.partitions.partition_reassignment import ReassignmentTarget
 from moldau.core.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
@@ -32,10 +32,8 @@ def alter_partition_reassignments(
         for part in topic.partitions
     ]
     may_change = request.allow_replication_factor_change
-    answer: Pending[AlterPartitionReassignmentsResponse] = Pending()
-    answer.weight += ENTRY_WEIGHT * len(wanted)
 
-    def decided(outcome: Sequence[Refusal | None] | Refusal) -> None:
+    def decided(outcome: Sequence[Refusal | None] | Refusal) -> AlterPartitionReassignmentsResponse:
         response = AlterPartitionReassignmentsResponse(allow_replication_factor_change=may_change)
         if isinstance(outcome, Refusal):  # a top-level error applies to every entry
             response.error_code, response.error_message = outcome.code, outcome.message
@@ -44,15 +42,12 @@ def alter_partition_reassignments(
             response.error_message = None
         outcomes = iter(outcome)
         for topic in request.topics:
-            rows = [_row(part.partition_index, next(outcomes)) for part in topic.partitions]
+            rows = [
+                ReassignablePartitionResponse(part.partition_index, *code_and_message(next(outcomes)))
+                for part in topic.partitions
+            ]
             response.responses.append(ReassignableTopicResponse(topic.name, rows))
-        answer.complete(response)
+        return response
 
-    ctx.controller.reassign(wanted, factor_may_change=may_change, timeout_ms=request.timeout_ms).then(decided)
-    return answer
-
-
-def _row(index: int, refusal: Refusal | None) -> ReassignablePartitionResponse:
-    if refusal is None:
-        return ReassignablePartitionResponse(index, ErrorCode.NONE, None)
-    return ReassignablePartitionResponse(index, refusal.code, refusal.message)
+    reassigning = ctx.controller.reassign(wanted, factor_may_change=may_change, timeout_ms=request.timeout_ms)
+    return with_weight(reassigning.map(decided), len(wanted))

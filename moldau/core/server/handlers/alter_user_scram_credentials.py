@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.errors import Refusal, code_and_message
 from moldau.core.base.pending import Pending
 from moldau.core.metadata.security.scram import ScramDeletion, ScramResults, ScramUpsertion
 from moldau.core.protocol.messages.alter_user_scram_credentials import (
@@ -24,18 +24,11 @@ def alter_user_scram_credentials(
         for each in request.upsertions
     ]
     names = [each.name for each in deletions] + [each.name for each in upsertions]
-    pending: Pending[AlterUserScramCredentialsResponse] = Pending()
 
-    def answer(outcome: ScramResults | Refusal) -> None:
+    def answer(outcome: ScramResults | Refusal) -> AlterUserScramCredentialsResponse:
         if isinstance(outcome, Refusal):
             outcome = dict.fromkeys(names, outcome)
-        pending.complete(AlterUserScramCredentialsResponse(results=[_result(*each) for each in outcome.items()]))
+        results = [AlterUserScramCredentialsResult(user, *code_and_message(error)) for user, error in outcome.items()]
+        return AlterUserScramCredentialsResponse(results=results)
 
-    ctx.controller.alter_scram_credentials(deletions, upsertions).then(answer)
-    return pending
-
-
-def _result(user: str, refusal: Refusal | None) -> AlterUserScramCredentialsResult:
-    if refusal is None:
-        return AlterUserScramCredentialsResult(user, ErrorCode.NONE, None)
-    return AlterUserScramCredentialsResult(user, refusal.code, refusal.message)
+    return ctx.controller.alter_scram_credentials(deletions, upsertions).map(answer)

@@ -7,9 +7,9 @@ with POLICY_VIOLATION, where Kafka returns UNKNOWN_SERVER_ERROR and creates some
 
 from __future__ import annotations
 
-from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.errors import Refusal, code_and_message
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.pending_results import ENTRY_WEIGHT
+from moldau.core.coordinators.pending_results import with_weight
 from moldau.core.metadata.topics.partition_creation import NewPartitions, PartitionCreationResults
 from moldau.core.protocol.messages.create_partitions import (
     CreatePartitionsRequest,
@@ -27,22 +27,19 @@ STRICT_SINCE = 3
 def create_partitions(
     ctx: RequestContext, request: CreatePartitionsRequest, version: int
 ) -> Pending[CreatePartitionsResponse]:
-    answer: Pending[CreatePartitionsResponse] = Pending()
-    answer.weight += ENTRY_WEIGHT * len(request.topics)
     quota = ctx.mutations(strict=version >= STRICT_SINCE)
     wanted = [_new_partitions(topic) for topic in request.topics]
 
-    def decided(outcome: PartitionCreationResults | Refusal) -> None:
-        if isinstance(outcome, Refusal):  # a top-level error applies to every entry
-            results = [_result(topic.name, outcome) for topic in wanted]
-        else:
-            results = [_result(name, refusal) for name, refusal in outcome.items()]
-        answer.complete(CreatePartitionsResponse(quota.wait_ms, results))
+    def decided(outcome: PartitionCreationResults | Refusal) -> CreatePartitionsResponse:
+        # A top-level error applies to every entry.
+        outcomes = [(topic.name, outcome) for topic in wanted] if isinstance(outcome, Refusal) else outcome.items()
+        results = [CreatePartitionsTopicResult(name, *code_and_message(refusal)) for name, refusal in outcomes]
+        return CreatePartitionsResponse(quota.wait_ms, results)
 
-    ctx.controller.create_partitions(
+    creating = ctx.controller.create_partitions(
         wanted, validate_only=request.validate_only, timeout_ms=request.timeout_ms, admit=quota.admit
-    ).then(decided)
-    return answer
+    )
+    return with_weight(creating.map(decided), len(wanted))
 
 
 def _new_partitions(topic: CreatePartitionsTopic) -> NewPartitions:
@@ -50,9 +47,3 @@ def _new_partitions(topic: CreatePartitionsTopic) -> NewPartitions:
     return NewPartitions(
         topic.name, topic.count, None if assignments is None else [each.broker_ids for each in assignments]
     )
-
-
-def _result(name: str, refusal: Refusal | None) -> CreatePartitionsTopicResult:
-    if refusal is None:
-        return CreatePartitionsTopicResult(name, ErrorCode.NONE)
-    return CreatePartitionsTopicResult(name, refusal.code, refusal.message)

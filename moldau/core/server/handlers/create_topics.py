@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.pending_results import ENTRY_WEIGHT
+from moldau.core.coordinators.pending_results import with_weight
 from moldau.core.metadata.topics.topic_creation import CreatedTopic, NewTopic, TopicCreationResults
 from moldau.core.protocol.messages.create_topics import (
     CreatableTopic,
@@ -26,22 +26,20 @@ STRICT_SINCE = 6
 
 @handles(CreateTopicsRequest)
 def create_topics(ctx: RequestContext, request: CreateTopicsRequest, version: int) -> Pending[CreateTopicsResponse]:
-    answer: Pending[CreateTopicsResponse] = Pending()
-    answer.weight += ENTRY_WEIGHT * len(request.topics)
     quota = ctx.mutations(strict=version >= STRICT_SINCE)
 
-    def decided(outcome: TopicCreationResults | Refusal) -> None:
+    def decided(outcome: TopicCreationResults | Refusal) -> CreateTopicsResponse:
         if isinstance(outcome, Refusal):  # a top-level error applies to every entry
             results = [_result(ctx, topic.name, outcome) for topic in request.topics]
         else:
             results = [_result(ctx, name, made) for name, made in outcome.items()]
-        answer.complete(CreateTopicsResponse(quota.wait_ms, results))
+        return CreateTopicsResponse(quota.wait_ms, results)
 
     wanted = [_new_topic(topic) for topic in request.topics]
-    ctx.controller.create_topics(
+    creating = ctx.controller.create_topics(
         wanted, validate_only=request.validate_only, timeout_ms=request.timeout_ms, admit=quota.admit
-    ).then(decided)
-    return answer
+    )
+    return with_weight(creating.map(decided), len(wanted))
 
 
 def _new_topic(topic: CreatableTopic) -> NewTopic:

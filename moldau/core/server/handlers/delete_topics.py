@@ -7,9 +7,9 @@ Responds once the deletion is committed; the files are removed afterwards. v5: t
 
 from __future__ import annotations
 
-from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.base.pending import Pending
-from moldau.core.coordinators.pending_results import ENTRY_WEIGHT
+from moldau.core.base.errors import ErrorCode, Refusal, code_and_message
+from moldau.core.base.pending import Pending, completed
+from moldau.core.coordinators.pending_results import with_weight
 from moldau.core.metadata.topics.topic_records import TopicDeletionResult, TopicToDelete
 from moldau.core.protocol.messages.delete_topics import (
     DeletableTopicResult,
@@ -26,35 +26,23 @@ IDS_SINCE = 6
 
 @handles(DeleteTopicsRequest)
 def delete_topics(ctx: RequestContext, request: DeleteTopicsRequest, version: int) -> Pending[DeleteTopicsResponse]:
-    answer: Pending[DeleteTopicsResponse] = Pending()
-    answer.weight += ENTRY_WEIGHT * (len(request.topics) + len(request.topic_names))
     quota = ctx.mutations(strict=version >= STRICT_SINCE)
-    disabled = None if ctx.config.delete_topic_enable else _disabled(version)
     if version < IDS_SINCE:
         doomed = [TopicToDelete(name) for name in request.topic_names]
     else:
         doomed = [TopicToDelete(topic.name, topic.topic_id) for topic in request.topics]
 
-    def decided(outcome: list[TopicDeletionResult] | Refusal) -> None:
-        if isinstance(outcome, Refusal):
-            outcome = [
-                TopicDeletionResult(each.name, each.id, outcome) for each in doomed
-            ]  # a top-level error applies to all
-        answer.complete(DeleteTopicsResponse(quota.wait_ms, [_result(deletion) for deletion in outcome]))
+    def decided(outcome: list[TopicDeletionResult] | Refusal) -> DeleteTopicsResponse:
+        if isinstance(outcome, Refusal):  # a top-level error applies to every entry
+            outcome = [TopicDeletionResult(topic.name, topic.id, outcome) for topic in doomed]
+        results = [DeletableTopicResult(topic.name, topic.id, *code_and_message(topic.refusal)) for topic in outcome]
+        return DeleteTopicsResponse(quota.wait_ms, results)
 
-    if disabled is not None:
-        decided(disabled)
-    else:
-        ctx.controller.delete_topics(doomed, timeout_ms=request.timeout_ms, admit=quota.admit).then(decided)
-    return answer
+    if not ctx.config.delete_topic_enable:
+        return completed(decided(_disabled(version)))
+    deleting = ctx.controller.delete_topics(doomed, timeout_ms=request.timeout_ms, admit=quota.admit)
+    return with_weight(deleting.map(decided), len(doomed))
 
 
 def _disabled(version: int) -> Refusal:
     return Refusal(ErrorCode.TOPIC_DELETION_DISABLED if version >= DISABLED_SINCE else ErrorCode.INVALID_REQUEST)
-
-
-def _result(deletion: TopicDeletionResult) -> DeletableTopicResult:
-    refusal = deletion.refusal
-    if refusal is None:
-        return DeletableTopicResult(deletion.name, deletion.id, ErrorCode.NONE)
-    return DeletableTopicResult(deletion.name, deletion.id, refusal.code, refusal.message)

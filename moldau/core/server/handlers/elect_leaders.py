@@ -6,9 +6,9 @@ the new leaders are committed. Deviations: none known.
 
 from __future__ import annotations
 
-from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.errors import ErrorCode, Refusal, code_and_message
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.pending_results import ENTRY_WEIGHT
+from moldau.core.coordinators.pending_results import with_weight
 from moldau.core.metadata.partitions.leader_elections import ElectionResults, ElectionType, PartitionElectionResult
 from moldau.core.protocol.messages.elect_leaders import (
     ElectLeadersRequest,
@@ -41,27 +41,18 @@ def elect_leaders(
 
     if request.election_type not in KINDS:
         return refused(Refusal(ErrorCode.INVALID_REQUEST, f"Unknown election type {request.election_type}"))
-    answer: Pending[ElectLeadersResponse] = Pending()
-    answer.weight += ENTRY_WEIGHT * sum(len(indexes) for _, indexes in wanted or ())
 
-    def decided(outcome: ElectionResults | Refusal) -> None:
-        answer.complete(refused(outcome) if isinstance(outcome, Refusal) else respond(outcome))
-
-    kind = ElectionType(request.election_type)
-    ctx.controller.elect_leaders(wanted, kind, timeout_ms=request.timeout_ms).then(decided)
-    return answer
+    electing = ctx.controller.elect_leaders(wanted, ElectionType(request.election_type), timeout_ms=request.timeout_ms)
+    answer = electing.map(lambda outcome: refused(outcome) if isinstance(outcome, Refusal) else respond(outcome))
+    return with_weight(answer, sum(len(indexes) for _, indexes in wanted or ()))
 
 
 def respond(outcome: ElectionResults) -> ElectLeadersResponse:
     return ElectLeadersResponse(
         replica_election_results=[
-            ReplicaElectionResult(name, [_part(each) for each in parts]) for name, parts in outcome
+            ReplicaElectionResult(
+                name, [PartitionResult(index, *code_and_message(refusal)) for index, refusal in parts]
+            )
+            for name, parts in outcome
         ]
     )
-
-
-def _part(elected: PartitionElectionResult) -> PartitionResult:
-    refusal = elected.refusal
-    if refusal is None:
-        return PartitionResult(elected.partition, ErrorCode.NONE, None)
-    return PartitionResult(elected.partition, refusal.code, refusal.message)

@@ -42,9 +42,7 @@ def find_coordinator(
     topic = TOPICS.get(request.key_type)
     if topic is None or topic in ctx.image.topics_by_name:
         return _response(ctx, request, version)
-    response: Pending[FindCoordinatorResponse] = Pending()
-    ctx.controller.ensure_topic(topic).then(lambda _made: response.complete(_response(ctx, request, version)))
-    return response
+    return ctx.controller.ensure_topics([topic]).map(lambda _outcome: _response(ctx, request, version))
 
 
 def _response(ctx: RequestContext, request: FindCoordinatorRequest, version: int) -> FindCoordinatorResponse:
@@ -74,13 +72,8 @@ def _find(ctx: RequestContext, key_type: int, key: str) -> CoordinatorAddress:
     index = (ctx.groups if key_type == GROUP else ctx.services.transactions).partition_for(key)
     if topic is None or index >= len(topic.partitions):
         return CoordinatorAddress(ErrorCode.COORDINATOR_NOT_AVAILABLE)
-    return _node(ctx, topic.partitions[index].leader)
-
-
-def _node(ctx: RequestContext, node_id: int) -> CoordinatorAddress:
-    address = ctx.address_of(node_id)
-    return (
-        CoordinatorAddress(ErrorCode.COORDINATOR_NOT_AVAILABLE)
-        if address is None
-        else CoordinatorAddress(ErrorCode.NONE, node_id, *address)
-    )
+    leader = topic.partitions[index].leader
+    address = ctx.address_of(leader)
+    if address is None:
+        return CoordinatorAddress(ErrorCode.COORDINATOR_NOT_AVAILABLE)
+    return CoordinatorAddress(ErrorCode.NONE, leader, *address)

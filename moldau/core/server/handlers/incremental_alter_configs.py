@@ -8,7 +8,7 @@ brokers).
 from __future__ import annotations
 
 from moldau.core.base.pending import Pending
-from moldau.core.metadata.configs.config_alteration import AlterConfigResult, ConfigAlteration, ConfigChange
+from moldau.core.metadata.configs.config_alteration import ConfigAlteration, ConfigChange
 from moldau.core.protocol.messages.incremental_alter_configs import (
     AlterConfigsResourceResponse,
     IncrementalAlterConfigsRequest,
@@ -16,7 +16,7 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
 )
 from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
-from moldau.core.server.handlers.common.config_changes import alter, result_fields
+from moldau.core.server.handlers.common.config_changes import alter
 
 
 @handles(IncrementalAlterConfigsRequest)
@@ -31,11 +31,8 @@ def incremental_alter_configs(
         )
         for resource in request.resources
     ]
-    answer: Pending[IncrementalAlterConfigsResponse] = Pending()
-
-    def decided(outcomes: list[AlterConfigResult]) -> None:
-        results = [AlterConfigsResourceResponse(*result_fields(*pair)) for pair in zip(wanted, outcomes, strict=True)]
-        answer.complete(IncrementalAlterConfigsResponse(responses=results))
-
-    alter(ctx, request, wanted, version).then(decided)
-    return answer
+    return alter(ctx, request, wanted, version).map(
+        lambda results: IncrementalAlterConfigsResponse(
+            responses=[AlterConfigsResourceResponse(*result) for result in results]
+        )
+    )

@@ -37,17 +37,14 @@ def init_producer_id(
             lambda given: InitProducerIdResponse(producer_id=given.producer_id, producer_epoch=given.epoch),
             lambda error: _refused(error_for_client(error, knows_fenced=version >= FENCED_SINCE)),
         )
-    response: Pending[InitProducerIdResponse] = Pending()
 
-    def given(producer_id: int | Refusal) -> None:
+    def given(producer_id: int | Refusal) -> InitProducerIdResponse:
         if isinstance(producer_id, Refusal):
             # Clients retry this error, whatever kept the controller from allocating ids.
-            response.complete(_refused(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))
-        else:
-            response.complete(InitProducerIdResponse(producer_id=producer_id, producer_epoch=0))
+            return _refused(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+        return InitProducerIdResponse(producer_id=producer_id, producer_epoch=0)
 
-    ctx.services.producer_ids.next().then(given)
-    return response
+    return ctx.services.producer_ids.next().map(given)
 
 
 def _limit_error(ctx: RequestContext, name: str | None) -> ErrorCode | None:

@@ -54,9 +54,7 @@ CACHED_TOPICS_MAX = 100  # per request: longer topic lists are unlikely to be sh
 
 
 @handles(MetadataRequest)
-def metadata(
-    ctx: RequestContext, request: MetadataRequest, version: int
-) -> bytes | MetadataResponse | Pending[bytes | MetadataResponse]:
+def metadata(ctx: RequestContext, request: MetadataRequest, version: int) -> bytes | MetadataResponse | Pending[bytes]:
     topics = request.topics
     if topics is not None and any(topic.topic_id != ZERO_UUID or topic.name is None for topic in topics):
         refused = refuse_ids(topics, version)
@@ -65,9 +63,8 @@ def metadata(
     missing = to_create(ctx, request)
     if not missing:
         return answer(ctx, request, version)
-    pending: Pending[bytes | MetadataResponse] = Pending()
+    pending = _create(ctx, missing).map(lambda _outcome: answer(ctx, request, version))
     pending.weight += WEIGHT_EACH * len(request.topics or ())
-    _create(ctx, missing).then(lambda _outcome: pending.complete(answer(ctx, request, version)))
     return pending
 
 

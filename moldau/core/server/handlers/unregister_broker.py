@@ -16,13 +16,9 @@ from moldau.core.server.dispatch.context import RequestContext
 def unregister_broker(
     ctx: RequestContext, request: UnregisterBrokerRequest, version: int
 ) -> Pending[UnregisterBrokerResponse]:
-    answer: Pending[UnregisterBrokerResponse] = Pending()
-
-    def decided(outcome: Refusal | bool) -> None:
+    def decided(outcome: Refusal | bool) -> UnregisterBrokerResponse:
         if isinstance(outcome, Refusal):
-            answer.complete(UnregisterBrokerResponse(0, outcome.code, outcome.message))
-        else:
-            answer.complete(UnregisterBrokerResponse())
+            return UnregisterBrokerResponse(0, outcome.code, outcome.message)
+        return UnregisterBrokerResponse()
 
-    ctx.controller.unregister_broker(request.broker_id).then(decided)
-    return answer
+    return ctx.controller.unregister_broker(request.broker_id).map(decided)

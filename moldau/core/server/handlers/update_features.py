@@ -24,19 +24,16 @@ TYPES_SINCE = 1
 def update_features(
     ctx: RequestContext, request: UpdateFeaturesRequest, version: int
 ) -> Pending[UpdateFeaturesResponse]:
-    answer: Pending[UpdateFeaturesResponse] = Pending()
 
-    def decided(outcome: Refusal | bool) -> None:
+    def decided(outcome: Refusal | bool) -> UpdateFeaturesResponse:
         if isinstance(outcome, Refusal):
-            answer.complete(UpdateFeaturesResponse(0, outcome.code, outcome.message))
-            return
+            return UpdateFeaturesResponse(0, outcome.code, outcome.message)
         names = dict.fromkeys(update.feature for update in request.feature_updates)
         results = [UpdatableFeatureResult(name, ErrorCode.NONE, "NONE") for name in names]  # as in Kafka
-        answer.complete(UpdateFeaturesResponse(error_message=None, results=results))
+        return UpdateFeaturesResponse(error_message=None, results=results)
 
     updates = [_update(each, version) for each in request.feature_updates]
-    ctx.controller.update_features(updates, validate_only=request.validate_only).then(decided)
-    return answer
+    return ctx.controller.update_features(updates, validate_only=request.validate_only).map(decided)
 
 
 def _update(asked: FeatureUpdateKey, version: int) -> FeatureUpdate:

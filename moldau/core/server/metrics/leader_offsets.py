@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from moldau.core.base.errors import CorruptData, ErrorCode
 from moldau.core.base.pending import Pending
+from moldau.core.coordinators.pending_results import gather_pending, when_complete
 from moldau.core.metadata.image.metadata_image import NO_LEADER
 from moldau.core.net.node_client import RequestFailure
 from moldau.core.protocol.batch import RecordBatch
@@ -74,20 +75,12 @@ class LeaderOffsets:
             for leader, some in by_leader.items()
             for start in range(0, len(some), PARTITIONS_AT_ONCE)
         ]
-        remaining = len(asked) + 1
-
-        def done() -> None:
-            nonlocal remaining
-            remaining -= 1
-            if not remaining:
-                answer.complete(self._ends)
-
-        for leader, some in asked:
-            self._request_end_offsets(leader, some, done)
-        done()
+        requests = gather_pending([self._request_end_offsets(leader, some) for leader, some in asked])
+        when_complete(requests, lambda _: answer.complete(self._ends))
         return answer
 
-    def _request_end_offsets(self, leader: int, places: list[MetricsPartition], done: Callable[[], None]) -> None:
+    def _request_end_offsets(self, leader: int, places: list[MetricsPartition]) -> Pending[bool]:
+        done: Pending[bool] = Pending()
         topics: dict[str, ListOffsetsTopic] = {}
         by_name: dict[tuple[str, int], MetricsPartition] = {}
         for place in places:
@@ -105,9 +98,10 @@ class LeaderOffsets:
                             self._failed(leader, part.error_code)
                         elif place is not None:
                             self._ends[place] = part.offset
-            done()
+            done.complete(True)
 
         self._send(leader, request, answered, TIMEOUT_MS)
+        return done
 
     def times(
         self, positions: Sequence[tuple[MetricsPartition, int]]

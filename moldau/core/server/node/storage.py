@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from moldau.core.base.errors import Refusal
 from moldau.core.base.pending import Pending
+from moldau.core.coordinators.pending_results import gather_pending, when_complete
 from moldau.core.log.cleaner.log_cleaner import LogCleaner
 from moldau.core.log.log_dirs.replica_moves import AlterLogDirsManager
 from moldau.core.server.cluster.directory_assignments import DirectoryAssignmentReporter
@@ -122,18 +123,12 @@ class NodeStorage:
 
     def flush(self, *, keep: bool) -> Pending[bool]:
         """Flush every directory. True if all online ones shut down cleanly. `keep`: prepare for the next start."""
-        closing: Pending[bool] = Pending()
         metadata = self._directories.metadata
         flushing = [metadata, *(online for online in self._directories.online if online is not metadata)]
-        outcomes: list[bool] = []
-
-        def flushed(clean: bool) -> None:
-            outcomes.append(clean)
-            if len(outcomes) == len(flushing):
-                closing.complete(all(outcomes))
-
-        for directory in flushing:
-            directory.shut_down(self._controller.broker_epoch if keep else None).then(flushed)
+        epoch = self._controller.broker_epoch if keep else None
+        closing: Pending[bool] = Pending()
+        outcomes = gather_pending([directory.shut_down(epoch) for directory in flushing])
+        when_complete(outcomes, lambda clean: closing.complete(all(clean)))
         return closing
 
 

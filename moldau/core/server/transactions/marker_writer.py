@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, KafkaError
-from moldau.core.base.pending import Pending
+from moldau.core.base.pending import Pending, completed
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC
 from moldau.core.coordinators.group.coordinator import GroupCoordinator
 from moldau.core.coordinators.pending_results import when_complete
@@ -91,23 +91,20 @@ class TxnMarkerWriter:
         peers.send(broker, PURPOSE, request, answered, TIMEOUT_MS)
 
     def write_local(self, where: TopicPartition, marker: TxnMarker) -> Pending[ErrorCode]:
-        written: Pending[ErrorCode] = Pending()
         topic, index = where
         partition = self._replicas.get(topic, index)
         if partition is None or partition.closed:
             # A coordinator may load before this partition has a leader: only the metadata knows whether it exists.
-            image = self._image().topics_by_name.get(topic)
-            there = image is not None and 0 <= index < len(image.partitions)
-            written.complete(ErrorCode.NOT_LEADER_OR_FOLLOWER if there else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-            return written
+            there = self._image().partition(topic, index) is not None
+            return completed(ErrorCode.NOT_LEADER_OR_FOLLOWER if there else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         known = partition.log.producers.transactions.get(marker.producer_id)
         is_late = known is not None and known.first_offset >= 0 and marker.epoch <= known.epoch < EPOCH_MAX
         if marker.version >= TV2 and is_late:
             # With KIP-890 each marker bumps the epoch (up to the maximum), so this one is from an earlier transaction.
-            written.complete(ErrorCode.INVALID_PRODUCER_EPOCH)
-            return written
+            return completed(ErrorCode.INVALID_PRODUCER_EPOCH)
         producer = (marker.producer_id, marker.epoch)
         batch = build_marker(producer, marker.coordinator_epoch, self._clock.wall_ms(), commit=marker.commit)
+        written: Pending[ErrorCode] = Pending()
         if topic == OFFSETS_TOPIC:
             answer = self._groups.end_transaction(index, batch)  # the group coordinator must see the outcome
             when_complete(answer, lambda error: written.complete(_as_partition_error(error)))

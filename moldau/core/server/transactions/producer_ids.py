@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from moldau.core.base.errors import Refusal
-from moldau.core.base.pending import Pending
+from moldau.core.base.pending import Pending, completed
 
 
 class ProducerIdManager:
@@ -21,10 +21,9 @@ class ProducerIdManager:
 
     def next(self) -> Pending[int | Refusal]:
         """An unused producer id, or the error from allocating a block."""
-        pending: Pending[int | Refusal] = Pending()
         if self._block:
-            pending.complete(self._block.pop())
-            return pending
+            return completed(self._block.pop())
+        pending: Pending[int | Refusal] = Pending()
         self._waiting.append(pending)
         if not self._asked:
             self._ask()

@@ -436,7 +436,7 @@ def test_an_internal_topic_that_is_made_while_a_broker_is_down_has_a_replica_the
     """Nobody would add one later."""
     node = cluster()
     wait(node, 10_000, 1, 3)
-    assert answer(node, node.controller.ensure_topic("__consumer_offsets")) is True
+    answer(node, node.controller.ensure_topics(["__consumer_offsets"]))
     made = node.controller.image.topics_by_name["__consumer_offsets"].partitions
     assert {(frozenset(each.replicas), frozenset(each.isr)) for each in made} == {
         (frozenset({1, 2, 3}), frozenset({1, 3}))

@@ -32,8 +32,8 @@ def test_producer_ids_come_from_the_active_controller() -> None:
 
 def test_topics_are_created_on_the_active_controller() -> None:
     active, other, _channel = cluster()
-    assert other.controller.ensure_topic("t").value is True
-    assert other.controller.ensure_topic("t").value is True  # it exists
+    assert isinstance(other.controller.ensure_topics(["t"]).value["t"], CreatedTopic)
+    assert other.controller.ensure_topics(["t"]).value["t"].code == ErrorCode.TOPIC_ALREADY_EXISTS
     made = other.controller.ensure_topics(["__consumer_offsets", "bad name"]).value
     assert isinstance(made, dict)
     assert isinstance(made["__consumer_offsets"], CreatedTopic)
@@ -48,7 +48,7 @@ def test_the_log_says_once_which_right_the_nodes_lack(
     denied = CreatableTopicResult("__consumer_offsets", error_code=ErrorCode.TOPIC_AUTHORIZATION_FAILED)
     monkeypatch.setattr(channel, "ask", lambda _request, heard, _ms: heard(CreateTopicsResponse(topics=[denied])))
     for _ in range(2):
-        assert isinstance(other.controller.ensure_topic("__consumer_offsets").value, Refusal)
+        assert isinstance(other.controller.ensure_topics(["__consumer_offsets"]).value["__consumer_offsets"], Refusal)
     assert caplog.text.count("__consumer_offsets: give the user of the nodes Create on the cluster") == 1
 
 

@@ -130,18 +130,17 @@ def test_a_slow_commit_times_the_request_out_but_still_takes_effect() -> None:
 
 def test_topics_are_ensured_once() -> None:
     node = started()
-    first, second = node.controller.ensure_topic("auto"), node.controller.ensure_topic("auto")
+    first, second = node.controller.ensure_topics(["auto"]), node.controller.ensure_topics(["auto", "a b"])
+    assert not second.done, "the topic is not committed yet"
     node.log.sync()
-    assert (first.value, second.value) == (True, True)
-    assert node.controller.ensure_topic("auto").value is True
-    refused = node.controller.ensure_topic("a b").value
-    assert isinstance(refused, Refusal)
-    assert refused.code == ErrorCode.INVALID_TOPIC_EXCEPTION
+    assert isinstance(first.value["auto"], CreatedTopic)
+    codes = [refusal.code for refusal in second.value.values()]
+    assert codes == [ErrorCode.TOPIC_ALREADY_EXISTS, ErrorCode.INVALID_TOPIC_EXCEPTION]
 
 
 def test_the_offsets_topic_is_created_with_its_required_settings() -> None:
     node = started()
-    committed(node, node.controller.ensure_topic("__consumer_offsets"))
+    committed(node, node.controller.ensure_topics(["__consumer_offsets"]))
     image = node.controller.image
     topic = image.topics_by_name["__consumer_offsets"]
     assert len(topic.partitions) == 4
@@ -157,7 +156,7 @@ def test_internal_topics_are_not_on_one_machine_twice(side_by_side: bool, copies
         request.rack = "another machine"
         committed(node, node.controller.membership.register_broker(request))
         beat(node, id)
-    committed(node, node.controller.ensure_topic("__consumer_offsets"))
+    committed(node, node.controller.ensure_topics(["__consumer_offsets"]))
     partitions = node.controller.image.topics_by_name["__consumer_offsets"].partitions
     assert {len(partition.replicas) for partition in partitions} == {copies}
 

@@ -57,11 +57,11 @@ def test_the_topic_is_made_when_it_is_first_needed() -> None:
     creation: Pending[Refusal | bool] = Pending()
     asked: list[str] = []
 
-    def ensure_topic(name: str) -> Pending[Refusal | bool]:
-        asked.append(name)
+    def ensure_topics(names: list[str]) -> Pending[Refusal | bool]:
+        asked.extend(names)
         return creation
 
-    broker.controller.ensure_topic = ensure_topic
+    broker.controller.ensure_topics = ensure_topics
     waiting = broker.ask(find_coordinator, FindCoordinatorRequest(coordinator_keys=["g"]), 4)
     assert isinstance(waiting, Pending)
     broker.controller.image = with_topics(NewTopic(OFFSETS_TOPIC, 1, 1))
@@ -73,7 +73,7 @@ def test_the_coordinator_is_not_available_if_its_topic_cannot_be_created() -> No
     broker = Broker()
     creation: Pending[Refusal | bool] = Pending()
     creation.complete(Refusal(ErrorCode.INVALID_REPLICATION_FACTOR))
-    broker.controller.ensure_topic = lambda _name: creation
+    broker.controller.ensure_topics = lambda _names: creation
     answer = broker.ask(find_coordinator, FindCoordinatorRequest("g"), 1)
     assert (answer.error_code, answer.node_id, answer.port) == (ErrorCode.COORDINATOR_NOT_AVAILABLE, -1, -1)
 

@@ -10,7 +10,7 @@ import logging
 from collections.abc import Sequence
 from typing import Any
 
-from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.errors import ErrorCode, Refusal, code_and_message
 from moldau.core.base.pending import Pending
 from moldau.core.metadata.configs.config_alteration import (
     AlterConfigOp,
@@ -37,10 +37,13 @@ _PERSISTED = frozenset(
 )
 
 
+ResourceResult = tuple[int, str | None, int, str]  # error code, message, resource type and name
+
+
 def alter(
     ctx: RequestContext, request: Any, alterations: Sequence[ConfigAlteration], version: int
-) -> Pending[list[AlterConfigResult]]:
-    """One outcome per alteration, in request order, once the changes are committed."""
+) -> Pending[list[ResourceResult]]:
+    """One result per alteration, in request order, once the changes are committed."""
     validate_only = request.validate_only
     outcomes: list[AlterConfigResult] = request_problems(alterations)
     left: list[int] = []
@@ -49,7 +52,7 @@ def alter(
             outcomes[at] = _validate_locally(ctx, each, validate_only=validate_only)
             if outcomes[at] is None and each.resource_type in _PERSISTED:
                 left.append(at)
-    answer: Pending[list[AlterConfigResult]] = Pending()
+    answer: Pending[list[ResourceResult]] = Pending()
     wanted = [alterations[at] for at in left]
 
     def decided(found: list[AlterConfigResult] | Refusal) -> None:
@@ -57,7 +60,8 @@ def alter(
             outcomes[at] = found if isinstance(found, Refusal) else found[index]
             if outcomes[at] is None and not validate_only:
                 _warn_about_ignored(ctx, alterations[at])
-        answer.complete(outcomes)
+        pairs = zip(alterations, outcomes, strict=True)
+        answer.complete([(*code_and_message(outcome), asked.resource_type, asked.name) for asked, outcome in pairs])
 
     if is_active_controller(ctx) or ctx.on_controller_listener:
         ctx.controller.alter_configs(wanted, ctx.config_view.options, validate_only=validate_only).then(decided)
@@ -81,13 +85,6 @@ def _outcomes(wanted: Sequence[ConfigAlteration], response: Any) -> list[AlterCo
         else None
         for each in found
     ]
-
-
-def result_fields(alteration: ConfigAlteration, outcome: AlterConfigResult) -> tuple[int, str | None, int, str]:
-    """Error code, message, resource type and name, as both responses hold them."""
-    if outcome is None:
-        return ErrorCode.NONE, None, alteration.resource_type, alteration.name
-    return outcome.code, outcome.message, alteration.resource_type, alteration.name
 
 
 def _validate_locally(ctx: RequestContext, alteration: ConfigAlteration, *, validate_only: bool) -> AlterConfigResult:

@@ -6,11 +6,12 @@ import logging
 
 import pytest
 
+from moldau.core.base.errors import ErrorCode
 from moldau.core.metadata.configs.config_alteration import AlterConfigOp, ConfigAlteration, ConfigChange
 from moldau.core.metadata.topics.topic_creation import NewTopic
 from moldau.core.protocol.messages.alter_configs import AlterableConfig, AlterConfigsRequest, AlterConfigsResource
 from moldau.core.server.handlers.alter_configs import alter_configs
-from moldau.core.server.handlers.common.config_changes import alter, result_fields
+from moldau.core.server.handlers.common.config_changes import alter
 from tests.support.metadata.direct_channel import DirectChannel
 from tests.support.metadata.handler_context import answer, context, started
 
@@ -33,7 +34,7 @@ def test_answers_come_in_the_order_asked_when_all_is_committed(caplog: pytest.Lo
         pending = alter(context(node), AlterConfigsRequest(), asked, 2)
         assert not pending.done
         outcomes = answer(node, pending)
-    assert [result_fields(*pair) for pair in zip(asked, outcomes, strict=True)] == [
+    assert outcomes == [
         (42, "Unknown resource type 3", 3, "x"),
         (0, None, TOPIC, "t"),
         (42, "Unexpected broker id, expected 1, but received 9", BROKER, "9"),
@@ -59,7 +60,7 @@ def test_nobody_is_warned_of_defaults_and_of_what_is_removed(caplog: pytest.LogC
     with caplog.at_level(logging.WARNING, "moldau.server"):
         assert answer(
             node, alter(context(node), AlterConfigsRequest(), [ConfigAlteration(TOPIC, "t", changes)], 2)
-        ) == [None]
+        ) == [(0, None, TOPIC, "t")]
     assert caplog.records == []
 
 
@@ -68,7 +69,9 @@ def test_validate_only_changes_no_config() -> None:
     node.controller.create_topics([NewTopic("t")])
     node.log.sync()
     asked = [ConfigAlteration(TOPIC, "t", [ConfigChange("retention.ms", AlterConfigOp.SET, "7")])]
-    assert answer(node, alter(context(node), AlterConfigsRequest(validate_only=True), asked, 2)) == [None]
+    assert answer(node, alter(context(node), AlterConfigsRequest(validate_only=True), asked, 2)) == [
+        (0, None, TOPIC, "t")
+    ]
     assert node.controller.image.config(TOPIC, "t") == {}
 
 
@@ -79,9 +82,7 @@ def test_a_failed_metadata_write_gives_a_storage_error() -> None:
     asked = [ConfigAlteration(TOPIC, "t", [ConfigChange("retention.ms", AlterConfigOp.SET, "7")])]
     pending = alter(context(node), AlterConfigsRequest(), asked, 2)
     node.controller.writer.failed(0)
-    (outcome,) = pending.value
-    assert outcome is not None
-    assert outcome.code == 56
+    assert [code for code, *_ in pending.value] == [ErrorCode.KAFKA_STORAGE_ERROR]
 
 
 def test_a_broker_judges_its_own_settings_and_the_controller_keeps_them() -> None:
