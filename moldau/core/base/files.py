@@ -12,8 +12,8 @@ import fcntl
 import os
 import re
 import struct
-from collections.abc import Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import Protocol
 
 from moldau.core.base import file_descriptors
@@ -61,9 +61,6 @@ class Files(Protocol):
     def size(self, handle: int) -> int: ...
 
     def truncate(self, handle: int, size: int) -> None: ...
-
-    def preallocate(self, handle: int, size: int) -> None:
-        """Grow the file to `size` with zeros (indexes)."""
 
     def allocate(self, handle: int, size: int) -> None:
         """Reserve `size` bytes of disk space for the file. Its size may grow."""
@@ -171,10 +168,6 @@ class OsFiles:
     def truncate(self, handle: int, size: int) -> None:
         os.ftruncate(handle, size)
 
-    def preallocate(self, handle: int, size: int) -> None:
-        if os.fstat(handle).st_size < size:
-            os.ftruncate(handle, size)
-
     def allocate(self, handle: int, size: int) -> None:
         if hasattr(os, "posix_fallocate"):
             os.posix_fallocate(handle, 0, size)
@@ -192,11 +185,8 @@ class OsFiles:
             raise OSError(code, os.strerror(code))
 
     def sync_directory(self, path: str) -> None:
-        handle = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
+        with opened_directory(path) as handle:
             os.fsync(handle)
-        finally:
-            os.close(handle)
 
     def drop_cached(self, handle: int) -> None:
         if hasattr(os, "posix_fadvise"):
@@ -298,6 +288,46 @@ class OpenFile:
 def release_all(held: Iterable[OpenFile]) -> None:
     for file in held:
         file.release()
+
+
+@contextmanager
+def reading(files: Files, path: str) -> Iterator[int]:
+    """A handle for reading, closed after the block. Raises OSError."""
+    handle = files.open_read(path)
+    try:
+        yield handle
+    finally:
+        files.close(handle)
+
+
+@contextmanager
+def writing(files: Files, path: str) -> Iterator[int]:
+    """A handle as from `Files.open_write`, closed after the block. Raises OSError."""
+    handle = files.open_write(path)
+    try:
+        yield handle
+    finally:
+        files.close(handle)
+
+
+@contextmanager
+def opened_directory(path: str) -> Iterator[int]:
+    """The descriptor of a real directory, closed after the block. Raises OSError."""
+    handle = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        yield handle
+    finally:
+        os.close(handle)
+
+
+def replace_file(files: Files, path: str, content: bytes, temporary_suffix: str) -> None:
+    """`Files.write_file`, built from the other operations. Raises OSError."""
+    with writing(files, path + temporary_suffix) as handle:
+        files.truncate(handle, 0)
+        write_all(files, handle, content, 0)
+        files.sync_data(handle)
+    files.rename(path + temporary_suffix, path)
+    files.sync_directory(os.path.dirname(path))
 
 
 def write_all(files: Files, handle: int, content: Buffer, position: int) -> int:

@@ -9,13 +9,12 @@ covers several partitions continues with the others.
 from __future__ import annotations
 
 import errno
-import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from threading import Lock
 from typing import ParamSpec, TypeVar
 
-from moldau.core.base.files import Buffer, Files, write_all
+from moldau.core.base.files import Buffer, Files, reading, replace_file
 from moldau.core.log.file_names import TEMPORARY_SUFFIX
 
 Arguments = ParamSpec("Arguments")
@@ -116,23 +115,11 @@ class FencedFiles:
         return self._reach(self._files.lock, path)
 
     def read_file(self, path: str) -> bytes:
-        handle = self.open_read(path)
-        try:
+        with reading(self, path) as handle:
             return self._files.pread(handle, self._files.size(handle), 0)
-        finally:
-            self._files.close(handle)
 
     def write_file(self, path: str, content: bytes) -> None:
-        temporary = path + TEMPORARY_SUFFIX
-        handle = self.open_write(temporary)
-        try:
-            self._files.truncate(handle, 0)
-            write_all(self._files, handle, content, 0)
-            self._files.sync_data(handle)
-        finally:
-            self._files.close(handle)
-        self.rename(temporary, path)
-        self.sync_directory(os.path.dirname(path))
+        replace_file(self, path, content, TEMPORARY_SUFFIX)
 
     def sync_directory(self, path: str) -> None:
         self._check()
@@ -161,9 +148,6 @@ class FencedFiles:
 
     def truncate(self, handle: int, size: int) -> None:
         self._files.truncate(handle, size)
-
-    def preallocate(self, handle: int, size: int) -> None:
-        self._files.preallocate(handle, size)
 
     def allocate(self, handle: int, size: int) -> None:
         self._files.allocate(handle, size)

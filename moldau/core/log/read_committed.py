@@ -15,7 +15,7 @@ from functools import partial
 from itertools import islice
 from operator import attrgetter
 
-from moldau.core.base.files import Files
+from moldau.core.base.files import Files, reading
 from moldau.core.log.file_fencing import FilesGone
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.producer_state.abort_scan import AbortCheck, AbortScan, ScannedMarker
@@ -129,8 +129,7 @@ class _OutcomeCheck:
         for segment in self._segments:
             if not (size := segment.size):
                 continue
-            handle = self._files.open_read(segment.path())
-            try:
+            with reading(self._files, segment.path()) as handle:
                 scan = BatchScan(self._files, handle, start, size, check=True, next_offset=segment.base_offset)
                 scan.chunk = CHUNK
                 for position, length, header in scan:
@@ -144,8 +143,6 @@ class _OutcomeCheck:
                         stop = stop or 2 * scanned - self._end
                         if scanned >= stop:
                             return
-            finally:
-                self._files.close(handle)
             if scan.problem is not None:
                 if self._confirmed < self._end:
                     self._unreadable = f"a transaction continues past damage in {segment.path()}: {scan.problem}"

@@ -13,7 +13,7 @@ from itertools import zip_longest
 from typing import NamedTuple
 
 from moldau.core.base.errors import StorageError
-from moldau.core.base.files import Files, OsFiles
+from moldau.core.base.files import Files, OsFiles, reading
 from moldau.core.base.options import LONG_MAX
 from moldau.core.log.cleaner.transaction_metadata import ABORT, marker_type
 from moldau.core.log.file_names import (
@@ -223,8 +223,7 @@ def _batches(files: Files, copy: _ReplicaFiles, complain: ProblemCallback) -> It
         if following is not None and following <= copy.start:
             continue  # all its records were deleted
         path = f"{copy.path}/{segment_file(base, LOG_SUFFIX)}"
-        handle = files.open_read(path)
-        try:
+        with reading(files, path) as handle:
             size = files.size(handle)
             scan = BatchScan(files, handle, 0, size, check=True, next_offset=max(base, next_offset))
             for position, length, header in scan:
@@ -237,8 +236,6 @@ def _batches(files: Files, copy: _ReplicaFiles, complain: ProblemCallback) -> It
             elif following is not None and size and max(next_offset, copy.cleaned) < following:
                 # Only compaction leaves gaps, and a repair, which puts an empty segment there.
                 complain(f"{copy.path}: offsets {next_offset} to {following - 1} are missing")
-        finally:
-            files.close(handle)
 
 
 def _read(files: Files, handle: int, size: int, position: int) -> RecordBatch:

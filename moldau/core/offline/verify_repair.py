@@ -12,7 +12,7 @@ from operator import attrgetter
 from typing import Any
 
 from moldau.core.base.errors import CorruptData, StorageError
-from moldau.core.base.files import Files, OsFiles
+from moldau.core.base.files import Files, OsFiles, reading, writing
 from moldau.core.log.file_names import (
     DAMAGE_FILE,
     INDEX_SUFFIX,
@@ -165,12 +165,9 @@ def repair_partition(found: PartitionReport, files: Files) -> None:
     """Truncate after the last valid batch, rename later segments to `.damaged`, and rebuild indexes."""
     if found.cut is not None:
         base, position = found.cut
-        handle = files.open_write(_file(found.path, base))
-        try:
+        with writing(files, _file(found.path, base)) as handle:
             files.truncate(handle, position)
             files.sync_data(handle)
-        finally:
-            files.close(handle)
         for later in found.segments[found.segments.index(base) + 1 :]:
             for suffix in (INDEX_SUFFIX, TIME_INDEX_SUFFIX, LOG_SUFFIX):
                 name = f"{found.path}/{segment_file(later, suffix)}"
@@ -284,11 +281,10 @@ def _check_segment(
 ) -> int:
     """Verify one segment and its indexes, and return its end offset."""
     path = _file(found.path, base)
-    handle = files.open_read(path)
     positions: dict[int, int] = {}  # position of each batch, and its last offset
     newest: dict[int, int] = {}  # last offset of each batch, and the largest timestamp up to it
     largest = -1
-    try:
+    with reading(files, path) as handle:
         size = files.size(handle)
         scan = BatchScan(files, handle, 0, size, check=True, next_offset=next_offset)
         for position, length, header in scan:
@@ -301,8 +297,6 @@ def _check_segment(
             if aborts is not None and header[ATTRIBUTES] & TRANSACTIONAL:
                 aborts.add(base, header, partial(content_at, files, handle, position, length))
         only_room = scan.problem is not None and last and is_preallocated(files, handle, scan.position, size)
-    finally:
-        files.close(handle)
     if scan.problem is not None and not only_room:
         lost = size - scan.position
         what = f"{scan.problem} (position {scan.position}; {lost} bytes from there on)"
@@ -339,9 +333,8 @@ def _check_index(found: PartitionReport, index: SparseIndex, known: dict[int, in
 def _rebuild_indexes(path: str, base: int, files: Files) -> None:
     offsets = OffsetIndex(files, _file(path, base, INDEX_SUFFIX), base)
     times = TimeIndex(files, _file(path, base, TIME_INDEX_SUFFIX), base)
-    handle = files.open_read(_file(path, base))
     indexed, largest, at = 0, -1, base
-    try:
+    with reading(files, _file(path, base)) as handle:
         for position, _, header in BatchScan(files, handle, 0, files.size(handle), check=False):
             last_offset = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
             if header[MAX_TIMESTAMP] > largest:
@@ -350,8 +343,6 @@ def _rebuild_indexes(path: str, base: int, files: Files) -> None:
                 offsets.append(last_offset, position)
                 times.append(largest, at)
                 indexed = position
-    finally:
-        files.close(handle)
     if largest >= 0:
         times.append(largest, at)
     for index in (offsets, times):

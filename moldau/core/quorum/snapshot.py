@@ -17,7 +17,7 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.base.files import Files
+from moldau.core.base.files import Files, reading
 from moldau.core.protocol.stored.raft import KRaftVersionRecord, SnapshotFooterRecord, SnapshotHeaderRecord
 from moldau.core.quorum.entries import ControlType, LogEntry, control_batch, data_batch, read_entries
 from moldau.core.quorum.voters import DYNAMIC_VOTERS, VoterSet, to_record
@@ -106,11 +106,8 @@ class SnapshotStore:
 
     def read_piece(self, id: SnapshotId, position: int, size: int) -> tuple[bytes, int]:
         """Up to `size` bytes from `position`, and the snapshot's total size. Raises OSError."""
-        handle = self._files.open_read(f"{self._directory}/{id.file}")
-        try:
+        with reading(self._files, f"{self._directory}/{id.file}") as handle:
             return self._files.pread(handle, size, position), self._files.size(handle)
-        finally:
-            self._files.close(handle)
 
     def write(self, id: SnapshotId, content: bytes) -> None:
         """Make a snapshot durable. Blocks; raises OSError."""

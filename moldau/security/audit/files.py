@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from moldau.core.base.files import IOV_MAX, Files
+from moldau.core.base.files import IOV_MAX, Files, reading
 from moldau.security.audit.journal import LINE_MAX, AuditFileEnd, AuditWrite, end_of, first_sequence
 
 
@@ -22,12 +22,9 @@ class AuditFiles:
         """Create the directory, and return the end of the newest file. Raises OSError."""
         self._files.make_directory(self._directory)
         for name in reversed(self._names()):
-            handle = self._files.open_read(self._path(name))
-            try:
+            with reading(self._files, self._path(name)) as handle:
                 size = self._files.size(handle)
                 tail = self._files.pread(handle, LINE_MAX, max(0, size - LINE_MAX))
-            finally:
-                self._files.close(handle)
             if b"\n" in tail or size > LINE_MAX:
                 return end_of(name, size, tail)
             # It has no complete line, so its name is reused and its partial first line overwritten.
@@ -71,11 +68,8 @@ class AuditFiles:
             total -= size
 
     def _size(self, name: str) -> int:
-        handle = self._files.open_read(self._path(name))
-        try:
+        with reading(self._files, self._path(name)) as handle:
             return self._files.size(handle)
-        finally:
-            self._files.close(handle)
 
     def _names(self) -> list[str]:
         """Oldest first."""

@@ -64,8 +64,7 @@ def test_files_are_written_at_positions_and_truncated(disk: Disk) -> None:
     assert files.pread(handle, 6, 0) == b"abXYef"
     files.truncate(handle, 3)
     assert files.pread(handle, 6, 0) == b"abX"
-    files.preallocate(handle, 6)
-    files.preallocate(handle, 2)
+    files.truncate(handle, 6)
     assert files.pread(handle, 10, 0) == b"abX\0\0\0"
     files.close(handle)
     handle = files.open_write(f"{root}/index")

@@ -155,10 +155,6 @@ class MemoryFiles:
         else:
             content += bytes(size - len(content))
 
-    def preallocate(self, handle: int, size: int) -> None:
-        if self.size(handle) < size:
-            self.truncate(handle, size)
-
     def allocate(self, handle: int, size: int) -> None:
         inode, room = self._inode(handle), self._room()
         if room is not None and size - inode.taken > room:

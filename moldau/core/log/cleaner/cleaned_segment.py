@@ -6,7 +6,7 @@ synced when `finish` returns.
 
 from __future__ import annotations
 
-from moldau.core.base.files import Files, write_all
+from moldau.core.base.files import Files, write_all, writing
 from moldau.core.base.options import MIB
 from moldau.core.log.file_names import (
     CLEANED_SUFFIX,
@@ -102,12 +102,9 @@ class CleanedSegment:
         return len(content)
 
     def _write_small(self, suffix: str, content: bytes) -> None:
-        handle = self._files.open_write(self._path(suffix))
-        try:
+        with writing(self._files, self._path(suffix)) as handle:
             write_all(self._files, handle, content, 0)
             self._files.sync_data(handle)
-        finally:
-            self._files.close(handle)
 
     def _path(self, suffix: str) -> str:
         return f"{self._directory}/{segment_file(self._base_offset, suffix)}{CLEANED_SUFFIX}"

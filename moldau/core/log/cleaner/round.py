@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.base.files import Files
+from moldau.core.base.files import Files, reading
 from moldau.core.base.options import KIB
 from moldau.core.log.cleaner.batch_filter import (
     CleaningParams,
@@ -196,8 +196,7 @@ class CleanerRound:
         """The segment's batches. Raises DamagedSegment for an invalid one, OSError."""
         path = self._path(segment, LOG_SUFFIX)
         least, end = segment.base_offset, self._ends[segment.base_offset]
-        handle = self._files.open_read(path)
-        try:
+        with reading(self._files, path) as handle:
             position, chunk, begin = 0, b"", 0
             while position < segment.size:
                 if len(chunk) - begin < HEADER_SIZE:
@@ -218,8 +217,6 @@ class CleanerRound:
                 yield chunk[begin : begin + size], header
                 begin += size
                 position += size
-        finally:
-            self._files.close(handle)
 
     def _chunk(self, handle: int, position: int, end: int, size: int) -> bytes:
         chunk = self._files.pread(handle, min(size, end - position), position)

@@ -23,7 +23,7 @@ from functools import partial
 
 from moldau.core.base.errors import StorageError
 from moldau.core.base.executors import Executor, do_nothing
-from moldau.core.base.files import Files, unlink_all
+from moldau.core.base.files import Files, reading, unlink_all
 from moldau.core.base.options import LONG_MAX
 from moldau.core.log.file_names import (
     CLEANED_SUFFIX,
@@ -157,14 +157,11 @@ def complete_interrupted_swaps(files: Files, directory: str) -> None:
 
 def _end_of(files: Files, path: str, base: int) -> int:
     """The end offset of a segment file."""
-    handle = files.open_read(path)
-    try:
+    with reading(files, path) as handle:
         scan = BatchScan(files, handle, 0, files.size(handle), check=False, next_offset=base)
         for _ in scan:
             pass
         return scan.next_offset
-    finally:
-        files.close(handle)
 
 
 def _to_swap(files: Files, new: LogSegment) -> LogSegment:

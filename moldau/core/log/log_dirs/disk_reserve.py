@@ -10,7 +10,7 @@ from __future__ import annotations
 import errno
 import logging
 
-from moldau.core.base.files import Files
+from moldau.core.base.files import Files, writing
 from moldau.core.log.file_names import RESERVE_FILE
 
 logger = logging.getLogger(__name__)
@@ -72,11 +72,8 @@ class DiskReserve:
         if not self._fits(wanted, free):
             return False
         try:
-            handle = self._files.open_write(self._path)
-            try:
+            with writing(self._files, self._path) as handle:
                 self._files.allocate(handle, wanted)
-            finally:
-                self._files.close(handle)
         except OSError as error:
             logger.info("%s: disk space cannot be reserved: %s", self.root, error)
             if self._files.exists(self._path):

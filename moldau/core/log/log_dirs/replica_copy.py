@@ -20,7 +20,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from moldau.core.base.errors import StorageError
-from moldau.core.base.files import Files, OpenFile, unlink_all, write_all
+from moldau.core.base.files import Files, OpenFile, unlink_all, write_all, writing
 from moldau.core.base.options import MIB
 from moldau.core.log.file_fencing import FilesGone
 
@@ -78,8 +78,7 @@ def copy_round(files: Files, what: CopyRound) -> None:
 
 
 def _write(files: Files, path: str, start: int, what: FileRange | bytes) -> None:
-    handle = files.open_write(path)
-    try:
+    with writing(files, path) as handle:
         if isinstance(what, bytes):
             end = write_all(files, handle, what, start)
         else:
@@ -91,8 +90,6 @@ def _write(files: Files, path: str, start: int, what: FileRange | bytes) -> None
                 end = write_all(files, handle, block, end)
         files.truncate(handle, end)
         files.sync_data(handle)
-    finally:
-        files.close(handle)
 
 
 def complete_move(files: Files, what: FinalCopy) -> None:

@@ -16,7 +16,7 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.base.files import Files
+from moldau.core.base.files import Files, writing
 from moldau.core.log.file_names import INDEX_SUFFIX, TRANSACTION_INDEX_SUFFIX
 from moldau.core.log.segments.indexes import OffsetIndex
 
@@ -143,12 +143,9 @@ class TransactionIndex:
         It syncs at once: checkpoints skip a file without new entries, so a power loss could undo the truncation.
         """
         if self._files.exists(self.path):
-            handle = self._files.open_write(self.path)
-            try:
+            with writing(self._files, self.path) as handle:
                 self._files.truncate(handle, self.flushed * self.layout.size)
                 self._files.sync_data(handle)
-            finally:
-                self._files.close(handle)
 
     def truncate(self, offset: int) -> None:
         """Keep only the entries that end below `offset`, in memory and in the file. Raises OSError."""

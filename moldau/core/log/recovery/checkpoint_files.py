@@ -15,7 +15,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.base.files import Files, write_all
+from moldau.core.base.files import Files, replace_file, write_all, writing
 from moldau.core.base.ids import ZERO_UUID, uuid_from_text, uuid_text
 from moldau.core.log.file_names import NEW_SUFFIX, TEMPORARY_SUFFIX
 
@@ -141,15 +141,12 @@ def decode_clean_shutdown(content: bytes) -> int:
 
 def write_at(files: Files, path: str, position: int, content: bytes) -> None:
     """Write `content` at `position` and truncate the file after it. Creates the file even for empty content."""
-    handle = files.open_write(path)
-    try:
+    with writing(files, path) as handle:
         if content:
             write_all(files, handle, content, position)  # a nearly full disk causes short writes
         end = position + len(content)
         if files.size(handle) > end:  # even a no-op truncation doubles the cost
             files.truncate(handle, end)
-    finally:
-        files.close(handle)
 
 
 def replace_unsynced(files: Files, path: str, content: bytes) -> None:
@@ -161,16 +158,7 @@ def replace_unsynced(files: Files, path: str, content: bytes) -> None:
 
 def replace_concurrently(files: Files, path: str, content: bytes) -> None:
     """Like `Files.write_file`, with a different temporary name: another thread may be replacing `path` too."""
-    temporary = path + NEW_SUFFIX
-    handle = files.open_write(temporary)
-    try:
-        files.truncate(handle, 0)
-        write_all(files, handle, content, 0)
-        files.sync_data(handle)
-    finally:
-        files.close(handle)
-    files.rename(temporary, path)
-    files.sync_directory(path[: path.rindex("/")])
+    replace_file(files, path, content, NEW_SUFFIX)
 
 
 def _pairs(content: bytes, separator: str) -> dict[str, str]:

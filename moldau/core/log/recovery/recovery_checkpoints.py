@@ -28,7 +28,7 @@ import google_crc32c
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.executors import Executor, do_nothing
-from moldau.core.base.files import Files, unlink_all
+from moldau.core.base.files import Files, unlink_all, writing
 from moldau.core.base.options import KIB
 from moldau.core.log.config import DirectoryConfig
 from moldau.core.log.file_fencing import FencedFiles, FilesGone, ignore_files_gone, is_disk_failure
@@ -161,11 +161,8 @@ def _sync_each(files: Files, paths: list[str]) -> None:
     for path in paths:
         if not files.exists(path):
             continue  # a replaced snapshot or a deleted segment
-        handle = files.open_write(path)
-        try:
+        with writing(files, path) as handle:
             files.sync_data(handle)
-        finally:
-            files.close(handle)
         directories[path[: path.rindex("/")]] = None
     for directory in directories:
         files.sync_directory(directory)

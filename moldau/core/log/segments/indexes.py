@@ -18,7 +18,7 @@ from bisect import bisect_left, bisect_right
 from operator import itemgetter
 from typing import ClassVar
 
-from moldau.core.base.files import Files
+from moldau.core.base.files import Files, reading, writing
 
 IndexEntry = tuple[int, int]
 
@@ -72,8 +72,7 @@ class SparseIndex(ABC):
         self.flushed, self.last = 0, None
         if not self._files.exists(self.path):
             return False
-        handle = self._files.open_read(self.path)
-        try:
+        with reading(self._files, self.path) as handle:
             size = self._files.size(handle)
             count = size // self.layout.size
             if size % self.layout.size:
@@ -86,8 +85,6 @@ class SparseIndex(ABC):
                 self.last = self._read_at(handle, count - 1)
                 first, field = self._read_at(handle, 0), self._offset_field
                 return self._base <= first[field] <= self.last[field] and first <= self.last
-        finally:
-            self._files.close(handle)
         return True
 
     def truncate(self, count: int) -> None:
@@ -172,11 +169,8 @@ class SparseIndex(ABC):
     def _read_entries(self, start: int, end: int) -> list[IndexEntry]:
         if start >= end:
             return []
-        handle = self._files.open_read(self.path)
-        try:
+        with reading(self._files, self.path) as handle:
             content = self._files.pread(handle, (end - start) * self.layout.size, start * self.layout.size)
-        finally:
-            self._files.close(handle)
         content = content[: len(content) // self.layout.size * self.layout.size]
         return [self._absolute((first, second)) for first, second in self.layout.iter_unpack(content)]
 
@@ -221,11 +215,8 @@ class SparseIndex(ABC):
         return low + count, entry_at(count - 1) if count else before
 
     def _truncate_file(self, count: int) -> None:
-        handle = self._files.open_write(self.path)
-        try:
+        with writing(self._files, self.path) as handle:
             self._files.truncate(handle, count * self.layout.size)
-        finally:
-            self._files.close(handle)
 
 
 class OffsetIndex(SparseIndex):

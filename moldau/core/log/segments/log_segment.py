@@ -6,7 +6,7 @@ import logging
 
 import google_crc32c
 
-from moldau.core.base.files import Files, OpenFile
+from moldau.core.base.files import Files, OpenFile, reading
 from moldau.core.log.config import LogConfig
 from moldau.core.log.file_names import (
     INDEX_SUFFIX,
@@ -150,11 +150,8 @@ class LogSegment:
 
     def measure(self) -> None:
         """Load the size, indexes and largest timestamp from the files of a complete segment. Raises OSError."""
-        handle = self._files.open_read(self.path())
-        try:
+        with reading(self._files, self.path()) as handle:
             self.size = self._files.size(handle)
-        finally:
-            self._files.close(handle)
         self.durable = True
         self.aborted.load()
         if self.offsets.load() and self.times.load() and self.times.last is not None:

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import NamedTuple
 
-from moldau.core.base.files import OsFiles
+from moldau.core.base.files import OsFiles, opened_directory
 from moldau.core.log.file_names import (
     CLEANER_OFFSETS_FILE,
     DELETED_SUFFIX,
@@ -166,11 +166,6 @@ def _is_after(piece: BackupFile, end: int) -> bool:
 def remove_stale_staging(root: str) -> None:
     for name in os.listdir(root):
         if _OURS.fullmatch(name):
-            handle = os.open(f"{root}/{name}", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-            try:
+            with opened_directory(f"{root}/{name}") as handle, suppress(BlockingIOError):  # its backup still runs
                 fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 shutil.rmtree(f"{root}/{name}", ignore_errors=True)
-            except BlockingIOError:
-                pass  # its backup is still running
-            finally:
-                os.close(handle)

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from typing import IO, Protocol, cast
 
 from moldau.core.base.errors import StorageError
-from moldau.core.base.files import OsFiles
+from moldau.core.base.files import OsFiles, opened_directory
 from moldau.core.offline.backup.staging_area import BackupFile
 
 MANIFEST = "moldau-backup.json"
@@ -82,11 +82,8 @@ class FolderTarget:
 
     def finish(self, manifest: bytes) -> None:
         files = OsFiles()
-        handle = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
+        with opened_directory(self.path) as handle:
             files.sync_filesystem(handle)
-        finally:
-            os.close(handle)
         files.write_file(f"{self.path}/{MANIFEST}", manifest)
 
     def discard(self) -> None:

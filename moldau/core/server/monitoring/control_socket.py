@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from moldau.core.base.files import opened_directory
 from moldau.core.log.file_names import CONTROL_FILE
 from moldau.core.log.log_dirs.backup_snapshot import BackupSnapshot
 
@@ -155,8 +156,5 @@ def socket_address(path: str) -> Iterator[str]:
         yield path
         return
     directory, _, name = path.rpartition("/")
-    handle = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
+    with opened_directory(directory) as handle:
         yield f"/proc/self/fd/{handle}/{name}"
-    finally:
-        os.close(handle)
