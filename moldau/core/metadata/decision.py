@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
+from moldau.core.base.batching import batched
 from moldau.core.base.errors import Refusal
 
 A = TypeVar("A")
 
+# Partition changes per append: far below every batch size limit, and short enough not to block the loop.
+CHUNK = 2000
 # A declared message of `core.protocol.stored.metadata`.
 MetadataRecord = Any
 
@@ -27,3 +30,8 @@ class Decision(Generic[A]):
 
     records: list[MetadataRecord]
     answer: A
+
+
+def in_chunks(records: Iterable[MetadataRecord]) -> Iterator[Decision[None]]:
+    """Split records that need not be atomic into appends of bounded size."""
+    return (Decision(chunk, None) for chunk in batched(records, CHUNK))

@@ -16,6 +16,7 @@ import re
 from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
+from moldau.core.base.batching import batched
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import Files, reading
 from moldau.core.protocol.stored.raft import KRaftVersionRecord, SnapshotFooterRecord, SnapshotHeaderRecord
@@ -54,14 +55,7 @@ def encode(
         header.append((ControlType.KRAFT_VOTERS, to_record(voters)))
     yield control_batch(header, 0, id.epoch, now_ms)
     offset = len(header)
-    chunk: list[bytes] = []
-    for value in values:
-        chunk.append(value)
-        if len(chunk) == BATCH_RECORDS:
-            yield data_batch(chunk, offset, id.epoch, now_ms)
-            offset += len(chunk)
-            chunk = []
-    if chunk:
+    for chunk in batched(values, BATCH_RECORDS):
         yield data_batch(chunk, offset, id.epoch, now_ms)
         offset += len(chunk)
     yield control_batch([(ControlType.SNAPSHOT_FOOTER, SnapshotFooterRecord())], offset, id.epoch, now_ms)

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.metadata.brokers.log_directories import directory_of, is_directory_online
-from moldau.core.metadata.decision import Decision
+from moldau.core.metadata.decision import Decision, in_chunks
 from moldau.core.metadata.image.metadata_delta import MetadataDelta
 from moldau.core.metadata.image.metadata_image import (
     NO_LEADER,
@@ -22,7 +22,6 @@ from moldau.core.metadata.image.metadata_image import (
     MetadataImage,
     PartitionImage,
 )
-from moldau.core.metadata.partitions import leader_changes
 from moldau.core.metadata.partitions.partition_change import (
     LeaderCandidates,
     PartitionTarget,
@@ -101,7 +100,7 @@ def decide_startup_leaders(
     leader (KIP-966). Those with other replicas first wait for a comparison of the logs, and those in an offline
     directory get no leader.
     """
-    return leader_changes.in_chunks(_startup_changes(image, broker_id, settings))
+    return in_chunks(_startup_changes(image, broker_id, settings))
 
 
 def _startup_changes(

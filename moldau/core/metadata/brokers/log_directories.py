@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
-from moldau.core.metadata.decision import Decision
+from moldau.core.metadata.decision import Decision, in_chunks
 from moldau.core.metadata.image.metadata_image import (
     MIGRATING_DIRECTORY,
     NO_LEADER,
@@ -17,9 +17,6 @@ from moldau.core.metadata.image.metadata_image import (
     PartitionImage,
 )
 from moldau.core.protocol.stored.metadata import BrokerRegistrationChangeRecord, PartitionChangeRecord
-
-# Partition changes per append.
-CHUNK = 2000
 
 
 def directory_of(partition: PartitionImage, broker_id: int) -> bytes:
@@ -92,11 +89,7 @@ def decide_assignment(
         known[broker_id] = directory
         directories = [known.get(replica, UNASSIGNED_DIRECTORY) for replica in partition.replicas]
         records.append(PartitionChangeRecord(partition_id=index, topic_id=topic_id, directories=directories))
-        if len(records) == CHUNK:
-            yield Decision(records, None)
-            records = []
-    if records:
-        yield Decision(records, None)
+    yield from in_chunks(records)
 
 
 def decide_cordon(image: MetadataImage, broker_id: int, cordoned: Collection[bytes]) -> Iterator[Decision[None]]:
@@ -125,8 +118,4 @@ def decide_online(image: MetadataImage, broker_id: int, online: Collection[bytes
         for index, partition in enumerate(topic.partitions):
             if partition.leader == broker_id and not is_directory_online(online, directory_of(partition, broker_id)):
                 records.append(PartitionChangeRecord(partition_id=index, topic_id=topic.id, leader=NO_LEADER))
-                if len(records) == CHUNK:
-                    yield Decision(records, None)
-                    records = []
-    if records:
-        yield Decision(records, None)
+    yield from in_chunks(records)

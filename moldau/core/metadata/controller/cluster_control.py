@@ -23,7 +23,7 @@ from moldau.core.metadata.brokers.heartbeat_manager import UNKNOWN, BrokerEpoch,
 from moldau.core.metadata.brokers.liveness_probe import PROBE_TIMEOUT_MS, LivenessProbe
 from moldau.core.metadata.controller.config import ControllerConfig
 from moldau.core.metadata.controller.metadata_writer import NOT_ACTIVE, MetadataWriter
-from moldau.core.metadata.decision import MetadataRecord
+from moldau.core.metadata.decision import MetadataRecord, in_chunks
 from moldau.core.metadata.image.metadata_image import BrokerImage, MetadataImage
 from moldau.core.metadata.partitions import leader_changes
 from moldau.core.metadata.partitions.isr_updates import decide_alter_partition
@@ -185,7 +185,7 @@ class ClusterControlManager:
                 session.leaving_since = writer.latest.offset
             if refused is None and broker_state.epoch_problem(writer.latest, *broker) is None:
                 news = broker_state.directory_records(writer.latest, request, self._settings)
-                refused = writer.append_all(leader_changes.in_chunks(news))
+                refused = writer.append_all(in_chunks(news))
                 self.log_comparisons.record(*broker, request.log_ends)
                 self._elect_by_log_ends({(end.topic_id, end.partition): None for end in request.log_ends})
             self._respond(refused, response).then(answer.complete)
@@ -230,7 +230,7 @@ class ClusterControlManager:
         if refused is None:
             decision = decide_directories(self._writer.latest, request, self._settings)
             placed = decision.answer
-            refused = self._writer.append_all(leader_changes.in_chunks(decision.records))
+            refused = self._writer.append_all(in_chunks(decision.records))
         return self._respond(refused, AssignReplicasToDirsResponse(directories=placed))
 
     def register_controller(self, request: ControllerRegistrationRequest) -> Pending[ControllerRegistrationResponse]:
@@ -289,7 +289,7 @@ class ClusterControlManager:
         if partitions:
             now_ms = self._clock.monotonic_ms()
             elections = self.log_comparisons.elections(self._writer.latest, partitions, self._settings, now_ms)
-            self._writer.append_all(leader_changes.in_chunks(elections))
+            self._writer.append_all(in_chunks(elections))
 
     def _probe_silent_brokers(self, since_ms: int) -> None:
         """Probe the brokers that have sent no heartbeat since `since_ms`."""
@@ -308,7 +308,7 @@ class ClusterControlManager:
         if self._writer.active and hangs and broker_state.epoch_problem(image, *broker) is None:
             log.warning("broker %d does not respond: moving its leaderships to other brokers", broker.broker_id)
             self._writer.append_all(
-                leader_changes.in_chunks(leader_changes.move_leadership_away(image, broker.broker_id, self._settings))
+                in_chunks(leader_changes.move_leadership_away(image, broker.broker_id, self._settings))
             )
 
     def fence(self, broker: BrokerEpoch) -> None:

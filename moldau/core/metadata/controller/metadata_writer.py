@@ -20,10 +20,10 @@ from moldau.core.base.executors import do_nothing
 from moldau.core.base.pending import Pending, completed
 from moldau.core.metadata import features, record_serde
 from moldau.core.metadata.configs import shadow_topic_configs
-from moldau.core.metadata.decision import Decision, MetadataRecord
+from moldau.core.metadata.decision import Decision, MetadataRecord, in_chunks
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.loader import MetadataLoader, dump
-from moldau.core.metadata.partitions import leader_changes, leader_elections
+from moldau.core.metadata.partitions import leader_elections
 from moldau.core.protocol.stored.metadata import AbortTransactionRecord
 from moldau.core.quorum.driver import QuorumDriver
 from moldau.core.quorum.entries import LogEntry
@@ -224,7 +224,7 @@ class MetadataWriter:
             refused = self.append([])
         if refused is None:
             refused = self._begin_cluster() or self.append_all(
-                leader_changes.in_chunks(shadow_topic_configs.repair_records(self.latest))
+                in_chunks(shadow_topic_configs.repair_records(self.latest))
             )
         if refused is not None:
             log.error("cannot append to the metadata log: %s", refused.message or refused.code.name)

@@ -23,7 +23,7 @@ from moldau.core.metadata.controller import controller_client
 from moldau.core.metadata.controller.cluster_control import ClusterControlManager
 from moldau.core.metadata.controller.config import ControllerConfig
 from moldau.core.metadata.controller.metadata_writer import COMMIT_TIMEOUT_MS, MetadataWriter
-from moldau.core.metadata.decision import Decision, MetadataRecord, MutationQuotaCheck, unlimited
+from moldau.core.metadata.decision import Decision, MetadataRecord, MutationQuotaCheck, in_chunks, unlimited
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.partitions import (
     eligible_leader_replicas,
@@ -261,7 +261,7 @@ class QuorumController:
         if len(image.live_brokers()) > 1 and broker_id in image.brokers:
             gone = set(image.brokers[broker_id].directories) - set(online)
             given_up = leader_changes.remove_from_isrs(image, broker_id, self._settings.topics, directories=gone)
-            refused = self.writer.append_all(leader_changes.in_chunks(given_up))
+            refused = self.writer.append_all(in_chunks(given_up))
             if refused is not None:
                 return completed(refused)
         return self.writer.accept_all(log_directories.decide_online(self.latest, broker_id, online))

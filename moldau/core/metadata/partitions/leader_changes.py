@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterator
 
 from moldau.core.metadata.brokers.log_directories import directory_of
-from moldau.core.metadata.decision import Decision, MetadataRecord
 from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage, PartitionImage
 from moldau.core.metadata.partitions.partition_change import (
     ElectionRules,
@@ -17,21 +16,6 @@ from moldau.core.metadata.partitions.partition_change import (
     election_rules,
 )
 from moldau.core.protocol.stored.metadata import PartitionChangeRecord
-
-# Partition changes per append: far below every batch size limit, and short enough not to block the loop.
-CHUNK = 2000
-
-
-def in_chunks(records: Iterable[MetadataRecord]) -> Iterator[Decision[None]]:
-    """Split records that need not be atomic into appends of bounded size."""
-    chunk: list[MetadataRecord] = []
-    for record in records:
-        chunk.append(record)
-        if len(chunk) == CHUNK:
-            yield Decision(chunk, None)
-            chunk = []
-    if chunk:
-        yield Decision(chunk, None)
 
 
 def remove_from_isrs(

@@ -8,10 +8,11 @@ therefore not from a single instant.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
+from moldau.core.base.batching import batched
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.prometheus import Metric
 from moldau.core.metadata.image.metadata_image import NO_LEADER, PartitionImage
@@ -40,7 +41,6 @@ FETCH, PRODUCE = 1, 0
 
 PartitionWithImage = tuple[Partition, PartitionImage]
 NameFilter = Callable[[AclResourceType, str], bool]  # whether a resource's name may appear in the metrics
-T = TypeVar("T")
 
 
 def _everything(_kind: AclResourceType, _name: str) -> bool:
@@ -54,7 +54,7 @@ class DeletedTopicCounts:
     messages: int = 0
     bytes_in: int = 0
     batches: int = 0
-    failures: dict[int, int] = field(default_factory=dict)
+    failures: Counter[int] = field(default_factory=Counter)
 
 
 @dataclass(slots=True)
@@ -87,8 +87,7 @@ class MetricsExporter:
         gone.messages += log.end_offset
         gone.bytes_in += log.writes.size
         gone.batches += log.writes.batches
-        for code, count in partition.failures.items():
-            gone.failures[code] = gone.failures.get(code, 0) + count
+        gone.failures.update(partition.failures)
         fetches = self._sources.connections.table.counts.get(FETCH)
         if isinstance(fetches, FetchCounters):
             fetches.forget(partition.topic)
@@ -100,7 +99,7 @@ class MetricsExporter:
         led: list[PartitionWithImage] = []
         yield from self._look_up(led)
         hidden: set[str] = set()
-        for some in in_parts(list(self._sources.services.replicas.by_name)):
+        for some in batched(list(self._sources.services.replicas.by_name), LINES_PER_PIECE):
             hidden.update(name for name in some if not self._sees(AclResourceType.TOPIC, name))
             yield ""
         yield from self._topics([partition for partition, _ in led], hidden)
@@ -229,10 +228,9 @@ class MetricsExporter:
     def _produce_errors(self) -> dict[int, int]:
         """Produce errors by code, including those of deleted and unknown partitions."""
         replicas = self._sources.services.replicas
-        total = dict(self._gone.failures)
+        total = Counter(self._gone.failures)
         for failures in [replicas.failures, *(part.failures for part in replicas.all() if part.failures)]:
-            for code, count in failures.items():
-                total[code] = total.get(code, 0) + count
+            total.update(failures)
         return total
 
     # -- topics and partitions
@@ -242,7 +240,7 @@ class MetricsExporter:
         image = self._sources.services.controller.image
         partitions = self._sources.services.replicas.all()
         behind = too_few = just_enough = offline = 0
-        for some in in_parts(partitions):
+        for some in batched(partitions, LINES_PER_PIECE):
             for partition in some:
                 state = image.partition(partition.topic, partition.index)
                 if state is not None:
@@ -277,18 +275,12 @@ class MetricsExporter:
             (names.FAILED_PRODUCES, _failures, sum(gone.failures.values()) + sum(replicas.failures.values())),
         ]
         for metric, read, before in appended:
-            yield metric.head()
-            total = before
-            for some in in_parts(list(topics.items())):
-                sums = [(topic, sum(map(read, parts))) for topic, parts in some]
-                total += sum(value for _, value in sums)
-                visible = [each for each in sums if each[0] not in hidden]
-                yield "".join(f'{metric.name}{{topic="{topic}"}} {value}\n' for topic, value in visible)
-            yield f"{metric.name} {total}\n"
+            sums = ((topic, sum(map(read, parts))) for topic, parts in topics.items())
+            yield from _topic_lines(metric, sums, hidden, before)
         yield from self._fetched(topics, hidden)
         metric = names.TOPIC_PARTITIONS
         yield metric.head()
-        for some in in_parts([each for each in topics.items() if each[0] not in hidden]):
+        for some in batched([each for each in topics.items() if each[0] not in hidden], LINES_PER_PIECE):
             yield "".join(f'{metric.name}{{topic="{topic}"}} {len(parts)}\n' for topic, parts in some)
 
     def _fetched(self, topics: dict[str, list[Partition]], hidden: Collection[str]) -> Iterator[str]:
@@ -296,7 +288,7 @@ class MetricsExporter:
         if not isinstance(counts, FetchCounters):
             return
         found: list[tuple[str, TopicFetchCounters]] = []
-        for some in in_parts(list(topics.items())):
+        for some in batched(list(topics.items()), LINES_PER_PIECE):
             found += [(topic, counts.of(topic, parts[0].topic_id)) for topic, parts in some]
             yield ""
         readers: tuple[tuple[Metric, Callable[[TopicFetchCounters], int], int], ...] = (
@@ -305,13 +297,19 @@ class MetricsExporter:
             (names.FAILED_FETCHES, lambda each: each.failed, counts.failed_unknown),
         )
         for metric, read, more in readers:
-            yield metric.head()
-            total = read(counts.gone) + more
-            for part in in_parts(found):
-                total += sum(read(each) for _, each in part)
-                visible = [each for each in part if each[0] not in hidden]
-                yield "".join(f'{metric.name}{{topic="{topic}"}} {read(each)}\n' for topic, each in visible)
-            yield f"{metric.name} {total}\n"
+            values = ((topic, read(counters)) for topic, counters in found)
+            yield from _topic_lines(metric, values, hidden, read(counts.gone) + more)
+
+
+def _topic_lines(
+    metric: Metric, values: Iterable[tuple[str, int]], hidden: Collection[str], total: int
+) -> Iterator[str]:
+    """A line for each visible topic, and one for the sum of `total` and all topics."""
+    yield metric.head()
+    for some in batched(values, LINES_PER_PIECE):
+        total += sum(value for _, value in some)
+        yield "".join(f'{metric.name}{{topic="{topic}"}} {value}\n' for topic, value in some if topic not in hidden)
+    yield f"{metric.name} {total}\n"
 
 
 def _batches(partition: Partition) -> int:
@@ -371,12 +369,7 @@ def partition_lines(led: list[PartitionWithImage]) -> Iterator[str]:
     for metric, read in PER_PARTITION:
         name = metric.name
         yield metric.head()
-        for some in in_parts(led):
+        for some in batched(led, LINES_PER_PIECE):
             yield "".join(
                 [f'{name}{{topic="{each[0].topic}",partition="{each[0].index}"}} {read(each)}\n' for each in some]
             )
-
-
-def in_parts(items: list[T]) -> Iterator[list[T]]:
-    """Split `items` into slices of one piece each."""
-    return (items[start : start + LINES_PER_PIECE] for start in range(0, len(items), LINES_PER_PIECE))

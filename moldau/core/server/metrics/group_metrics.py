@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
+from moldau.core.base.batching import batched
 from moldau.core.base.prometheus import escaped
 from moldau.core.coordinators.group.states import ClassicGroupState, ConsumerGroupState
 from moldau.core.server.metrics import definitions as names
@@ -73,8 +74,8 @@ class GroupMetrics:
         ]
         metric = names.GROUP_MEMBERS
         yield metric.head()
-        for start in range(0, len(groups), LINES_PER_PIECE):
-            yield "".join(metric.line(size, group_id) for _, group_id, size in groups[start : start + LINES_PER_PIECE])
+        for some in batched(groups, LINES_PER_PIECE):
+            yield "".join(metric.line(size, group_id) for _, group_id, size in some)
         positions: list[GroupOffset] = []
         for shard, group_id, _ in groups:
             yield from self._look_up(shard, group_id, positions)
@@ -125,19 +126,18 @@ def _lines(positions: list[GroupOffset]) -> Iterator[str]:
     lags: dict[str, int] = {}
     name = names.GROUP_OFFSET.name
     yield names.GROUP_OFFSET.head()
-    for start in range(0, len(positions), LINES_PER_PIECE):
-        some = positions[start : start + LINES_PER_PIECE]
+    for some in batched(positions, LINES_PER_PIECE):
         yield "".join(f'{name}{{{each.labels},partition="{each.number}"}} {each.offset}\n' for each in some)
     name = names.GROUP_LAG.name
     yield names.GROUP_LAG.head()
-    for start in range(0, len(positions), LINES_PER_PIECE):
-        some = [each for each in positions[start : start + LINES_PER_PIECE] if each.lag is not None]
-        yield "".join(f'{name}{{{each.labels},partition="{each.number}"}} {each.lag}\n' for each in some)
-        for each in positions[start : start + LINES_PER_PIECE]:
+    for some in batched(positions, LINES_PER_PIECE):
+        yield "".join(
+            f'{name}{{{each.labels},partition="{each.number}"}} {each.lag}\n' for each in some if each.lag is not None
+        )
+        for each in some:
             offsets[each.labels] = offsets.get(each.labels, 0) + each.offset
             lags[each.labels] = lags.get(each.labels, 0) + (each.lag or 0)
     for metric, sums in ((names.GROUP_OFFSET_SUM, offsets), (names.GROUP_LAG_SUM, lags)):
         yield metric.head()
-        lines = [f"{metric.name}{{{labels}}} {value}\n" for labels, value in sums.items()]
-        for start in range(0, len(lines), LINES_PER_PIECE):
-            yield "".join(lines[start : start + LINES_PER_PIECE])
+        for totals in batched(sums.items(), LINES_PER_PIECE):
+            yield "".join(f"{metric.name}{{{labels}}} {value}\n" for labels, value in totals)

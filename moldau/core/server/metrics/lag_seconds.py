@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from moldau.core.base.batching import batched
 from moldau.core.base.errors import CorruptData
 from moldau.core.log import timestamp_lookup
 from moldau.core.replication.replica import LocalReplica
@@ -56,8 +57,8 @@ class LagSecondsMetrics:
         """`now_ms` is wall-clock time, like record timestamps."""
         seen: dict[tuple[str, int, bytes], OffsetTimestamp] = {}
         moved: list[GroupOffset] = []
-        for start in range(0, len(positions), LINES_PER_PIECE):
-            for each in positions[start : start + LINES_PER_PIECE]:
+        for some in batched(positions, LINES_PER_PIECE):
+            for each in some:
                 if each.lag:
                     before = self._seen.get(each.key)
                     if before is not None and before.offset <= each.offset:
@@ -82,10 +83,10 @@ class LagSecondsMetrics:
         self._seen = seen
         name = names.GROUP_LAG_SECONDS.name
         yield names.GROUP_LAG_SECONDS.head()
-        for start in range(0, len(positions), LINES_PER_PIECE):
+        for some in batched(positions, LINES_PER_PIECE):
             yield "".join(
                 f'{name}{{{each.labels},partition="{each.number}"}} {age}\n'
-                for each in positions[start : start + LINES_PER_PIECE]
+                for each in some
                 if (age := _age(each, seen, now_ms)) is not None
             )
 

@@ -10,6 +10,7 @@ import logging
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
+from moldau.core.base.batching import batched
 from moldau.core.base.errors import CorruptData, ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.pending_results import gather_pending, when_complete
@@ -70,11 +71,7 @@ class LeaderOffsets:
             leader = self._leader_of(place)
             if leader != NO_LEADER:
                 by_leader.setdefault(leader, []).append(place)
-        asked = [
-            (leader, some[start : start + PARTITIONS_AT_ONCE])
-            for leader, some in by_leader.items()
-            for start in range(0, len(some), PARTITIONS_AT_ONCE)
-        ]
+        asked = [(leader, some) for leader, led in by_leader.items() for some in batched(led, PARTITIONS_AT_ONCE)]
         requests = gather_pending([self._request_end_offsets(leader, some) for leader, some in asked])
         when_complete(requests, lambda _: answer.complete(self._ends))
         return answer

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, NamedTuple
 
+from moldau.core.base.batching import batched
 from moldau.core.metadata.security.client_quotas import FETCH, PRODUCE, REQUEST
 from moldau.core.server.metrics import definitions as names
 
@@ -54,13 +55,9 @@ class QuotaMetrics:
                 self.left_out += 1
         metric = names.QUOTA_RATE
         yield metric.head()
-        for some in _in_parts([each for each in lines if each.labels[0] != RESOURCES[REQUEST]]):
+        for some in batched([each for each in lines if each.labels[0] != RESOURCES[REQUEST]], LINES_PER_PIECE):
             yield "".join(metric.line(round(each.rate, 3), *each.labels) for each in some)
         metric = names.QUOTA_THROTTLE
         yield metric.head()
-        for some in _in_parts(lines):
+        for some in batched(lines, LINES_PER_PIECE):
             yield "".join(metric.line(round(each.held_ms, 3), *each.labels) for each in some)
-
-
-def _in_parts(lines: list[QuotaSample]) -> Iterator[list[QuotaSample]]:
-    return (lines[start : start + LINES_PER_PIECE] for start in range(0, len(lines), LINES_PER_PIECE))

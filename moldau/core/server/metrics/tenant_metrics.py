@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, NamedTuple
 
+from moldau.core.base.batching import batched
 from moldau.core.base.prometheus import Metric
 from moldau.core.server.metrics import definitions as names
 from moldau.core.server.tenant_limits.usage import TenantUsage
@@ -74,9 +75,7 @@ class TenantMetrics:
                     yield ""
         for metric, series in _FAMILIES:
             yield metric.head()
-            for start in range(0, len(samples), TENANTS_PER_PIECE):
+            for some in batched(samples, TENANTS_PER_PIECE):
                 yield "".join(
-                    metric.line(value, each.tenant.name, *labels)
-                    for each in samples[start : start + TENANTS_PER_PIECE]
-                    for value, labels in series(each)
+                    metric.line(value, each.tenant.name, *labels) for each in some for value, labels in series(each)
                 )

@@ -7,7 +7,6 @@ import pytest
 from moldau.core.base.errors import CorruptData
 from moldau.core.metadata.brokers import broker_records
 from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage
-from moldau.core.metadata.partitions import leader_changes
 from moldau.core.metadata.topics.topic_creation import NewTopic
 from moldau.core.protocol.stored.metadata import (
     BrokerRegistrationChangeRecord,
@@ -43,7 +42,7 @@ def test_a_broker_that_comes_back_raises_the_epoch_of_all_it_leads() -> None:
 
 
 def test_startup_leader_changes_are_chunked(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(leader_changes, "CHUNK", 2)
+    monkeypatch.setattr("moldau.core.metadata.decision.CHUNK", 2)
     image = with_topics(NewTopic("a", 5))
     assert [len(decision.records) for decision in broker_records.decide_startup_leaders(image, 1)] == [2, 2, 1]
 

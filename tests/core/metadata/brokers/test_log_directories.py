@@ -6,7 +6,7 @@ import pytest
 
 from moldau.core.base.errors import Refusal
 from moldau.core.base.ids import uuid_from_text, uuid_text
-from moldau.core.metadata.brokers import broker_records, log_directories
+from moldau.core.metadata.brokers import broker_records
 from moldau.core.metadata.brokers.log_directories import (
     decide_assignment,
     decide_cordon,
@@ -122,7 +122,7 @@ def test_partitions_without_a_directory_are_named() -> None:
 
 
 def test_directory_decisions_are_chunked(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(log_directories, "CHUNK", 2)
+    monkeypatch.setattr("moldau.core.metadata.decision.CHUNK", 2)
     image = with_topics(NewTopic("a", 3), image=registered(ONE, TWO))
     id = image.topics_by_name["a"].id
     wanted = {(id, index): TWO for index in range(3)}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from moldau.core.log.config import LogConfig
-from moldau.core.metadata.decision import MetadataRecord
+from moldau.core.metadata.decision import CHUNK, MetadataRecord, in_chunks
 from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage, PartitionImage
 from moldau.core.metadata.partitions import leader_changes
 from moldau.core.metadata.partitions.partition_change import default_settings
@@ -112,6 +112,6 @@ def test_leads_any_is_true_only_for_a_leader() -> None:
 
 
 def test_long_lists_of_records_come_in_chunks() -> None:
-    chunks = list(leader_changes.in_chunks(range(2 * leader_changes.CHUNK + 1)))
-    assert [len(chunk.records) for chunk in chunks] == [leader_changes.CHUNK, leader_changes.CHUNK, 1]
-    assert list(leader_changes.in_chunks([])) == []
+    chunks = list(in_chunks(range(2 * CHUNK + 1)))
+    assert [len(chunk.records) for chunk in chunks] == [CHUNK, CHUNK, 1]
+    assert list(in_chunks([])) == []
