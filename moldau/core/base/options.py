@@ -190,6 +190,12 @@ def option(key: str, default: Value, *, doc: str, **limits: Unpack[OptionArgumen
     return dataclasses.field(default=default, metadata={"option": row})
 
 
+def int32_option(key: str, default: int, *, doc: str, **limits: Unpack[OptionArguments]) -> Any:
+    """Declare a field of Kafka's type INT. With `option`, an integer without an upper bound is a LONG."""
+    limits.setdefault("at_most", INT_MAX)
+    return option(key, default, doc=doc, **limits)
+
+
 _tables: dict[type[Any], Mapping[str, Option]] = {}
 
 

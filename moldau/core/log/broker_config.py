@@ -7,7 +7,18 @@ import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from moldau.core.base.options import CLUSTER_WIDE, INT_MAX, KIB, LONG_MAX, MIB, MS_PER_HOUR, Option, option, table
+from moldau.core.base.options import (
+    CLUSTER_WIDE,
+    INT_MAX,
+    KIB,
+    LONG_MAX,
+    MIB,
+    MS_PER_HOUR,
+    Option,
+    int32_option,
+    option,
+    table,
+)
 from moldau.core.log.config import LogConfig
 
 
@@ -136,11 +147,10 @@ class CleanerConfig:
     """Broker-wide options of the log cleaner, with Kafka's names and defaults."""
 
     enable: bool = option("log.cleaner.enable", True, doc="Whether topics with cleanup.policy=compact are compacted.")
-    threads: int = option(
+    threads: int = int32_option(
         "log.cleaner.threads",
         1,
         at_least=0,
-        at_most=INT_MAX,
         update=CLUSTER_WIDE,
         doc="0 disables compaction. With any other value one process compacts one log at a time.",
     )
@@ -156,11 +166,10 @@ class CleanerConfig:
         update=CLUSTER_WIDE,
         doc="Memory for the map from keys to offsets in bytes, 24 bytes per key. At most 192 MiB are used.",
     )
-    io_buffer_size: int = option(
+    io_buffer_size: int = int32_option(
         "log.cleaner.io.buffer.size",
         512 * KIB,
         at_least=0,
-        at_most=INT_MAX,
         update=CLUSTER_WIDE,
         doc="Size of the reads and writes of compaction in bytes.",
     )

@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from moldau.core.base.options import (
     CLUSTER_WIDE,
     GIB,
-    INT_MAX,
     KIB,
     LONG_MAX,
     MIB,
     MS_PER_DAY,
     MS_PER_HOUR,
+    int32_option,
     option,
 )
 from moldau.core.base.sync_method import FILES_MAX, METHODS
@@ -49,14 +49,13 @@ def _throttled(key: str) -> Callable[[tuple[str, ...]], str | None]:
 class LogConfig:
     """The topic configs. Keys, defaults and ranges are Kafka 4.3's, except for `moldau.*`."""
 
-    segment_bytes: int = option(
-        "segment.bytes", GIB, at_least=MIB, at_most=INT_MAX, doc="The maximum size of a segment file in bytes."
+    segment_bytes: int = int32_option(
+        "segment.bytes", GIB, at_least=MIB, doc="The maximum size of a segment file in bytes."
     )
-    internal_segment_bytes: int = option(
+    internal_segment_bytes: int = int32_option(
         "internal.segment.bytes",
         0,
         at_least=0,
-        at_most=INT_MAX,
         internal=True,
         doc="For tests: a segment size below the minimum of segment.bytes; 0 means segment.bytes.",
     )
@@ -73,11 +72,10 @@ class LogConfig:
         doc="The maximum jitter that is subtracted from segment.ms, so that not all partitions begin new segments at "
         "once.",
     )
-    segment_index_bytes: int = option(
+    segment_index_bytes: int = int32_option(
         "segment.index.bytes",
         10 * MIB,
         at_least=4,
-        at_most=INT_MAX,
         doc="The maximum size of an offset index. Then a new segment begins.",
     )
     flush_messages: int = option(
@@ -98,11 +96,11 @@ class LogConfig:
         at_least=-1,
         doc="Segments whose newest record is older than this are deleted; -1: never.",
     )
-    max_message_bytes: int = option(
-        "max.message.bytes", 1_048_588, at_least=0, at_most=INT_MAX, doc="The largest record batch that is accepted."
+    max_message_bytes: int = int32_option(
+        "max.message.bytes", 1_048_588, at_least=0, doc="The largest record batch that is accepted."
     )
-    index_interval_bytes: int = option(
-        "index.interval.bytes", 4 * KIB, at_least=0, at_most=INT_MAX, doc="Bytes of the log between two index entries."
+    index_interval_bytes: int = int32_option(
+        "index.interval.bytes", 4 * KIB, at_least=0, doc="Bytes of the log between two index entries."
     )
     delete_retention_ms: int = option(
         "delete.retention.ms",
@@ -144,11 +142,10 @@ class LogConfig:
         False,
         doc="Whether a replica that is not in sync may become the leader if no other is available.",
     )
-    min_insync_replicas: int = option(
+    min_insync_replicas: int = int32_option(
         "min.insync.replicas",
         1,
         at_least=1,
-        at_most=INT_MAX,
         doc="The number of in-sync replicas that acks=all requires.",
     )
     compression_type: str = option(
@@ -157,10 +154,9 @@ class LogConfig:
         choices=_COMPRESSIONS,
         doc="Compression of stored batches. `producer` keeps the producer's compression.",
     )
-    compression_gzip_level: int = option(
+    compression_gzip_level: int = int32_option(
         "compression.gzip.level",
         -1,
-        at_most=INT_MAX,
         check=_gzip_level,
         doc="Compression level for compression.type=gzip.",
     )
@@ -357,18 +353,16 @@ class DirectoryConfig:
         at_least=KIB,
         doc="Bytes written between two recovery points, which are also valid after a power loss.",
     )
-    checkpoint_interval_ms: int = option(
+    checkpoint_interval_ms: int = int32_option(
         "log.flush.offset.checkpoint.interval.ms",
         60_000,
         at_least=0,
-        at_most=INT_MAX,
         doc="The maximum time between two writes of the recovery points, start offsets and high watermarks.",
     )
-    start_offset_checkpoint_interval_ms: int = option(
+    start_offset_checkpoint_interval_ms: int = int32_option(
         "log.flush.start.offset.checkpoint.interval.ms",
         60_000,
         at_least=0,
-        at_most=INT_MAX,
         acted_on=False,
         doc="Start offsets are written together with the recovery points: see log.flush.offset.checkpoint.interval.ms.",
     )
@@ -385,20 +379,18 @@ class DirectoryConfig:
         internal=True,
         doc="How long after a start retention and compaction begin.",
     )
-    recovery_threads: int = option(
+    recovery_threads: int = int32_option(
         "num.recovery.threads.per.data.dir",
         2,
         at_least=1,
-        at_most=INT_MAX,
         update=CLUSTER_WIDE,
         acted_on=False,
         doc="Threads for recovery and flushing. Moldau scans a limited number of bytes at startup instead.",
     )
-    producer_id_expiration_ms: int = option(
+    producer_id_expiration_ms: int = int32_option(
         "producer.id.expiration.ms",
         MS_PER_DAY,
         at_least=1,
-        at_most=INT_MAX,
         update=CLUSTER_WIDE,
         doc="The sequence numbers of a producer are forgotten when it was inactive for this time.",
     )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from moldau.core.base.options import INT_MAX, MIB, option
+from moldau.core.base.options import MIB, int32_option, option
 from moldau.core.log.config import LogConfig
 from moldau.core.quorum.raft import RaftTimeouts
 
@@ -19,69 +19,60 @@ class QuorumConfig:
         at_least=1,
         doc="Bytes of metadata after which a snapshot is written and the log before it is deleted.",
     )
-    segment_bytes: int = option(
+    segment_bytes: int = int32_option(
         "metadata.log.segment.bytes",
         8 * MIB,
         at_least=MIB,
-        at_most=INT_MAX,
         doc="The maximum size of a segment of the metadata log.",
     )
-    election_timeout_ms: int = option(
+    election_timeout_ms: int = int32_option(
         "controller.quorum.election.timeout.ms",
         1000,
         at_least=0,
-        at_most=INT_MAX,
         doc="How long a controller waits for votes, or without a leader, before it starts an election.",
     )
-    fetch_timeout_ms: int = option(
+    fetch_timeout_ms: int = int32_option(
         "controller.quorum.fetch.timeout.ms",
         2000,
         at_least=0,
-        at_most=INT_MAX,
         doc="How long a controller goes on without a successful fetch from the leader before it starts an election. "
         "A leader resigns when a majority did not fetch for one and a half times as long.",
     )
-    election_backoff_max_ms: int = option(
+    election_backoff_max_ms: int = int32_option(
         "controller.quorum.election.backoff.max.ms",
         1000,
         at_least=0,
-        at_most=INT_MAX,
         doc="The maximum time that a controller waits after a lost election before the next one.",
     )
-    request_timeout_ms: int = option(
+    request_timeout_ms: int = int32_option(
         "controller.quorum.request.timeout.ms",
         2000,
         at_least=1,
-        at_most=INT_MAX,
         doc="How long a controller waits for the response to a request to another controller.",
     )
-    retry_backoff_ms: int = option(
+    retry_backoff_ms: int = int32_option(
         "controller.quorum.retry.backoff.ms",
         20,
         at_least=0,
-        at_most=INT_MAX,
         doc="How long a controller waits before it repeats a failed request to another controller.",
     )
-    fetch_max_bytes: int = option(
+    fetch_max_bytes: int = int32_option(
         "controller.quorum.fetch.max.bytes",
         MIB,
         at_least=1,
-        at_most=INT_MAX,
         doc="Bytes of metadata that one fetch from the leader asks for.",
     )
-    fetch_snapshot_max_bytes: int = option(
+    fetch_snapshot_max_bytes: int = int32_option(
         "controller.quorum.fetch.snapshot.max.bytes",
         MIB,
         at_least=1,
-        at_most=INT_MAX,
         doc="Bytes of a metadata snapshot that one request asks for.",
     )
 
-    first_election_wait_ms: int = option(
+    first_election_wait_ms: int = int32_option(
         "moldau.quorum.first.election.wait.ms",
         20_000,
         at_least=0,
-        at_most=INT_MAX,
         doc="How long a majority of controllers that formatted their own directories waits for all other voters "
         "before the first election. A missing voter may have the only copy of the metadata.",
     )

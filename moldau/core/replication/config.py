@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from moldau.core.base.options import INT_MAX, MIB, option
+from moldau.core.base.options import MIB, int32_option, option
 from moldau.core.log.conditional_append.index_memory import MEMORY_BYTES
 
 RACK_AWARE = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
@@ -27,39 +27,34 @@ class ReplicationConfig:
         doc="A follower that has not fetched for this time while acknowledgements wait for it is removed from the "
         "in-sync replicas, if min.insync.replicas are left without it.",
     )
-    fetch_max_bytes: int = option(
+    fetch_max_bytes: int = int32_option(
         "replica.fetch.max.bytes",
         MIB,
         at_least=0,
-        at_most=INT_MAX,
         doc="How many bytes of one partition a follower fetches at once. A larger batch is fetched whole.",
     )
-    fetch_response_max_bytes: int = option(
+    fetch_response_max_bytes: int = int32_option(
         "replica.fetch.response.max.bytes",
         10 * MIB,
         at_least=0,
-        at_most=INT_MAX,
         doc="How many bytes a follower fetches at once from one leader.",
     )
-    fetch_wait_max_ms: int = option(
+    fetch_wait_max_ms: int = int32_option(
         "replica.fetch.wait.max.ms",
         500,
         at_least=0,
-        at_most=INT_MAX,
         doc="How long a leader may wait for new records before it responds to a follower.",
     )
-    fetch_min_bytes: int = option(
+    fetch_min_bytes: int = int32_option(
         "replica.fetch.min.bytes",
         1,
         at_least=0,
-        at_most=INT_MAX,
         doc="A leader responds to a follower as soon as it has this many bytes.",
     )
-    fetch_backoff_ms: int = option(
+    fetch_backoff_ms: int = int32_option(
         "replica.fetch.backoff.ms",
         1000,
         at_least=0,
-        at_most=INT_MAX,
         doc="The longest time that a follower waits after an error before it fetches a partition again.",
     )
     replica_selector: str = option(
@@ -75,10 +70,9 @@ class ReplicationConfig:
         doc="The memory for the stream indexes of all replicas with moldau.append.condition=key-version. Half of it "
         "holds entries that are not on disk yet, and half caches what lookups read.",
     )
-    socket_timeout_ms: int = option(
+    socket_timeout_ms: int = int32_option(
         "replica.socket.timeout.ms",
         30_000,
         at_least=1,
-        at_most=INT_MAX,
         doc="How long a follower waits for a response from its leader.",
     )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from moldau.core.base.errors import ConfigError
-from moldau.core.base.options import CLUSTER_WIDE, INT_MAX, MIB, option, table
+from moldau.core.base.options import CLUSTER_WIDE, INT_MAX, MIB, int32_option, option, table
 from moldau.core.coordinators.group.assignors.builtin import ASSIGNORS
 
 OFFSETS_TOPIC = "__consumer_offsets"
@@ -27,99 +27,86 @@ def _migration_policy(text: str) -> str | None:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupConfig:
-    initial_rebalance_delay_ms: int = option(
+    initial_rebalance_delay_ms: int = int32_option(
         "group.initial.rebalance.delay.ms",
         3000,
         at_least=0,
-        at_most=INT_MAX,
         doc="How long the first rebalance of an empty group waits for more members.",
     )
-    session_timeout_min_ms: int = option(
+    session_timeout_min_ms: int = int32_option(
         "group.min.session.timeout.ms",
         6000,
         at_least=0,
-        at_most=INT_MAX,
         doc="The shortest session timeout that members may request.",
     )
-    session_timeout_max_ms: int = option(
+    session_timeout_max_ms: int = int32_option(
         "group.max.session.timeout.ms",
         1_800_000,
         at_least=0,
-        at_most=INT_MAX,
         doc="The longest session timeout that members may request.",
     )
-    max_size: int = option(
-        "group.max.size", INT_MAX, at_least=1, at_most=INT_MAX, doc="The maximum number of members in a classic group."
+    max_size: int = int32_option(
+        "group.max.size", INT_MAX, at_least=1, doc="The maximum number of members in a classic group."
     )
-    consumer_session_timeout_ms: int = option(
+    consumer_session_timeout_ms: int = int32_option(
         "group.consumer.session.timeout.ms",
         45_000,
         at_least=1,
-        at_most=INT_MAX,
         doc="Session timeout of KIP-848 groups. consumer.session.timeout.ms sets it for one group.",
     )
-    consumer_session_timeout_min_ms: int = option(
+    consumer_session_timeout_min_ms: int = int32_option(
         "group.consumer.min.session.timeout.ms",
         45_000,
         at_least=1,
-        at_most=INT_MAX,
         doc="The shortest session timeout that can be set for a KIP-848 group.",
     )
-    consumer_session_timeout_max_ms: int = option(
+    consumer_session_timeout_max_ms: int = int32_option(
         "group.consumer.max.session.timeout.ms",
         60_000,
         at_least=1,
-        at_most=INT_MAX,
         doc="The longest session timeout that can be set for a KIP-848 group.",
     )
-    consumer_heartbeat_interval_ms: int = option(
+    consumer_heartbeat_interval_ms: int = int32_option(
         "group.consumer.heartbeat.interval.ms",
         5000,
         at_least=1,
-        at_most=INT_MAX,
         doc="Heartbeat interval of members of KIP-848 groups. consumer.heartbeat.interval.ms sets it for one group.",
     )
-    consumer_heartbeat_interval_min_ms: int = option(
+    consumer_heartbeat_interval_min_ms: int = int32_option(
         "group.consumer.min.heartbeat.interval.ms",
         5000,
         at_least=1,
-        at_most=INT_MAX,
         doc="The shortest heartbeat interval that can be set for a KIP-848 group.",
     )
-    consumer_heartbeat_interval_max_ms: int = option(
+    consumer_heartbeat_interval_max_ms: int = int32_option(
         "group.consumer.max.heartbeat.interval.ms",
         15_000,
         at_least=1,
-        at_most=INT_MAX,
         doc="The longest heartbeat interval that can be set for a KIP-848 group.",
     )
-    consumer_assignment_interval_ms: int = option(
+    consumer_assignment_interval_ms: int = int32_option(
         "group.consumer.assignment.interval.ms",
         1000,
         at_least=0,
-        at_most=INT_MAX,
         doc="The minimum time between two assignments of a KIP-848 group, so that many new members cause only one.",
         update=CLUSTER_WIDE,
     )
-    consumer_assignment_interval_min_ms: int = option(
+    consumer_assignment_interval_min_ms: int = int32_option(
         "group.consumer.min.assignment.interval.ms",
         0,
         at_least=0,
-        at_most=INT_MAX,
         doc="The shortest assignment interval that can be set for a KIP-848 group.",
     )
-    consumer_assignment_interval_max_ms: int = option(
+    consumer_assignment_interval_max_ms: int = int32_option(
         "group.consumer.max.assignment.interval.ms",
         15_000,
         at_least=0,
-        at_most=INT_MAX,
         doc="The longest assignment interval that can be set for a KIP-848 group.",
     )
-    consumer_max_size: int = option(
+    consumer_max_size: int = int32_option(
         "group.consumer.max.size",
         INT_MAX,
         at_least=1,
-        at_most=INT_MAX,
         doc="The maximum number of members in a KIP-848 group.",
     )
     consumer_assignors: tuple[str, ...] = option(
@@ -135,36 +122,32 @@ class GroupConfig:
         doc="When a group with members may change its protocol. upgrade: a classic group when a KIP-848 member joins. "
         "downgrade: a KIP-848 group when only classic members are left. bidirectional: both. disabled: never.",
     )
-    offsets_retention_minutes: int = option(
+    offsets_retention_minutes: int = int32_option(
         "offsets.retention.minutes",
         7 * 24 * 60,
         at_least=1,
-        at_most=INT_MAX,
         doc="How long offsets are kept after the group lost its last member. If no member ever joined, or the group no "
         "longer subscribes to the topic: after the last commit.",
     )
     offsets_retention_check_interval_ms: int = option(
         "offsets.retention.check.interval.ms", 600_000, at_least=1, doc="How often to look for expired offsets."
     )
-    offset_metadata_max_bytes: int = option(
+    offset_metadata_max_bytes: int = int32_option(
         "offset.metadata.max.bytes",
         4096,
         at_least=0,
-        at_most=INT_MAX,
         doc="The maximum length of the metadata that is committed with an offset.",
     )
-    offset_commit_timeout_ms: int = option(
+    offset_commit_timeout_ms: int = int32_option(
         "offsets.commit.timeout.ms",
         5000,
         at_least=1,
-        at_most=INT_MAX,
         doc="How long an offset commit may wait for the log before the client has to retry.",
     )
-    offsets_topic_partitions: int = option(
+    offsets_topic_partitions: int = int32_option(
         "offsets.topic.num.partitions",
         50,
         at_least=1,
-        at_most=INT_MAX,
         doc="Number of partitions of __consumer_offsets when it is created. Do not change it afterwards.",
     )
     offsets_topic_replication_factor: int = option(
@@ -174,11 +157,10 @@ class GroupConfig:
         at_most=32767,
         doc="Replicas of __consumer_offsets when it is created, at most the number of registered brokers.",
     )
-    offsets_topic_segment_bytes: int = option(
+    offsets_topic_segment_bytes: int = int32_option(
         "offsets.topic.segment.bytes",
         100 * MIB,
         at_least=1,
-        at_most=INT_MAX,
         doc="Segment size of __consumer_offsets when it is created.",
     )
     offsets_topic_compression_codec: int = option(
@@ -189,11 +171,10 @@ class GroupConfig:
         doc="Compression of __consumer_offsets. Moldau writes this topic uncompressed.",
         acted_on=False,
     )
-    offsets_load_buffer_size: int = option(
+    offsets_load_buffer_size: int = int32_option(
         "offsets.load.buffer.size",
         5 * MIB,
         at_least=1,
-        at_most=INT_MAX,
         doc="Read buffer for loading __consumer_offsets. Moldau reads it batch by batch.",
         acted_on=False,
     )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from moldau.core.base.options import CLUSTER_WIDE, INT_MAX, MIB, option
+from moldau.core.base.options import CLUSTER_WIDE, MIB, int32_option, option
 from moldau.core.metadata.topics.topic_names import TRANSACTION_STATE
 
 TRANSACTIONS_TOPIC = TRANSACTION_STATE
@@ -12,25 +12,22 @@ TRANSACTIONS_TOPIC = TRANSACTION_STATE
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TransactionConfig:
-    id_expiration_ms: int = option(
+    id_expiration_ms: int = int32_option(
         "transactional.id.expiration.ms",
         7 * 24 * 3_600_000,
         at_least=1,
-        at_most=INT_MAX,
         doc="How long an unused transactional id is kept.",
     )
-    expiry_interval_ms: int = option(
+    expiry_interval_ms: int = int32_option(
         "transaction.remove.expired.transaction.cleanup.interval.ms",
         3_600_000,
         at_least=1,
-        at_most=INT_MAX,
         doc="How often to look for expired transactional ids.",
     )
-    timeout_max_ms: int = option(
+    timeout_max_ms: int = int32_option(
         "transaction.max.timeout.ms",
         900_000,
         at_least=1,
-        at_most=INT_MAX,
         doc="The longest transaction timeout that producers may request.",
     )
     verifies: bool = option(
@@ -40,11 +37,10 @@ class TransactionConfig:
         doc="Whether a transactional batch of an older client is accepted only if the partition belongs to the "
         "transaction.",
     )
-    topic_partitions: int = option(
+    topic_partitions: int = int32_option(
         "transaction.state.log.num.partitions",
         50,
         at_least=1,
-        at_most=INT_MAX,
         doc="Number of partitions of __transaction_state when it is created. Do not change it afterwards.",
     )
     topic_replication_factor: int = option(
@@ -54,18 +50,16 @@ class TransactionConfig:
         at_most=32767,
         doc="Replicas of __transaction_state when it is created, at most the number of registered brokers.",
     )
-    topic_min_isr: int = option(
+    topic_min_isr: int = int32_option(
         "transaction.state.log.min.isr",
         2,
         at_least=1,
-        at_most=INT_MAX,
         doc="min.insync.replicas of __transaction_state when it is created.",
     )
-    topic_segment_bytes: int = option(
+    topic_segment_bytes: int = int32_option(
         "transaction.state.log.segment.bytes",
         100 * MIB,
         at_least=1,
-        at_most=INT_MAX,
         doc="Segment size of __transaction_state when it is created.",
     )
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from moldau.core.base.errors import ConfigError, ErrorCode, Refusal
-from moldau.core.base.options import INT_MAX, Option, option, parse, table
+from moldau.core.base.options import Option, int32_option, option, parse, table
 
 _HOUR_MS = 3_600_000
 _MATCHED = frozenset(
@@ -33,7 +33,7 @@ def _offset_reset(text: str) -> str | None:
 
 def _number(key: str, default: int, doc: str, at_least: int = 1) -> int:
     served = key.startswith("consumer.")
-    number: int = option(key, default, at_least=at_least, at_most=INT_MAX, acted_on=served, doc=doc)
+    number: int = int32_option(key, default, at_least=at_least, acted_on=served, doc=doc)
     return number
 
 
@@ -107,9 +107,7 @@ class GroupSettings:
 class ClientMetricsSettings:
     """What can be set on a client metrics subscription (KIP-714)."""
 
-    interval_ms: int = option(
-        "interval.ms", 300_000, at_most=INT_MAX, acted_on=False, doc="How often clients send their metrics."
-    )
+    interval_ms: int = int32_option("interval.ms", 300_000, acted_on=False, doc="How often clients send their metrics.")
     match: tuple[str, ...] = option(
         "match", (), acted_on=False, doc="The clients that the subscription applies to, as NAME=PATTERN; empty: all."
     )

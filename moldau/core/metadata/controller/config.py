@@ -4,31 +4,28 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from moldau.core.base.options import INT_MAX, LONG_MAX, option
+from moldau.core.base.options import LONG_MAX, int32_option, option
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ControllerConfig:
-    session_timeout_ms: int = option(
+    session_timeout_ms: int = int32_option(
         "broker.session.timeout.ms",
         9000,
         at_least=1,
-        at_most=INT_MAX,
         doc="A broker that sends no heartbeat for this long is fenced: its partitions get other leaders.",
     )
-    silence_max_ms: int = option(
+    silence_max_ms: int = int32_option(
         "moldau.broker.silence.max.ms",
         2800,
         at_least=0,
-        at_most=INT_MAX,
         doc="Leadership moves away from a broker that sends no heartbeat for this long and does not respond to a "
         "probe. The broker is not fenced until its session expires. 0: wait for the session timeout.",
     )
-    recovery_wait_ms: int = option(
+    recovery_wait_ms: int = int32_option(
         "moldau.leader.recovery.wait.ms",
         30_000,
         at_least=0,
-        at_most=INT_MAX,
         doc="How long a partition whose eligible replicas have all crashed waits for absent replicas, so that the "
         "longest log can lead. 0: compare only the replicas that are there.",
     )
@@ -37,11 +34,10 @@ class ControllerConfig:
         True,
         doc="Whether leadership returns to the preferred replicas automatically.",
     )
-    rebalance_interval_s: int = option(
+    rebalance_interval_s: int = int32_option(
         "leader.imbalance.check.interval.seconds",
         300,
         at_least=1,
-        at_most=INT_MAX,
         doc="How often the controller looks for partitions that are not led by their preferred leaders.",
     )
     unclean_interval_ms: int = option(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from moldau.core.base.options import INT_MAX, option
+from moldau.core.base.options import int32_option, option
 
 MUTATION_RATE = "moldau.tenant.mutation.rate"
 LOGIN_RATE = "moldau.tenant.login.rate"
@@ -18,7 +18,7 @@ MAX_ENTRY_BYTES = "moldau.tenant.max.entry.bytes"
 
 
 def _positive(key: str, default: int, doc: str) -> Any:
-    return option(key, default, at_least=1, at_most=INT_MAX, doc=doc)
+    return int32_option(key, default, at_least=1, doc=doc)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from moldau.core.base.errors import ConfigError
-from moldau.core.base.options import CLUSTER_WIDE, INT_MAX, KIB, LONG_MAX, MIB, PER_BROKER, option
+from moldau.core.base.options import CLUSTER_WIDE, INT_MAX, KIB, LONG_MAX, MIB, PER_BROKER, int32_option, option
 
 BROKER, CONTROLLER = "broker", "controller"
 PLAINTEXT = "PLAINTEXT"
@@ -49,7 +49,7 @@ def super_users_warning(text: str) -> str | None:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BrokerConfig:
-    node_id: int = option("node.id", 1, at_least=0, at_most=INT_MAX, doc="The id of this node in its cluster.")
+    node_id: int = int32_option("node.id", 1, at_least=0, doc="The id of this node in its cluster.")
     process_roles: tuple[str, ...] = option(
         "process.roles",
         (BROKER, CONTROLLER),
@@ -143,92 +143,82 @@ class BrokerConfig:
         acted_on=False,
         doc="How long a broker continues if it cannot report a failed directory to the controller.",
     )
-    num_partitions: int = option(
-        "num.partitions", 1, at_least=1, at_most=INT_MAX, doc="The default number of partitions of a new topic."
+    num_partitions: int = int32_option(
+        "num.partitions", 1, at_least=1, doc="The default number of partitions of a new topic."
     )
-    default_replication_factor: int = option(
+    default_replication_factor: int = int32_option(
         "default.replication.factor",
         1,
         at_least=1,
-        at_most=INT_MAX,
         doc="The default number of replicas of a new topic.",
     )
     auto_create_topics_enable: bool = option(
         "auto.create.topics.enable", True, doc="Whether a topic is created when a client requests its metadata."
     )
     delete_topic_enable: bool = option("delete.topic.enable", True, doc="Whether clients may delete topics.")
-    request_partitions_max: int = option(
+    request_partitions_max: int = int32_option(
         "max.request.partition.size.limit",
         2000,
         at_least=1,
-        at_most=INT_MAX,
         doc="The maximum number of partitions in one DescribeTopicPartitions response.",
     )
-    fetch_session_slots: int = option(
+    fetch_session_slots: int = int32_option(
         "max.incremental.fetch.session.cache.slots",
         1000,
         at_least=0,
-        at_most=INT_MAX,
         doc="The maximum number of fetch sessions. Consumers without a session name all their partitions in each "
         "request.",
     )
-    socket_request_max_bytes: int = option(
-        "socket.request.max.bytes", 100 * MIB, at_least=1, at_most=INT_MAX, doc="The largest request, in bytes."
+    socket_request_max_bytes: int = int32_option(
+        "socket.request.max.bytes", 100 * MIB, at_least=1, doc="The largest request, in bytes."
     )
-    socket_listen_backlog_size: int = option(
+    socket_listen_backlog_size: int = int32_option(
         "socket.listen.backlog.size",
         512,
         at_least=1,
-        at_most=INT_MAX,
         doc="The maximum number of connections that wait in the kernel to be accepted.",
     )
-    max_connections: int = option(
+    max_connections: int = int32_option(
         "max.connections",
         10_000,
         at_least=0,
-        at_most=INT_MAX,
         update=CLUSTER_WIDE,
         doc="The maximum number of connections, for all listeners together.",
     )
-    max_connections_per_ip: int = option(
+    max_connections_per_ip: int = int32_option(
         "max.connections.per.ip",
         INT_MAX,
         at_least=0,
-        at_most=INT_MAX,
         update=CLUSTER_WIDE,
         doc="The maximum number of connections from one address.",
     )
-    reserved_descriptors: int = option(
+    reserved_descriptors: int = int32_option(
         "moldau.connections.reserved.descriptors",
         -1,
         at_least=-1,
-        at_most=INT_MAX,
         doc="The number of file descriptors reserved for connections, at most half of the process limit. -1: a "
         "sixteenth of that limit, at most 4096.",
     )
-    connections_per_second: int = option(
+    connections_per_second: int = int32_option(
         "max.connection.creation.rate",
         INT_MAX,
         at_least=0,
-        at_most=INT_MAX,
         update=CLUSTER_WIDE,
         doc="The maximum number of new connections per second. Requests on further connections wait.",
     )
     connections_max_idle_ms: int = option(
         "connections.max.idle.ms", 600_000, at_least=-1, doc="Idle connections are closed after this time; -1: never."
     )
-    fetch_max_bytes: int = option(
+    fetch_max_bytes: int = int32_option(
         "fetch.max.bytes",
         55 * MIB,
         at_least=1024,
-        at_most=INT_MAX,
         doc="The maximum number of bytes of records in a Fetch response.",
     )
-    stream_fetch_max_bytes: int = option(
+    stream_fetch_max_bytes: int = int32_option(
         "moldau.fetch.streams.max.bytes",
         MIB,
         at_least=1024,
-        at_most=INT_MAX,
         doc="The maximum number of bytes of records in a response to stream queries. The first batch is always sent.",
     )
     stream_fetch_max_records: int = option(

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from moldau.core.base.errors import ConfigError
-from moldau.core.base.options import INT_MAX, option
+from moldau.core.base.options import int32_option, option
 from moldau.core.server.config.broker_config import (
     BROKER,
     CONTROLLER,
@@ -75,16 +75,14 @@ class ClusterConfig:
         "GSSAPI",
         doc="The SASL mechanism for logging in to controllers: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512.",
     )
-    heartbeat_interval_ms: int = option(
+    heartbeat_interval_ms: int = int32_option(
         "broker.heartbeat.interval.ms",
         2000,
-        at_most=INT_MAX,
         doc="How often a broker sends heartbeats to the active controller.",
     )
-    registration_timeout_ms: int = option(
+    registration_timeout_ms: int = int32_option(
         "initial.broker.registration.timeout.ms",
         60_000,
-        at_most=INT_MAX,
         doc="How long a starting broker tries to register with the controllers before it gives up.",
     )
     controlled_shutdown_enable: bool = option(

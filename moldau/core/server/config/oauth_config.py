@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from moldau.core.base.errors import ConfigError
-from moldau.core.base.options import INT_MAX, Option, option, table
+from moldau.core.base.options import Option, int32_option, option, table
 from moldau.security.sasl.jaas import parse_jaas
 from moldau.security.sasl.oauthbearer import ExpectedClaims
 
@@ -59,11 +59,10 @@ class OAuthConfig:
         at_least=1,
         doc="The longest wait between two attempts to fetch the keys.",
     )
-    fetch_timeout_ms: int = option(
+    fetch_timeout_ms: int = int32_option(
         "moldau.oauthbearer.jwks.timeout.ms",
         10_000,
         at_least=1,
-        at_most=INT_MAX,
         doc="Timeout for fetching the keys.",
     )
     issuer: str = option(
@@ -74,11 +73,10 @@ class OAuthConfig:
         (),
         doc="Tokens must contain one of these audiences (aud). If empty, tokens that contain an audience are rejected.",
     )
-    clock_skew_s: int = option(
+    clock_skew_s: int = int32_option(
         "sasl.oauthbearer.clock.skew.seconds",
         30,
         at_least=0,
-        at_most=INT_MAX,
         doc="The maximum difference between the clocks of the issuer and the broker in seconds.",
     )
     subject_claim: str = option(
@@ -110,8 +108,8 @@ class OAuthConfig:
         nullable=True,
         doc="The claim that lists the user's groups; dots select nested claims. ACLs for Group:NAME apply to members.",
     )
-    groups_max: int = option(
-        "moldau.oauthbearer.groups.max", 200, at_least=1, at_most=INT_MAX, doc="Tokens with more groups are rejected."
+    groups_max: int = int32_option(
+        "moldau.oauthbearer.groups.max", 200, at_least=1, doc="Tokens with more groups are rejected."
     )
     handler: str = option(
         CALLBACK_HANDLER_KEY,

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from moldau.core.base.errors import ConfigError
-from moldau.core.base.options import INT_MAX, KIB, Option, option, table
+from moldau.core.base.options import KIB, Option, int32_option, option, table
 from moldau.core.server.config import oauth_config
 from moldau.core.server.config.oauth_config import OAuthListenerSettings
 from moldau.core.server.config.tls_config import LISTENER_PREFIX, TlsConfig
@@ -41,18 +41,16 @@ class SaslConfig:
         ("GSSAPI",),
         doc=f"The enabled SASL mechanisms: {', '.join(MECHANISMS)}. GSSAPI (Kerberos) is not supported.",
     )
-    token_bytes_max: int = option(
+    token_bytes_max: int = int32_option(
         "sasl.server.max.receive.size",
         512 * KIB,
         at_least=1,
-        at_most=INT_MAX,
         doc="The maximum size of a SASL message in bytes.",
     )
-    failure_delay_ms: int = option(
+    failure_delay_ms: int = int32_option(
         "connection.failed.authentication.delay.ms",
         100,
         at_least=0,
-        at_most=INT_MAX,
         doc="The delay of the response to a failed login, against password guessing.",
     )
     reauth_max_ms: int = option(
@@ -61,11 +59,10 @@ class SaslConfig:
         at_least=0,
         doc="The maximum duration of a SASL session. Then the client must re-authenticate; 0: no limit.",
     )
-    failures_per_ip_max: int = option(
+    failures_per_ip_max: int = int32_option(
         "moldau.sasl.max.failures.per.ip",
         0,
         at_least=0,
-        at_most=INT_MAX,
         doc="The maximum number of failed logins per address and minute. Further logins are rejected without a "
         "check; 0: no limit.",
     )

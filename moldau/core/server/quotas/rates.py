@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import dataclass
 
-from moldau.core.base.options import INT_MAX, option
+from moldau.core.base.options import int32_option
 from moldau.core.base.windowed_stat import WindowedStat
 
 
@@ -16,28 +16,25 @@ from moldau.core.base.windowed_stat import WindowedStat
 class QuotaConfig:
     """The windows over which quotas are measured."""
 
-    samples: int = option(
+    samples: int = int32_option(
         "quota.window.num",
         11,
         at_least=1,
-        at_most=INT_MAX,
         doc="The number of time windows over which client quotas are measured.",
     )
-    window_s: int = option(
-        "quota.window.size.seconds", 1, at_least=1, at_most=INT_MAX, doc="The length of each window in seconds."
+    window_s: int = int32_option(
+        "quota.window.size.seconds", 1, at_least=1, doc="The length of each window in seconds."
     )
-    mutation_samples: int = option(
+    mutation_samples: int = int32_option(
         "controller.quota.window.num",
         11,
         at_least=1,
-        at_most=INT_MAX,
         doc="The number of time windows whose controller_mutation_rate can be used at once.",
     )
-    mutation_window_s: int = option(
+    mutation_window_s: int = int32_option(
         "controller.quota.window.size.seconds",
         1,
         at_least=1,
-        at_most=INT_MAX,
         doc="The length of each window in seconds.",
     )
 
