@@ -6,19 +6,22 @@ records, replays them into the shard at once, and sends the replies when the log
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any, NamedTuple, Protocol, TypeVar
 
-from moldau.core.base.errors import ErrorCode
+from moldau.core.base.errors import CorruptData, ErrorCode
 from moldau.core.base.java_order import string_hash
 from moldau.core.base.pending import Pending
+from moldau.core.protocol import codec
 
 T = TypeVar("T")
 
 CACHED_ID_LENGTH_MAX = 128
 
+_INT16 = struct.Struct(">h")
 _cached_hash = lru_cache(maxsize=10_000)(string_hash)
 
 
@@ -48,6 +51,22 @@ class CoordinatorRecord(NamedTuple):
     value: bytes | None
 
 
+def leading_int16(data: bytes) -> int:
+    """The type of a record's key, or the version of its value. Raises CorruptData."""
+    if len(data) < _INT16.size:
+        raise CorruptData(f"a record needs at least 2 bytes, but has {len(data)}")
+    number: int = _INT16.unpack_from(data)[0]
+    return number
+
+
+def decode_value(message: type[T], value: bytes, newest: int) -> T:
+    """Decode a record's value in the version that it begins with. Raises CorruptData."""
+    version = leading_int16(value)
+    if not 0 <= version <= newest:
+        raise CorruptData(f"unsupported value version {version}, the newest known is {newest}")
+    return codec.decoder(message, version)(value, _INT16.size, len(value))[0]
+
+
 @dataclass(slots=True)
 class CoordinatorResult:
     """The result of one request or timer."""
@@ -68,6 +87,11 @@ class CoordinatorResult:
     def reply(self, waiter: Pending[T | ErrorCode], answer: T | ErrorCode) -> None:
         """Complete `waiter` with `answer` once the records are committed."""
         self.replies.append((waiter, answer))
+
+
+def read_result(waiter: Pending[Any], answer: object) -> CoordinatorResult:
+    """The result of a request that only reads: `answer`, once the state that it shows is committed."""
+    return CoordinatorResult(replies=[(waiter, answer)], after_commit=True)
 
 
 class ShardLog(Protocol):

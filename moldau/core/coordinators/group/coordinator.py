@@ -174,7 +174,7 @@ class GroupCoordinator:
 
     def end_transaction(self, index: int, marker: bytes) -> CoordinatorReply[ErrorCode]:
         """Append a transaction marker to partition `index`; NONE once it is committed."""
-        return self._ask_shard(index, lambda _shard, waiter, _now: transactional_offsets.end(marker, waiter))
+        return self._runtime.ask(index, lambda _shard, waiter, _now: transactional_offsets.end(marker, waiter))
 
     def fetch(
         self,
@@ -215,7 +215,7 @@ class GroupCoordinator:
 
     def list_groups(self) -> CoordinatorReply[list[GroupOverview]]:
         answers: list[Any] = [
-            self._ask_shard(index, lambda shard, waiter, _now: shard.list_groups(waiter))
+            self._runtime.ask(index, lambda shard, waiter, _now: shard.list_groups(waiter))
             for index in self._runtime.indexes()
         ]
         return map_pending(gather_pending(answers), _joined_lists)
@@ -232,12 +232,7 @@ class GroupCoordinator:
     def _ask(
         self, group_id: str, decide: Callable[[GroupShard, Pending[T | ErrorCode], ClockReading], CoordinatorResult]
     ) -> CoordinatorReply[T]:
-        return self._ask_shard(self.partition_for(group_id), decide)
-
-    def _ask_shard(
-        self, index: int, decide: Callable[[GroupShard, Pending[T | ErrorCode], ClockReading], CoordinatorResult]
-    ) -> CoordinatorReply[T]:
-        return self._runtime.ask(index, decide)
+        return self._runtime.ask(self.partition_for(group_id), decide)
 
 
 def _fetch_refusal(answer: list[FetchedTopic] | ErrorCode) -> list[FetchedTopic] | ErrorCode:

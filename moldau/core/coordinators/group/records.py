@@ -11,9 +11,8 @@ from __future__ import annotations
 import struct
 from typing import NamedTuple
 
-from moldau.core.base.errors import CorruptData
 from moldau.core.base.ids import ZERO_UUID
-from moldau.core.coordinators.shard import CoordinatorRecord
+from moldau.core.coordinators.shard import CoordinatorRecord, decode_value, leading_int16
 from moldau.core.protocol import codec
 from moldau.core.protocol.stored.groups import (
     GroupMetadataKey,
@@ -95,7 +94,7 @@ def offset_value(offset: OffsetAndMetadata) -> bytes:
 
 def parse_key(key: bytes) -> OffsetKey | GroupKey | None:
     """Decode a key; None for other record types. Raises CorruptData."""
-    kind = _leading_int16(key)
+    kind = leading_int16(key)
     if kind in (OFFSET_TYPE, LEGACY_OFFSET_TYPE):
         offset, _ = codec.decoder(OffsetCommitKey, 0)(key, 2, len(key))
         return OffsetKey(offset.group, offset.topic, offset.partition)
@@ -107,16 +106,12 @@ def parse_key(key: bytes) -> OffsetKey | GroupKey | None:
 
 def parse_group(value: bytes) -> GroupMetadataValue:
     """Decode a group metadata value. Raises CorruptData."""
-    version = _leading_int16(value)
-    _check_version(version)
-    return codec.decoder(GroupMetadataValue, version)(value, 2, len(value))[0]
+    return decode_value(GroupMetadataValue, value, VALUE_VERSION_MAX)
 
 
 def parse_offset(value: bytes) -> OffsetAndMetadata:
     """Decode an offset value. Raises CorruptData."""
-    version = _leading_int16(value)
-    _check_version(version)
-    message, _ = codec.decoder(OffsetCommitValue, version)(value, 2, len(value))
+    message = decode_value(OffsetCommitValue, value, VALUE_VERSION_MAX)
     return OffsetAndMetadata(
         message.offset,
         message.leader_epoch,
@@ -125,15 +120,3 @@ def parse_offset(value: bytes) -> OffsetAndMetadata:
         message.expire_timestamp,
         message.topic_id,
     )
-
-
-def _leading_int16(data: bytes) -> int:
-    if len(data) < _INT16.size:
-        raise CorruptData(f"a group record needs at least 2 bytes, but has {len(data)}")
-    number: int = _INT16.unpack_from(data)[0]
-    return number
-
-
-def _check_version(version: int) -> None:
-    if not 0 <= version <= VALUE_VERSION_MAX:
-        raise CorruptData(f"unsupported value version {version}, the newest known is {VALUE_VERSION_MAX}")

@@ -30,10 +30,8 @@ from moldau.core.coordinators.group.records import GroupKey, OffsetAndMetadata, 
 from moldau.core.coordinators.group.requests import (
     NO_MEMBER,
     WRONG_GROUP_TYPE,
-    ClassicGroupDescription,
     FetchedOffset,
     FetchedTopic,
-    GroupOverview,
     JoinParams,
     JoinResult,
     LeaveResult,
@@ -44,7 +42,7 @@ from moldau.core.coordinators.group.requests import (
     SyncParams,
 )
 from moldau.core.coordinators.group.states import ClassicGroupState
-from moldau.core.coordinators.shard import ClockReading, CoordinatorRecord, CoordinatorResult
+from moldau.core.coordinators.shard import ClockReading, CoordinatorRecord, CoordinatorResult, read_result
 from moldau.core.coordinators.timers import CoordinatorTimers
 
 log = logging.getLogger("moldau.groups")
@@ -196,21 +194,17 @@ class GroupShard:
         self, reader: OffsetFetchCaller, topics: list[RequestedPartitions] | None, require_stable: bool, waiter: Waiter
     ) -> CoordinatorResult:
         """Handle OffsetFetch, of all topics if `topics` is None. Replies with a list of `FetchedTopic`."""
-        out = CoordinatorResult(after_commit=True)
         group_id = reader.group_id
         if group_id in self.consumers.by_id:
             error = self.consumers.check_fetch(*reader)
             if error is not ErrorCode.NONE:
-                out.reply(waiter, error)
-                return out
+                return read_result(waiter, error)
         if topics is None:
-            names = dict.fromkeys(topic for topic, _, _ in self.offsets.of_group(group_id))
-            wanted = {name: RequestedPartitions(name, ZERO_UUID, []) for name in names}
+            wanted: dict[str, RequestedPartitions] = {}
             for topic, partition, _ in self.offsets.of_group(group_id):
-                wanted[topic].partitions.append(partition)
+                wanted.setdefault(topic, RequestedPartitions(topic, ZERO_UUID, [])).partitions.append(partition)
             topics = list(wanted.values())
-        out.reply(waiter, [self._fetch_topic(group_id, topic, require_stable) for topic in topics])
-        return out
+        return read_result(waiter, [self._fetch_topic(group_id, topic, require_stable) for topic in topics])
 
     def _fetch_topic(self, group_id: str, wanted: RequestedPartitions, require_stable: bool) -> FetchedTopic:
         fetched = []
@@ -272,28 +266,18 @@ class GroupShard:
 
     def describe(self, group_id: str, waiter: Waiter) -> CoordinatorResult:
         """Replies with a `ClassicGroupDescription`, GROUP_ID_NOT_FOUND or WRONG_GROUP_TYPE."""
-        out = CoordinatorResult(after_commit=True)
         group = self.groups.get(group_id)
         error = WRONG_GROUP_TYPE if group_id in self.consumers.by_id else ErrorCode.GROUP_ID_NOT_FOUND
-        answer: ClassicGroupDescription | ErrorCode = error if group is None else describe_classic_group(group)
-        out.reply(waiter, answer)
-        return out
+        return read_result(waiter, error if group is None else describe_classic_group(group))
 
     def describe_consumers(self, group_id: str, waiter: Waiter) -> CoordinatorResult:
         """Replies with a `ConsumerGroupDescription`, GROUP_ID_NOT_FOUND or WRONG_GROUP_TYPE."""
-        out = CoordinatorResult(after_commit=True)
         error = WRONG_GROUP_TYPE if group_id in self.groups else ErrorCode.GROUP_ID_NOT_FOUND
-        out.reply(waiter, self.consumers.describe(group_id) or error)
-        return out
+        return read_result(waiter, self.consumers.describe(group_id) or error)
 
     def list_groups(self, waiter: Waiter) -> CoordinatorResult:
         """Replies with a list of `GroupOverview`."""
-        out = CoordinatorResult(after_commit=True)
-        groups: list[GroupOverview] = [
-            group_overview(group) for group in self.groups.values()
-        ] + self.consumers.listed()
-        out.reply(waiter, groups)
-        return out
+        return read_result(waiter, [*map(group_overview, self.groups.values()), *self.consumers.listed()])
 
     # Time
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import struct
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.coordinators.shard import CoordinatorRecord
+from moldau.core.coordinators.shard import CoordinatorRecord, decode_value, leading_int16
 from moldau.core.coordinators.transaction.state_machine import TransactionMetadata
 from moldau.core.coordinators.transaction.states import TransactionState
 from moldau.core.protocol import codec
@@ -52,7 +52,7 @@ def _value(transaction: TransactionMetadata) -> bytes:
 
 def parse_key(key: bytes) -> str | None:
     """The transactional id; None for a key of another type. Raises CorruptData."""
-    if _leading_int16(key) != KEY_TYPE:
+    if leading_int16(key) != KEY_TYPE:
         return None
     transactional_id: str = codec.decoder(TransactionLogKey, 0)(key, 2, len(key))[0].transactional_id
     return transactional_id
@@ -60,10 +60,7 @@ def parse_key(key: bytes) -> str | None:
 
 def parse_value(value: bytes) -> TransactionMetadata:
     """Decode a value. Raises CorruptData."""
-    version = _leading_int16(value)
-    if not 0 <= version <= VALUE_VERSION:
-        raise CorruptData(f"unsupported transaction value version {version}, the newest known is {VALUE_VERSION}")
-    message = codec.decoder(TransactionLogValue, version)(value, 2, len(value))[0]
+    message = decode_value(TransactionLogValue, value, VALUE_VERSION)
     if message.transaction_status not in TransactionState.__members__.values():
         raise CorruptData(f"unknown transaction state {message.transaction_status}")
     return TransactionMetadata(
@@ -80,10 +77,3 @@ def parse_value(value: bytes) -> TransactionMetadata:
         update_ms=message.transaction_last_update_timestamp_ms,
         version=message.client_transaction_version,
     )
-
-
-def _leading_int16(data: bytes) -> int:
-    if len(data) < _INT16.size:
-        raise CorruptData(f"a transaction record needs at least 2 bytes, but has {len(data)}")
-    number: int = _INT16.unpack_from(data)[0]
-    return number

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from moldau.core.base.errors import CorruptData, ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.batches import read
-from moldau.core.coordinators.shard import ClockReading, CoordinatorRecord, CoordinatorResult
+from moldau.core.coordinators.shard import ClockReading, CoordinatorRecord, CoordinatorResult, read_result
 from moldau.core.coordinators.timers import CoordinatorTimers
 from moldau.core.coordinators.transaction import state_machine
 from moldau.core.coordinators.transaction.records import parse_key, parse_value, record
@@ -148,9 +148,7 @@ class TransactionShard:
         self, name: str, caller: ProducerIdAndEpoch, partitions: frozenset[TopicPartition], waiter: Waiter
     ) -> CoordinatorResult:
         """Check whether partitions are in the transaction. Replies with an ErrorCode for each."""
-        out = CoordinatorResult(after_commit=True)
-        out.reply(waiter, state_machine.verify(self.transactions.get(name), caller, partitions))
-        return out
+        return read_result(waiter, state_machine.verify(self.transactions.get(name), caller, partitions))
 
     def end(
         self,
@@ -190,15 +188,11 @@ class TransactionShard:
 
     def describe(self, name: str, waiter: Waiter) -> CoordinatorResult:
         """Replies with a `TransactionMetadata`, or TRANSACTIONAL_ID_NOT_FOUND."""
-        out = CoordinatorResult(after_commit=True)
-        out.reply(waiter, self.transactions.get(name, ErrorCode.TRANSACTIONAL_ID_NOT_FOUND))
-        return out
+        return read_result(waiter, self.transactions.get(name, ErrorCode.TRANSACTIONAL_ID_NOT_FOUND))
 
     def list_all(self, waiter: Waiter) -> CoordinatorResult:
         """Replies with all transactions by id."""
-        out = CoordinatorResult(after_commit=True)
-        out.reply(waiter, dict(self.transactions))
-        return out
+        return read_result(waiter, dict(self.transactions))
 
     def _store(self, name: str, new: TransactionMetadata, out: CoordinatorResult) -> bool:
         """Add the record for `new`; False if an ongoing transaction has too many partitions for one record.

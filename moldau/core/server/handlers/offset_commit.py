@@ -7,13 +7,14 @@ Deviations: none known.
 
 from __future__ import annotations
 
+from typing import Any
+
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.group.requests import OffsetCommitParams, OffsetToCommit
 from moldau.core.metadata.image.metadata_image import TopicImage
 from moldau.core.protocol.messages.offset_commit import (
     OffsetCommitRequest,
-    OffsetCommitRequestTopic,
     OffsetCommitResponse,
     OffsetCommitResponsePartition,
     OffsetCommitResponseTopic,
@@ -22,8 +23,6 @@ from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.handlers.common.coordinators import to_response
 
-Parts = list[OffsetCommitResponsePartition]
-
 
 @handles(OffsetCommitRequest)
 def offset_commit(
@@ -31,7 +30,7 @@ def offset_commit(
 ) -> OffsetCommitResponse | Pending[OffsetCommitResponse]:
     response = OffsetCommitResponse(topics=[])
     offsets: list[OffsetToCommit] = []
-    parts: Parts = []  # the result for each of `offsets`
+    parts: list[OffsetCommitResponsePartition] = []  # the result for each of `offsets`
     for topic in request.topics:
         if version >= 10:
             image = ctx.image.topics_by_id.get(topic.topic_id)
@@ -45,7 +44,7 @@ def offset_commit(
             for answer in answers:
                 answer.error_code = unknown
         else:
-            _take_topic(topic, image, answers, offsets, parts)
+            take_topic(topic, image, answers, offsets, parts)
     if not offsets:
         return response
 
@@ -71,12 +70,13 @@ def offset_commit(
     return to_response(ctx.groups.commit(ask), accepted, refused)
 
 
-def _take_topic(
-    topic: OffsetCommitRequestTopic, image: TopicImage, answers: Parts, offsets: list[OffsetToCommit], parts: Parts
+def take_topic(
+    topic: Any, image: TopicImage | None, answers: list[Any], offsets: list[OffsetToCommit], parts: list[Any]
 ) -> None:
+    """Add the offsets of a topic of either commit API, and their results in `answers`. Unknown partitions fail."""
     for part, answer in zip(topic.partitions, answers, strict=True):
         index = part.partition_index
-        if not 0 <= index < len(image.partitions):
+        if image is None or not 0 <= index < len(image.partitions):
             answer.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
             continue
         metadata = part.committed_metadata or ""

@@ -24,6 +24,7 @@ from moldau.core.protocol.messages.txn_offset_commit import (
 from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.handlers.common.coordinators import to_response
+from moldau.core.server.handlers.offset_commit import take_topic
 from moldau.core.server.transactions.add_partitions import ended_since
 
 ABORTABLE_SINCE = 4
@@ -42,15 +43,7 @@ def txn_offset_commit(
         image = ctx.image.topics_by_name.get(topic.name)
         answers = [TxnOffsetCommitResponsePartition(part.partition_index) for part in topic.partitions]
         response.topics.append(TxnOffsetCommitResponseTopic(topic.name, answers))
-        for part, answer in zip(topic.partitions, answers, strict=True):
-            index = part.partition_index
-            if image is None or not 0 <= index < len(image.partitions):
-                answer.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-                continue
-            metadata = part.committed_metadata or ""
-            epoch = part.committed_leader_epoch
-            offsets.append(OffsetToCommit(image.name, image.id, index, part.committed_offset, epoch, metadata))
-            parts.append(answer)
+        take_topic(topic, image, answers, offsets, parts)
     if not offsets:
         return response
 

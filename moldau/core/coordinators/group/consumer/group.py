@@ -11,6 +11,7 @@ group that collects a record for every change.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
 from typing import Any
 
 from moldau.core.coordinators.group.assignors import Partitions
@@ -32,42 +33,28 @@ from moldau.core.coordinators.group.states import ConsumerGroupState
 from moldau.core.coordinators.shard import CoordinatorRecord
 
 FIRST_EPOCH = 1
+FIRST_TARGET = TargetEpoch(FIRST_EPOCH)
 NO_ASSIGNMENT = CurrentAssignment()
 NO_PARTITIONS: Partitions = {}
 
 
+@dataclass(slots=True, eq=False)
 class ConsumerGroup:
     """One group. Each member has a subscription, a current assignment and a target assignment."""
 
-    __slots__ = (
-        "assignments",
-        "epoch",
-        "group_id",
-        "has_topics_record",
-        "instances",
-        "owners",
-        "regexes",
-        "seen_topics",
-        "subscriptions",
-        "target",
-        "target_epoch",
-        "topics_hash",
-    )
-
-    def __init__(self, group_id: str) -> None:
-        self.group_id = group_id
-        self.epoch = FIRST_EPOCH
-        self.topics_hash = 0
-        self.subscriptions: dict[str, MemberSubscription] = {}
-        self.assignments: dict[str, CurrentAssignment] = {}
-        self.target: dict[str, Partitions] = {}
-        self.target_epoch = TargetEpoch(FIRST_EPOCH)
-        self.regexes: dict[str, ResolvedRegex] = {}
-        self.instances: dict[str, str] = {}  # instance id -> member id
-        self.owners: dict[tuple[bytes, int], str] = {}  # assigned or not yet revoked partition -> member id
-        self.has_topics_record = False  # written by Kafka up to 4.0; deleted when the group next changes
-        # The topics that `topics_hash` was last compared with. Not persisted.
-        self.seen_topics: Mapping[str, Any] | None = None
+    group_id: str
+    epoch: int = FIRST_EPOCH
+    topics_hash: int = 0
+    subscriptions: dict[str, MemberSubscription] = field(default_factory=dict)
+    assignments: dict[str, CurrentAssignment] = field(default_factory=dict)
+    target: dict[str, Partitions] = field(default_factory=dict)
+    target_epoch: TargetEpoch = FIRST_TARGET
+    regexes: dict[str, ResolvedRegex] = field(default_factory=dict)
+    instances: dict[str, str] = field(default_factory=dict)  # instance id -> member id
+    owners: dict[tuple[bytes, int], str] = field(default_factory=dict)  # assigned or unrevoked partition -> member id
+    has_topics_record: bool = False  # written by Kafka up to 4.0; deleted when the group next changes
+    # The topics that `topics_hash` was last compared with. Not persisted.
+    seen_topics: Mapping[str, Any] | None = None
 
     @property
     def state(self) -> ConsumerGroupState:
@@ -111,7 +98,7 @@ class ConsumerGroup:
         elif kind is ConsumerGroupRecordType.REGEX:
             _put(self.regexes, name, value)
         elif kind is ConsumerGroupRecordType.TARGET:
-            self.target_epoch = value or TargetEpoch(FIRST_EPOCH)
+            self.target_epoch = value or FIRST_TARGET
         elif kind is ConsumerGroupRecordType.GROUP:
             self.epoch, self.topics_hash = value or GroupEpoch(FIRST_EPOCH)
         else:
