@@ -18,13 +18,13 @@ from moldau.client.admin.propagation import POLL_S
 from moldau.client.config import Connection
 from moldau.client.errors import raise_for_error
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.base.errors import ErrorCode, KafkaError, some_of
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse, DeleteTopicState
 from moldau.core.protocol.messages.list_config_resources import ListConfigResourcesRequest, ListConfigResourcesResponse
 from moldau.security import acl_text
 from moldau.security.tenants.ownership import is_tenants_acl
 from moldau.security.tenants.settings import DELETING, ID, KEEP_DATA, SUSPENDED, TENANT_RESOURCE
-from moldau.security.tenants.tenant import Tenant, some_of
+from moldau.security.tenants.tenant import Tenant
 
 TOPIC_RESOURCE, GROUP_RESOURCE = 2, 32
 TOPICS_AT_ONCE = 100

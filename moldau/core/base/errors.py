@@ -13,6 +13,7 @@ purpose is a `MoldauError`, and only the dispatcher translates one into a respon
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from enum import IntEnum
 from typing import NamedTuple
 
@@ -214,3 +215,9 @@ class CorruptData(MoldauError):
 
 class InvariantBroken(MoldauError):
     """A bug in Moldau: a state that must never occur."""
+
+
+def some_of(names: Sequence[str], shown: int = 5) -> str:
+    """A list of any length for a message."""
+    more = f" and {len(names) - shown} more" if len(names) > shown else ""
+    return ", ".join(name[:300] for name in names[:shown]) + more

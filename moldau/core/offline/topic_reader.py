@@ -12,7 +12,7 @@ from functools import partial
 from itertools import zip_longest
 from typing import NamedTuple
 
-from moldau.core.base.errors import StorageError
+from moldau.core.base.errors import StorageError, some_of
 from moldau.core.base.files import Files, OsFiles, reading
 from moldau.core.base.options import LONG_MAX
 from moldau.core.log.cleaner.transaction_metadata import ABORT, marker_type
@@ -38,7 +38,7 @@ from moldau.core.log.segments.preallocation import is_preallocated
 from moldau.core.offline.topic_layout import TopicLayout, held_partitions, topic_layout
 from moldau.core.offline.verify_repair import segments_of
 from moldau.core.protocol.batch import CONTROL, HEADER_SIZE, TRANSACTIONAL, Headers, Record, RecordBatch
-from moldau.security.tenants.tenant import NAME_SEPARATOR, some_of
+from moldau.security.tenants.tenant import NAME_SEPARATOR
 
 ProblemCallback = Callable[[str], None]
 

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from itertools import chain, islice
 from urllib.parse import urlsplit
 
+from moldau.core.base.errors import some_of
 from moldau.core.base.ids import uuid_from_text
 from moldau.registry import subjects
 from moldau.registry.errors import AMBIGUOUS_ID, RegistryError
@@ -24,7 +25,7 @@ from moldau.registry.tenants.decisions import tenant_view
 from moldau.registry.tenants.directory import TenantDirectory
 from moldau.registry.tenants.shared_topics import SchemaContent, content_of, shared_state, topic_named_by
 from moldau.security.acl import AclOperation
-from moldau.security.tenants.tenant import NAME_SEPARATOR, Tenant, some_of, tenant_name_problem
+from moldau.security.tenants.tenant import NAME_SEPARATOR, Tenant, tenant_name_problem
 from moldau.serialization.wire_format import ORIGINS_MAX, TO_WRITE, TOPIC_ID_SEPARATOR, TOPIC_SEPARATOR
 
 ID_DIGITS_MAX = 10

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from moldau.core.base.errors import some_of
 from moldau.security.acl import AclBinding, AclResourceType, PatternType
-from moldau.security.tenants.tenant import Tenant, some_of
+from moldau.security.tenants.tenant import Tenant
 
 _NAMED = (AclResourceType.TOPIC, AclResourceType.GROUP, AclResourceType.TRANSACTIONAL_ID)
 

@@ -10,7 +10,7 @@ A tenant's name has neither '.' nor '_' nor '/', so a stored name has at most on
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 NAME_SEPARATOR = "."
@@ -99,12 +99,6 @@ def tenant_name_problem(name: str) -> str | None:
             "and do not start with '-'"
         )
     return None
-
-
-def some_of(names: Sequence[str], shown: int = 5) -> str:
-    """A list of any length for a message."""
-    more = f" and {len(names) - shown} more" if len(names) > shown else ""
-    return ", ".join(name[:300] for name in names[:shown]) + more
 
 
 def tenant_of_principal(tenants: Mapping[str, Tenant], principal: str) -> Tenant | None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from moldau.core.base.errors import ErrorCode, Refusal, invalid_request
+from moldau.core.base.errors import ErrorCode, Refusal, invalid_request, some_of
 from moldau.core.base.ids import random_uuid, uuid_text
 from moldau.core.metadata.configs.config_alteration import (
     AlterConfigOp,
@@ -38,7 +38,7 @@ from moldau.security.tenants.settings import (
     TENANT_VERSION,
     unknown_tenant,
 )
-from moldau.security.tenants.tenant import some_of, tenant_name_problem
+from moldau.security.tenants.tenant import tenant_name_problem
 
 DELETED_NAMES_MAX = 900  # of the longest names, so many fit a setting's value
 

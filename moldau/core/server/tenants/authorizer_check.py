@@ -6,9 +6,9 @@ with nobody, and a voter takes part in the quorum without a registration.
 
 from __future__ import annotations
 
+from moldau.core.base.errors import some_of
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER, BrokerConfig
-from moldau.security.tenants.tenant import some_of
 
 
 def missing_authorizer(config: BrokerConfig, image: MetadataImage) -> str:
