@@ -64,19 +64,8 @@ def decide_registration(registration: LocalRegistration, offset: int) -> Decisio
         broker_id=registration.broker_id,
         incarnation_id=registration.incarnation_id,
         broker_epoch=offset,
-        end_points=[
-            BrokerEndpoint(
-                name=endpoint.name,
-                host=endpoint.host,
-                port=endpoint.port,
-                security_protocol=endpoint.security_protocol,
-            )
-            for endpoint in registration.endpoints
-        ],
-        features=[
-            BrokerFeature(name=name, min_supported_version=levels.lowest, max_supported_version=levels.highest)
-            for name, levels in registration.features.items()
-        ],
+        end_points=[BrokerEndpoint(*endpoint) for endpoint in registration.endpoints],
+        features=[BrokerFeature(name, *levels) for name, levels in registration.features.items()],
         rack=registration.rack,
         fenced=True,
         log_dirs=list(registration.directories),

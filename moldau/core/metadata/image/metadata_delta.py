@@ -7,6 +7,7 @@ delta. It is used once, by one caller.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
 from moldau.core.base.errors import CorruptData
@@ -58,13 +59,11 @@ class CopyOnWriteMap(Generic[K, V]):
         return self._base if self._copy is None else self._copy
 
 
+@dataclass(slots=True)
 class TopicDelta:
-    __slots__ = ("id", "name", "partitions")
-
-    def __init__(self, name: str, id: bytes, partitions: list[PartitionImage | None]) -> None:
-        self.name = name
-        self.id = id
-        self.partitions = partitions
+    name: str
+    id: bytes
+    partitions: list[PartitionImage | None]
 
     def close(self) -> TopicImage:
         """Raises CorruptData when a partition is missing."""

@@ -11,6 +11,8 @@ from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.ids import random_uuid, uuid_text
 from moldau.core.base.options import LONG_MAX
@@ -141,13 +143,4 @@ def _authorized_token(
 
 def _with_expiry(token: DelegationTokenRecord, expires_ms: int) -> Decision[int | Refusal]:
     expires_ms = min(token.max_timestamp, expires_ms)
-    changed = DelegationTokenRecord(
-        owner=token.owner,
-        requester=token.requester,
-        renewers=token.renewers,
-        issue_timestamp=token.issue_timestamp,
-        max_timestamp=token.max_timestamp,
-        expiration_timestamp=expires_ms,
-        token_id=token.token_id,
-    )
-    return Decision([changed], expires_ms)
+    return Decision([replace(token, expiration_timestamp=expires_ms)], expires_ms)

@@ -5,6 +5,7 @@ The order of the checks is Kafka's, so that a topic that is wrong in two ways ge
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import chain
 from typing import NamedTuple
@@ -72,9 +73,7 @@ def decide_creation(
     policy = policy or TenantTopicPolicy(image)
     answers: TopicCreationResults = {}
     wanted: list[NewTopic] = []
-    counts: dict[str, int] = {}
-    for topic in topics:
-        counts[topic.name] = counts.get(topic.name, 0) + 1
+    counts = Counter(topic.name for topic in topics)
     for topic in topics:
         if counts[topic.name] > 1:
             answers[topic.name] = DUPLICATE_TOPIC

@@ -35,10 +35,8 @@ def metadata(_handler: Handler, ctx: RequestContext, request: MetadataRequest, v
     Encoded responses are shared by clients that see the same topics. Those with authorized operations are not cached.
     """
     topics = request.topics
-    if topics is not None and any(topic.topic_id != ZERO_UUID or topic.name is None for topic in topics):
-        refused = metadata_handler.refuse_ids(topics, version)
-        if refused is not None:
-            return refused
+    if topics and (refused := metadata_handler.refuse_ids(topics, version)) is not None:
+        return refused
     ask = AccessCheck(ctx)
     if topics is None or (version == 0 and not topics):
         return _all_visible_topics(ctx, ask, request, version)

@@ -16,6 +16,7 @@ from enum import IntEnum
 from typing import Any
 
 from moldau.core.base.errors import ErrorCode
+from moldau.core.base.executors import do_nothing
 from moldau.core.base.pending import Pending
 from moldau.core.net.node_client import ControllerChannel, RequestFailure
 from moldau.core.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest, ReplicaLogEnd
@@ -55,7 +56,7 @@ class BrokerLifecycleManager:
     ) -> None:
         self.state = BrokerLifecycleState.STARTING
         self.epoch = -1
-        self.on_epoch: Callable[[int], None] = _ignore_epoch  # called after each registration
+        self.on_epoch: Callable[[int], None] = do_nothing  # called after each registration
         self.hint: Callable[[], str] = str  # advice for when this broker lacks a feature of the cluster
         self.replaced: Callable[[], bool] = _never  # an unknown registration has this broker's id
         self.is_unregistered: Callable[[], bool] = _never  # this broker was unregistered
@@ -277,7 +278,3 @@ def _never() -> bool:
 
 def _no_epoch() -> int:
     return -1
-
-
-def _ignore_epoch(epoch: int) -> None:
-    """The default callback."""

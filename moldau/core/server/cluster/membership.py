@@ -272,13 +272,9 @@ class ClusterMembership:
             broker_id=registration.broker_id,
             cluster_id=self._controller.image.cluster_id,
             incarnation_id=registration.incarnation_id,
-            listeners=[_listener(endpoint) for endpoint in registration.endpoints],
+            listeners=[Listener(*endpoint) for endpoint in registration.endpoints],
             features=[Feature(name, *levels) for name, levels in registration.features.items()],
             rack=registration.rack,
             log_dirs=sorted(registration.directories),
             previous_broker_epoch=previous_epoch,
         )
-
-
-def _listener(endpoint: EndpointImage) -> Listener:
-    return Listener(endpoint.name, endpoint.host, endpoint.port, endpoint.security_protocol)

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from moldau.core.base.errors import ErrorCode
+from moldau.core.base.executors import do_nothing
 from moldau.core.server.dispatch.services import BrokerServices, ClientIdentity
 from moldau.core.server.quotas.client_quotas import ClientMeters, ClientQuotaManager, MutationQuota, QuotaIdentity
 from moldau.core.server.tenant_limits.mutations import TenantMutationQuota
@@ -37,7 +38,6 @@ class RequestContext(ClientIdentity):
     __slots__ = (
         "_client",
         "authentication",
-        "client_software",
         "denials",
         "forwarded",
         "hang_up",
@@ -50,7 +50,6 @@ class RequestContext(ClientIdentity):
     def __init__(self, services: BrokerServices, listener_name: str, client_host: str, local: tuple[str, int]) -> None:
         super().__init__(services, listener_name, client_host)
         self.local_address = local
-        self.client_software = ("", "")
         self.authentication: SaslAuthenticator | None = None  # on SASL listeners
         self.forwarded = False  # the request came in an Envelope from another broker
         self.token_login = False  # the forwarded principal used a delegation token
@@ -58,7 +57,7 @@ class RequestContext(ClientIdentity):
         self.writable: WritableTopics | None = None  # maintained by the Produce guard
         self._client: ClientMeters | None = None  # cache for `client`
         self.on_closed: Callable[[], None] | None = None  # called when the connection closes
-        self.hang_up: Callable[[str], None] = _no_connection  # closes the connection, given a reason
+        self.hang_up: Callable[[str], None] = do_nothing  # closes the connection, given a reason
 
     def detach(self) -> None:
         """The connection has closed. Without reference cycles it is freed at once.
@@ -67,7 +66,7 @@ class RequestContext(ClientIdentity):
         """
         self.token_login = self.by_token
         self.authentication = self.on_closed = None
-        self.hang_up = _no_connection
+        self.hang_up = do_nothing
 
     @property
     def by_token(self) -> bool:
@@ -172,7 +171,3 @@ class RequestContext(ClientIdentity):
         """This broker's advertised address, or else the address that the client connected to."""
         endpoint = self.services.advertised.get(self.listener_name)
         return self.local_address if endpoint is None else (endpoint.host, endpoint.port)
-
-
-def _no_connection(why: str) -> None:
-    """For a context without a connection."""

@@ -79,9 +79,7 @@ def problem_of(ctx: RequestContext, partition: TopicPartition, *, of_client: boo
     name, index = partition
     if of_client and name in INTERNAL_TOPICS:
         return ErrorCode.TOPIC_AUTHORIZATION_FAILED  # groups are added by AddOffsetsToTxn
-    topic = ctx.image.topics_by_name.get(name)
-    there = topic is not None and 0 <= index < len(topic.partitions)
-    return ErrorCode.NONE if there else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if ctx.image.partition(name, index) is None else ErrorCode.NONE
 
 
 def _respond(asked: AddPartitionsToTxnTransaction, errors: Errors) -> AddPartitionsToTxnResult:

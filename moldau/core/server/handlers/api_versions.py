@@ -31,7 +31,6 @@ def api_versions(ctx: RequestContext, request: ApiVersionsRequest, version: int)
         software = (request.client_software_name, request.client_software_version)
         if not all(SOFTWARE.fullmatch(text) for text in software):
             return ApiVersionsResponse(ErrorCode.INVALID_REQUEST)
-        ctx.client_software = software
     keys = [ApiVersion(api.key, api.advertised_min, api.max_version) for api in ctx.services.apis.values()]
     response = ApiVersionsResponse(ErrorCode.NONE, keys)
     if version >= SOFTWARE_SINCE:

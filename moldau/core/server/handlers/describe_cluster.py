@@ -7,7 +7,6 @@ Deviations: this broker is reported as the controller; Kafka reports any live br
 from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.metadata.image.metadata_image import BrokerImage
 from moldau.core.protocol.api_keys import ListenerKind
 from moldau.core.protocol.messages.describe_cluster import (
     DescribeClusterBroker,
@@ -31,22 +30,10 @@ def describe_cluster(ctx: RequestContext, request: DescribeClusterRequest, versi
         text = f"Unsupported endpoint type {request.endpoint_type}"
         return DescribeClusterResponse(0, ErrorCode.UNSUPPORTED_ENDPOINT_TYPE, text)
     response = DescribeClusterResponse(cluster_id=ctx.image.cluster_id, controller_id=ctx.config.node_id)
-    for broker in sorted(ctx.image.brokers.values(), key=_id):
-        if broker.fenced and not request.include_fenced_brokers:
-            continue
-        row = _broker(ctx, broker)
-        if row is not None:
-            response.brokers.append(row)
+    for broker_id, broker in sorted(ctx.image.brokers.items()):
+        address = ctx.address_of(broker_id)  # None if it does not have the client's listener
+        if address is not None and (request.include_fenced_brokers or not broker.fenced):
+            response.brokers.append(DescribeClusterBroker(broker_id, *address, broker.rack, broker.fenced))
     if request.include_cluster_authorized_operations:
         response.cluster_authorized_operations = CLUSTER_OPERATIONS
     return response
-
-
-def _id(broker: BrokerImage) -> int:
-    return broker.id
-
-
-def _broker(ctx: RequestContext, broker: BrokerImage) -> DescribeClusterBroker | None:
-    """A broker's endpoint on the client's listener; None if it does not have that listener."""
-    address = ctx.address_of(broker.id)
-    return None if address is None else DescribeClusterBroker(broker.id, *address, broker.rack, broker.fenced)

@@ -56,10 +56,8 @@ CACHED_TOPICS_MAX = 100  # per request: longer topic lists are unlikely to be sh
 @handles(MetadataRequest)
 def metadata(ctx: RequestContext, request: MetadataRequest, version: int) -> bytes | MetadataResponse | Pending[bytes]:
     topics = request.topics
-    if topics is not None and any(topic.topic_id != ZERO_UUID or topic.name is None for topic in topics):
-        refused = refuse_ids(topics, version)
-        if refused is not None:
-            return refused
+    if topics and (refused := refuse_ids(topics, version)) is not None:
+        return refused
     missing = to_create(ctx, request)
     if not missing:
         return answer(ctx, request, version)
@@ -79,6 +77,8 @@ def _create(ctx: RequestContext, names: list[str]) -> Pending[Any]:
 
 def refuse_ids(topics: list[MetadataRequestTopic], version: int) -> MetadataResponse | None:
     """Reject a lookup by id before v12, and a topic with neither id nor name in any version."""
+    if not any(topic.topic_id != ZERO_UUID or topic.name is None for topic in topics):
+        return None
     if version < LOOKUP_BY_ID_SINCE:
         code = ErrorCode.INVALID_REQUEST
     elif any(topic.topic_id == ZERO_UUID and topic.name is None for topic in topics):

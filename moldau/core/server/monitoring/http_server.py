@@ -12,6 +12,7 @@ import logging
 import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, NamedTuple
+from wsgiref.handlers import format_date_time
 
 from moldau.core.base.pending import Pending
 
@@ -33,8 +34,6 @@ _REASONS = {
     431: "Request Header Fields Too Large",
     503: "Service Unavailable",
 }
-_DAYS = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
-_MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
 
 PLAIN = "text/plain; charset=utf-8"
 
@@ -168,7 +167,7 @@ class MonitoringHttpConnection(asyncio.Protocol):
     def _send(self, page: MonitoringResponse, *, chunked: bool = False, body: bool = True) -> None:
         head = (
             f"HTTP/1.1 {page.status} {_REASONS[page.status]}\r\nContent-Type: {page.content_type}\r\n"
-            f"Date: {http_date(time.time())}\r\nCache-Control: no-store\r\nConnection: close\r\n"
+            f"Date: {format_date_time(time.time())}\r\nCache-Control: no-store\r\nConnection: close\r\n"
         )
         if page.status == 405:
             head += "Allow: GET, HEAD\r\n"
@@ -237,12 +236,3 @@ class MonitoringHttpConnection(asyncio.Protocol):
         if self._pieces is not None:
             self._pieces = None
             self._server.long_pages -= 1
-
-
-def http_date(seconds: float) -> str:
-    """RFC 9110's IMF-fixdate, whatever the locale."""
-    t = time.gmtime(seconds)
-    return (
-        f"{_DAYS[t.tm_wday]}, {t.tm_mday:02d} {_MONTHS[t.tm_mon - 1]} {t.tm_year} "
-        f"{t.tm_hour:02d}:{t.tm_min:02d}:{t.tm_sec:02d} GMT"
-    )

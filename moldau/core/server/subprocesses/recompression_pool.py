@@ -13,6 +13,7 @@ import os
 import sys
 from collections import deque
 from collections.abc import Callable
+from dataclasses import dataclass
 from pathlib import Path
 from typing import cast
 
@@ -37,13 +38,11 @@ REAP_TRIES = 500
 JobCallback = Callable[[ValidationResult], None]
 
 
+@dataclass(slots=True)
 class _QueuedJob:
-    __slots__ = ("done", "frame", "tries")
-
-    def __init__(self, frame: bytes, done: JobCallback) -> None:
-        self.frame = frame
-        self.done = done
-        self.tries = 0
+    frame: bytes
+    done: JobCallback
+    tries: int = 0
 
 
 class RecompressionPool:

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from moldau.core.base.pending import Pending
 from moldau.core.server.monitoring import http_server
-from moldau.core.server.monitoring.http_server import MonitoringHttpServer, MonitoringResponse, http_date
+from moldau.core.server.monitoring.http_server import MonitoringHttpServer, MonitoringResponse
 from moldau.core.server.process.runner import loop_factory
 from tests.support.deploy.metrics_scrape import ask, parse, talk
 from tests.support.scale import examples
@@ -235,7 +235,3 @@ def test_a_silent_client_is_disconnected(running: Running, monkeypatch: pytest.M
             assert connection.recv(1) == b""
         except ConnectionResetError:
             pass
-
-
-def test_dates_are_those_of_http() -> None:
-    assert http_date(784111777) == "Sun, 06 Nov 1994 08:49:37 GMT"
