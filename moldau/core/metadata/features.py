@@ -153,7 +153,7 @@ def _update_problem(image: MetadataImage, update: FeatureUpdate, node_id: int) -
     return "Can't downgrade to a newer version." if level > now and change != UpgradeType.UPGRADE else None
 
 
-def _other_nodes(image: MetadataImage, node_id: int) -> Iterator[tuple[str, Mapping[str, FeatureRange]]]:
+def _other_nodes(image: MetadataImage, node_id: int) -> Iterator[tuple[str, Mapping[str, tuple[int, int]]]]:
     """Every registered node, running or not, with its supported levels."""
     for broker in image.brokers.values():
         yield f"Broker {broker.id}", broker.features
@@ -162,7 +162,7 @@ def _other_nodes(image: MetadataImage, node_id: int) -> Iterator[tuple[str, Mapp
             levels = {
                 each.name: (each.min_supported_version, each.max_supported_version) for each in controller.features
             }
-            yield f"Controller {controller.controller_id}", {name: FeatureRange(*each) for name, each in levels.items()}
+            yield f"Controller {controller.controller_id}", levels
 
 
 def controllers_with_tenants(image: MetadataImage) -> set[int]:

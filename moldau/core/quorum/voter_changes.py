@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple
 
-from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.errors import ErrorCode, Refusal, code_and_message
 from moldau.core.base.pending import Pending
 from moldau.core.net.node_client import RequestFailure
 from moldau.core.protocol.messages.add_raft_voter import AddRaftVoterRequest, AddRaftVoterResponse
@@ -280,5 +280,5 @@ class VoterChangeHandler:
 
 
 def _answer(response: type[Any], refusal: Refusal | None) -> Any:
-    code, text = (ErrorCode.NONE, None) if refusal is None else refusal[:2]
+    code, text = code_and_message(refusal)
     return response(error_code=code, error_message=text)

@@ -7,6 +7,7 @@ The caller checks which broker configs are dynamic, because only the target brok
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from enum import IntEnum
 from typing import NamedTuple
@@ -68,9 +69,7 @@ BATCH_BYTES_MAX = 8 * MIB
 
 def request_problems(alterations: Sequence[ConfigAlteration]) -> list[AlterConfigResult]:
     """The errors that can be found without looking at the metadata, one result per resource."""
-    counts: dict[tuple[int, str], int] = {}
-    for each in alterations:
-        counts[each[:2]] = counts.get(each[:2], 0) + 1
+    counts = Counter(each[:2] for each in alterations)
     return [
         invalid_request("Each resource must appear at most once.") if counts[each[:2]] > 1 else _resource_problem(each)
         for each in alterations

@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Mapping, Sequence
 
-from moldau.core.base.errors import ConfigError, ErrorCode, Refusal
+from moldau.core.base.errors import ConfigError, ErrorCode, Refusal, invalid_request
 from moldau.core.base.options import PER_BROKER, READ_ONLY, Option
 from moldau.core.metadata.configs.config_alteration import AlterConfigOp, ConfigAlteration, apply_alteration
 from moldau.core.metadata.configs.config_view import ConfigView
@@ -64,10 +64,8 @@ def alteration_problem(
 ) -> Refusal | None:
     """The error for an invalid change of broker settings, with Kafka's message; None if it is valid."""
     name = alteration.name
-    if name != CLUSTER_DEFAULT:
-        problem = node_problem(name, node_id)
-        if problem is not None:
-            return Refusal(ErrorCode.INVALID_REQUEST, problem)
+    if name != CLUSTER_DEFAULT and (refusal := node_problem(name, node_id)) is not None:
+        return refusal
     for key, op, _ in alteration.changes:
         if op in (AlterConfigOp.APPEND, AlterConfigOp.SUBTRACT):
             option = options.get(key)
@@ -100,17 +98,13 @@ def listener_settings_problem(
     return None if problem is None else Refusal(ErrorCode.INVALID_REQUEST, problem)
 
 
-def node_problem(name: str, node_id: int) -> str | None:
-    """The error message if a resource name is not this node's id."""
+def node_problem(name: str, node_id: int, mismatch: str = "Unexpected broker id, expected") -> Refusal | None:
+    """The error if a resource name is not this node's id. Kafka words `mismatch` differently for each resource type."""
     try:
-        given = int(name)
+        int(name)
     except ValueError:
-        return f"Node id must be an integer, but it is: {name}"
-    return (
-        None
-        if given == node_id and name == str(node_id)
-        else f"Unexpected broker id, expected {node_id}, but received {name}"
-    )
+        return invalid_request(f"Node id must be an integer, but it is: {name}")
+    return None if name == str(node_id) else invalid_request(f"{mismatch} {node_id}, but received {name}")
 
 
 def no_effect_warnings(alteration: ConfigAlteration, options: Mapping[str, Option]) -> list[str]:

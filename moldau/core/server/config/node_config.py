@@ -138,13 +138,11 @@ def _pick(config: type[C], settings: Mapping[str, str]) -> C:
 
 def config_warnings(configs: NodeConfig) -> list[str]:
     """Warnings about settings that are valid but unsafe."""
-    found: list[str] = []
-    for name, sasl in configs.sasl.items():
-        if sasl.bearer is not None and sasl.bearer.unsigned:
-            found.append(
-                f"listener {name} accepts unsigned tokens, which anyone can forge: use this for development only"
-            )
-    return found
+    return [
+        f"listener {name} accepts unsigned tokens, which anyone can forge: use this for development only"
+        for name, sasl in configs.sasl.items()
+        if sasl.bearer is not None and sasl.bearer.unsigned
+    ]
 
 
 def misplaced_setting_hint(key: str) -> str | None:

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from moldau.core.base.errors import ConfigError
-from moldau.core.base.options import Option, int32_option, option, table
+from moldau.core.base.options import int32_option, option, parse, table
 from moldau.security.sasl.jaas import parse_jaas
 from moldau.security.sasl.oauthbearer import ExpectedClaims
 
@@ -135,8 +135,7 @@ def oauth_listener_settings(
     value: Callable[[str], str | None], jaas: str | None, listener: str
 ) -> OAuthListenerSettings:
     """A listener's effective settings. `value` looks up a key's most specific value. Raises ConfigError."""
-    given = {row.field: row.parse(text) for key, row in table(OAuthConfig).items() if (text := value(key)) is not None}
-    config = OAuthConfig(**given)  # type: ignore[arg-type]  # each text was parsed to its field's type
+    config = parse(OAuthConfig, {key: text for key in table(OAuthConfig) if (text := value(key)) is not None})
     unsigned = config.handler == UNSIGNED_HANDLER
     if not unsigned:
         _check_url(config.keys_url, listener)
@@ -154,11 +153,6 @@ def oauth_listener_settings(
         config.groups_max,
     )
     return OAuthListenerSettings(config, wanted, unsigned, _ca_path(jaas) if jaas else "")
-
-
-def rows() -> dict[str, Option]:
-    """The options that can be overridden per listener."""
-    return dict(table(OAuthConfig))
 
 
 def _check_url(url: str, listener: str) -> None:

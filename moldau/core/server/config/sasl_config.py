@@ -83,18 +83,10 @@ class SaslSettings:
         return f"SaslSettings(mechanisms={self.mechanisms})"
 
 
-def _jaas_problem(text: str) -> str | None:
-    try:
-        plain_users(text)
-    except ConfigError as error:
-        return str(error)
-    return None
-
-
 def listener_options(keys: Iterable[str]) -> dict[str, Option]:
     """The options for those of `keys` that are supported per-listener TLS or SASL settings."""
     found: dict[str, Option] = {}
-    rows, bearer_rows = {**table(SaslConfig), **table(TlsConfig)}, oauth_config.rows()
+    rows, bearer_rows = {**table(SaslConfig), **table(TlsConfig)}, table(oauth_config.OAuthConfig)
     for key in keys:
         if not key.startswith(LISTENER_PREFIX):
             continue
@@ -146,10 +138,10 @@ def sasl_settings(given: Mapping[str, str], listener: str) -> SaslSettings:
         key = f"{LISTENER_PREFIX}{name}.plain.{JAAS}"
         if key not in given:
             raise ConfigError(f"listener {listener} has PLAIN in {ENABLED}, but {key} is not set")
-        problem = _jaas_problem(given[key])
-        if problem is not None:
-            raise ConfigError(f"{key}: {problem}")
-        users = plain_users(given[key])
+        try:
+            users = plain_users(given[key])
+        except ConfigError as error:
+            raise ConfigError(f"{key}: {error}") from None
     bearer = None
     if OAUTHBEARER in mechanisms:
         jaas = given.get(f"{LISTENER_PREFIX}{name}.{OAUTHBEARER.lower()}.{JAAS}")

@@ -67,7 +67,7 @@ def load(
         for path in files
     ]
     layers.append(_from_kafka_environment(options, environment, warnings))
-    layers.append(_from_moldau_environment(options, environment))
+    layers.append(_given(config_environment.from_moldau(options.__contains__, environment)))
     layers.append(flags)
     layers.insert(0, _from_jaas_file(environment, layers, warnings))
     options = {**options, **listener_options(key for layer in layers for key in layer)}
@@ -153,10 +153,6 @@ def _from_kafka_environment(
         return key in options or kafka_keys.is_kafka_setting(key)
 
     return _given(config_environment.from_kafka(known, environment, warnings))
-
-
-def _from_moldau_environment(options: Mapping[str, Option], environment: Mapping[str, str]) -> dict[str, RawSetting]:
-    return _given(config_environment.from_moldau(options.__contains__, environment))
 
 
 def _given(found: Mapping[str, config_environment.EnvironmentSetting]) -> dict[str, RawSetting]:

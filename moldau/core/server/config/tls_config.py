@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 
 from moldau.core.base.errors import ConfigError
-from moldau.core.base.options import PER_BROKER, Option, option, table
+from moldau.core.base.options import PER_BROKER, Option, option, parse, table
 from moldau.security.tls.principal_mapping import SslPrincipalMapper
 
 LISTENER_PREFIX = "listener.name."
@@ -206,7 +206,7 @@ def _settings(given: Mapping[str, str], listener: str, *, sasl: bool) -> TlsSett
     if sasl:
         texts.pop(CLIENT_AUTH, None)  # as in Kafka, on SASL listeners it applies only with the listener prefix
     texts.update({key: given[own_prefix + key] for key in table(TlsConfig) if own_prefix + key in given})
-    config = TlsConfig(**{row.field: row.parse(texts[key]) for key, row in table(TlsConfig).items() if key in texts})  # type: ignore[arg-type]
+    config = parse(TlsConfig, texts)
     own = _store(listener, "keystore", config.keystore_type, config.keystore_location, config.keystore_password)
     if config.keystore_key or config.keystore_chain:
         if own or not (config.keystore_key and config.keystore_chain):

@@ -39,19 +39,6 @@ def alter(changes: Sequence[ConfigChange], *, validate_only: bool = False) -> Re
     return None
 
 
-def node_problem(name: str, node_id: int) -> str | None:
-    """The error message if a resource name is not this node's id."""
-    try:
-        given = int(name)
-    except ValueError:
-        return f"Node id must be an integer, but it is: {name}"
-    return (
-        None
-        if given == node_id and name == str(node_id)
-        else f"Unexpected node id. Expected {node_id}, but received {name}"
-    )
-
-
 def _refusal(change: ConfigChange, known: dict[str, str]) -> Refusal | None:
     name, op, value = change
     if op in (AlterConfigOp.APPEND, AlterConfigOp.SUBTRACT):

@@ -140,8 +140,12 @@ def test_settings_without_an_effect_cause_warnings() -> None:
 
 def test_a_resource_name_must_be_exactly_the_node_id() -> None:
     assert node_problem("1", 1) is None
-    assert node_problem("01", 1) == "Unexpected broker id, expected 1, but received 01"
-    assert node_problem("-1", 1) == "Unexpected broker id, expected 1, but received -1"
+    assert node_problem("", 1).message == "Node id must be an integer, but it is: "
+    assert (
+        node_problem("9", 1, "Unexpected node id. Expected").message == "Unexpected node id. Expected 1, but received 9"
+    )
+    assert node_problem("01", 1).message == "Unexpected broker id, expected 1, but received 01"
+    assert node_problem("-1", 1).message == "Unexpected broker id, expected 1, but received -1"
 
 
 def test_listeners_hear_of_changes_once() -> None:

@@ -77,9 +77,3 @@ def test_invalid_level_changes_get_their_error_code_and_message(change: ConfigCh
     found = log_levels.alter([change])
     assert isinstance(found, Refusal)
     assert (found.code, found.message) == (code, text)
-
-
-def test_loggers_belong_to_their_node() -> None:
-    assert log_levels.node_problem("1", 1) is None
-    assert log_levels.node_problem("", 1) == "Node id must be an integer, but it is: "
-    assert log_levels.node_problem("9", 1) == "Unexpected node id. Expected 1, but received 9"

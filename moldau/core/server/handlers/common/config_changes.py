@@ -96,10 +96,8 @@ def _validate_locally(ctx: RequestContext, alteration: ConfigAlteration, *, vali
         found = dynamic_config.alteration_problem(ctx.image, alteration, view.options, config.node_id, config.log_dirs)
         return found or dynamic_config.listener_settings_problem(ctx.image, alteration, view, ctx.services.trial)
     if kind == ResourceType.BROKER_LOGGER and not alteration.whole:
-        problem = log_levels.node_problem(alteration.name, ctx.config.node_id)
-        if problem is not None:
-            return Refusal(ErrorCode.INVALID_REQUEST, problem)
-        return log_levels.alter(alteration.changes, validate_only=validate_only)
+        refusal = dynamic_config.node_problem(alteration.name, ctx.config.node_id, "Unexpected node id. Expected")
+        return refusal or log_levels.alter(alteration.changes, validate_only=validate_only)
     if kind == TENANT_RESOURCE:
         return _tenant_problem(ctx, alteration)
     if kind not in _PERSISTED:
