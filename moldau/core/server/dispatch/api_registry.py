@@ -5,15 +5,13 @@ Codecs are compiled on first use of an (API, version), to keep startup fast.
 
 from __future__ import annotations
 
-import importlib
-import pkgutil
 from collections import deque
 from collections.abc import Callable
 from copy import copy
-from functools import cache
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from moldau.core.base.modules import import_all
 from moldau.core.protocol import codec, fetch_fast_path
 from moldau.core.protocol.api_keys import APIS, ApiSpec, ListenerKind
 from moldau.core.protocol.decoder_generator import Decoder
@@ -149,14 +147,8 @@ def decodes_with(make_decoder: DecoderFactory) -> HandlerWrapper:
 
 def load(kind: ListenerKind = ListenerKind.BROKER) -> dict[int, ApiSpec]:
     """Import all handler modules and return the APIs of this listener kind, by key."""
-    _import_handlers()
+    import_all(handlers)
     return {key: APIS[key] for key in sorted(_HANDLERS[kind])}
-
-
-@cache
-def _import_handlers() -> None:
-    for module in pkgutil.iter_modules(handlers.__path__):
-        importlib.import_module(f"{handlers.__name__}.{module.name}")
 
 
 class DispatchTable:

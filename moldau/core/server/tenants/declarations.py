@@ -10,15 +10,14 @@ with its forwarding, audit and guards. Its response returns the same way.
 
 from __future__ import annotations
 
-import importlib
 import logging
-import pkgutil
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import cache, partial
 from typing import Any
 
 from moldau.core.base.errors import ErrorCode, InvariantBroken, KafkaError
+from moldau.core.base.modules import import_all
 from moldau.core.base.pending import Pending
 from moldau.core.protocol import codec
 from moldau.core.protocol.api_keys import APIS, ApiSpec
@@ -120,8 +119,7 @@ def _add(mapping: ApiMapping) -> None:
 @cache
 def declared() -> Mapping[int, ApiMapping]:
     """All declarations by API key."""
-    for module in pkgutil.iter_modules(mappings.__path__):
-        importlib.import_module(f"{mappings.__name__}.{module.name}")
+    import_all(mappings)
     return _DECLARED
 
 
