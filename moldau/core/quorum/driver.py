@@ -66,8 +66,6 @@ class QuorumDriver(QuorumReplica):
         self._replaying = False
         self._timer_due_ms = NEVER_MS
 
-    # --- state -------------------------------------------------------------------------------------------------------
-
     # --- start -------------------------------------------------------------------------------------------------------
 
     def load(self, machine: StateMachine) -> None:
@@ -359,8 +357,6 @@ class QuorumDriver(QuorumReplica):
             except StorageError as error:
                 log.error("%s", error)
                 self._cannot_lead()
-
-    # --- following ---------------------------------------------------------------------------------------------------
 
     # --- other nodes -------------------------------------------------------------------------------------------------
 

@@ -17,7 +17,7 @@ from moldau.core.base.errors import ErrorCode, StorageError
 from moldau.core.base.executors import DoneCallback, Executor, Work, do_nothing
 from moldau.core.base.files import Files, remove_tree, unlink_all
 from moldau.core.base.ids import ZERO_UUID
-from moldau.core.base.pending import Pending
+from moldau.core.base.pending import Pending, completed
 from moldau.core.log import file_names
 from moldau.core.log.async_truncation import TruncationContext, truncate_log
 from moldau.core.log.cleaner.segment_swap import SegmentSwap, SwapCallback
@@ -114,7 +114,7 @@ class LogDirectory:
         self.reserve = self.writer.reserve = DiskReserve(files, path, config.reserve_bytes)
         self._reserve_tried_ms: int | None = None
         self.checkpoints = Checkpointer(files, config, workers.files, path, call_soon, self.writer.uncheckpointed)
-        self._files = files
+        self.files = files
         self._clock = clock
         self._config = config
         self._workers = workers
@@ -140,13 +140,9 @@ class LogDirectory:
         """The directory's id in the metadata; zeros while it is not known."""
         return self.meta.directory_id if self.meta is not None else ZERO_UUID
 
-    @property
-    def files(self) -> Files:
-        return self._files
-
     def space(self) -> tuple[int, int]:
         """Total bytes of its disk, and bytes available for records. Raises OSError."""
-        total, free = self._files.space(self.path)
+        total, free = self.files.space(self.path)
         return total, 0 if self.reserve.released else free
 
     def in_background(self, work: Work, done: DoneCallback) -> None:
@@ -162,8 +158,8 @@ class LogDirectory:
     def open(self) -> None:
         """Lock the directory and recover every log. Raises StorageError with a message for the user."""
         try:
-            self._files.make_directory(self.path)
-            self._lock = lock_directory(self._files, self.path)
+            self.files.make_directory(self.path)
+            self._lock = lock_directory(self.files, self.path)
             self._open()
         except OSError as error:
             self.close()
@@ -181,35 +177,35 @@ class LogDirectory:
     def _open(self) -> None:
         begun_ms = self._clock.monotonic_ms()
         self.reserve.open()
-        self.meta = read_meta(self._files, self.path)
+        self.meta = read_meta(self.files, self.path)
         self._handle = self._sync_handle()
         self._start_rounds()
         marker = f"{self.path}/{file_names.CLEAN_SHUTDOWN_FILE}"
-        self.clean = self._files.exists(marker)
-        written = {} if self.clean else read_written_points(self._files, self.path)
-        listed = take_segment_list(self._files, self.path)
+        self.clean = self.files.exists(marker)
+        written = {} if self.clean else read_written_points(self.files, self.path)
+        listed = take_segment_list(self.files, self.path)
         self.unconfirmed = not self.clean
         if self.clean:
-            content = self._files.read_file(marker)
+            content = self.files.read_file(marker)
             self.last_broker_epoch, self.unconfirmed = decode_clean_shutdown(content), marks_unconfirmed(content)
-            self._files.unlink(marker)
-            self._files.sync_directory(self.path)
-        found = partition_directories(self._files, self.path, self.siblings)
+            self.files.unlink(marker)
+            self.files.sync_directory(self.path)
+        found = partition_directories(self.files, self.path, self.siblings)
         self.unfinished = found.unfinished
         self.damaged_copies = found.damaged
-        ends = read_offsets(self._files, self.path, file_names.RECOVERY_POINTS_FILE)
+        ends = read_offsets(self.files, self.path, file_names.RECOVERY_POINTS_FILE)
         known = {*found.keys, *found.undecided}
         deleted = {path.rpartition("/")[2].rpartition(".")[0] for path in found.left}
         absent = {key: end for key, end in ends.items() if end and key not in known}
         self.vanished = {key: end for key, end in absent.items() if file_names.deleted_stem(*key) not in deleted}
         for path in found.left:
             if self.reserve.released:
-                remove_tree(self._files, path)  # recovery may need the space
+                remove_tree(self.files, path)  # recovery may need the space
                 continue
-            self._workers.files.submit(partial(remove_tree, self._files, path), _removed)
-        recovery = prune_checkpoint(self._files, self.path, file_names.RECOVERY_POINTS_FILE, known, ends)
+            self._workers.files.submit(partial(remove_tree, self.files, path), _removed)
+        recovery = prune_checkpoint(self.files, self.path, file_names.RECOVERY_POINTS_FILE, known, ends)
         starts, cleaned, watermarks = (
-            prune_checkpoint(self._files, self.path, name, known)
+            prune_checkpoint(self.files, self.path, name, known)
             for name in (
                 file_names.START_OFFSETS_FILE,
                 file_names.CLEANER_OFFSETS_FILE,
@@ -225,7 +221,7 @@ class LogDirectory:
             )
             log = self._new_log(*key, ZERO_UUID)
             log.replica.keep_watermark(watermarks.get(key, 0))
-            loaders[log] = LogLoader(self._files, log, hints)
+            loaders[log] = LogLoader(self.files, log, hints)
         self._load(loaders)
         self._crashed = not self.clean and any([*self.vanished, *(log.end_offset for log in loaders)])
         self._sync_recovered()
@@ -269,7 +265,7 @@ class LogDirectory:
             self.writer.background_rounds.syncfs_threshold = self.checkpoints.syncfs_threshold = patient
         else:
             self.checkpoints.syncfs_threshold = self.writer.durable_rounds.syncfs_threshold
-        method = sync_method(self._files, self._config, self.path)
+        method = sync_method(self.files, self._config, self.path)
         if method.overruled:
             logger.warning("%s: moldau.log.sync.method=syncfs is ignored; synced by %s", self.path, method)
         else:
@@ -277,7 +273,7 @@ class LogDirectory:
 
     def _sync_handle(self) -> int:
         """Open a handle for syncfs. Each user needs its own: the kernel reports a lost page once per open file."""
-        handle = self._files.open_read(f"{self.path}/{file_names.LOCK_FILE}")
+        handle = self.files.open_read(f"{self.path}/{file_names.LOCK_FILE}")
         self._sync_handles.append(handle)
         return handle
 
@@ -316,8 +312,8 @@ class LogDirectory:
         """Delete the written points, so that the next start scans from the recovery points: the cache may be ahead."""
         path = f"{self.path}/{file_names.WRITTEN_POINTS_FILE}"
         try:
-            if self._files.exists(path):
-                self._files.unlink(path)
+            if self.files.exists(path):
+                self.files.unlink(path)
         except OSError as error:
             logger.warning("%s: the written-point checkpoint could not be deleted: %s", self.path, error)
 
@@ -326,7 +322,7 @@ class LogDirectory:
             ("durable_rounds", self._workers.sync),
             ("background_rounds", self._workers.background_sync),
         ):
-            rounds = SyncRounds(self._files, self._clock, self._config, worker, self.path, handle())
+            rounds = SyncRounds(self.files, self._clock, self._config, worker, self.path, handle())
             rounds.on_round = self._round_done
             rounds.on_failure = self.fail
             rounds.release_reserve = self.reserve.release
@@ -370,9 +366,9 @@ class LogDirectory:
             return
         target = f"{self.path}/{file_names.damaged_directory(log.topic, log.partition, log.topic_id)}"
         log.fence()
-        self._files.make_directory(log.directory)
-        self._files.rename(log.directory, target)
-        self._files.sync_directory(self.path)
+        self.files.make_directory(log.directory)
+        self.files.rename(log.directory, target)
+        self.files.sync_directory(self.path)
         self.damaged_copies[key] = target
 
     def remove_damaged_copy(self, key: tuple[bytes, int]) -> None:
@@ -382,7 +378,7 @@ class LogDirectory:
             return
         target = f"{self.path}/{file_names.deleted_directory('damaged', key[1], self.random(16))}"
         try:
-            self._files.rename(path, target)
+            self.files.rename(path, target)
         except OSError as error:
             logger.warning("%s remains until the next start: %s", path, error)
         else:
@@ -397,8 +393,8 @@ class LogDirectory:
         pointed = self.checkpoints.recovery_points.get(key, 0) > 0
         self._forget(key)
         for segment in reversed(log.segments):
-            unlink_all(self._files, segment_paths(log.directory, segment.base_offset))
-        unlink_all(self._files, [f"{log.directory}/{file_names.EPOCHS_FILE}"])
+            unlink_all(self.files, segment_paths(log.directory, segment.base_offset))
+        unlink_all(self.files, [f"{log.directory}/{file_names.EPOCHS_FILE}"])
         renewed = self.create_log(*key, log.topic_id, log.config)
         renewed.begin_at(offset)
         self.erase_offsets(log, pointed=pointed)
@@ -452,21 +448,21 @@ class LogDirectory:
         Raises OSError.
         """
         self._forget((log.topic, log.partition))
-        if not self._files.exists(log.directory):
+        if not self.files.exists(log.directory):
             return
         target = f"{self.path}/{file_names.stray_directory(log.topic, log.partition, self.random(16))}"
-        self._files.rename(log.directory, target)
+        self.files.rename(log.directory, target)
         logger.warning("%s is not in the metadata: its directory is now %s", log.directory, target)
 
     def _truncate(self, log: PartitionLog, offset: int) -> None:
         offset = log.batch_start(offset)
         log.fence()
         self.checkpoints.lower(log, offset)
-        truncate_files(self._files, log, offset)
+        truncate_files(self.files, log, offset)
         synced = min(log.synced_offset, offset)
         log.reset_file_state()
         hints = CheckpointedOffsets(clean=False, point=offset, synced=synced, start_offset=log.start_offset, own=True)
-        loader = LogLoader(self._files, log, hints)
+        loader = LogLoader(self.files, log, hints)
         loader.prepare()
         loader.load(self._clock.wall_ms() - self._config.producer_id_expiration_ms)
         if log.end_offset < offset:  # a gap from compaction: no checkpoint may cover the next appends
@@ -498,7 +494,7 @@ class LogDirectory:
                 then(False)
             return
         what = [LogStartChange.of(log, gone) for log, gone in moved if not log.deleted]
-        work = partial(persist_start_offsets, self._files, self.path, self._starts(), what)
+        work = partial(persist_start_offsets, self.files, self.path, self._starts(), what)
         self._workers.files.submit(work, partial(self._start_offsets_persisted, waits))
 
     def _start_offsets_persisted(
@@ -513,12 +509,12 @@ class LogDirectory:
 
     def replace_segments(self, log: PartitionLog, old: Sequence[LogSegment], done: SwapCallback) -> None:
         """Replace the segments `old` with the `.cleaned` segment next to them."""
-        SegmentSwap(self._files, self._workers.files, self.deleter, log, old).begin(done)
+        SegmentSwap(self.files, self._workers.files, self.deleter, log, old).begin(done)
 
     def _discard(self, log: PartitionLog, *, pointed: bool = False) -> None:
-        if self._files.exists(log.directory):
+        if self.files.exists(log.directory):
             target = f"{self.path}/{file_names.deleted_directory(log.topic, log.partition, self.random(16))}"
-            self._files.rename(log.directory, target)
+            self.files.rename(log.directory, target)
             remove = partial(self.deleter.tree, target, log.config.file_delete_delay_ms)
             # While the disk has a recovery point, this directory tells a start that the log was deleted, not lost.
             if pointed and not self.reserve.released:
@@ -531,7 +527,7 @@ class LogDirectory:
             topic,
             partition,
             topic_id,
-            files=self._files,
+            files=self.files,
             clock=self._clock,
             writer=self.writer,
             directory=f"{self.path}/{file_names.partition_directory(topic, partition)}",
@@ -549,7 +545,7 @@ class LogDirectory:
         if self.offline:
             return
         self.checkpoints.take(recovery=True)
-        work = partial(write_offset_checkpoints, self._files, self.path, *self._offsets())
+        work = partial(write_offset_checkpoints, self.files, self.path, *self._offsets())
         self._workers.files.submit(work, partial(_written, self.path))
 
     def tick(self, now_ms: int) -> None:
@@ -641,11 +637,9 @@ class LogDirectory:
         Completes with False if the disk fails. The caller stops appends first, applies a timeout, and calls `close`
         afterwards. Without an epoch no checkpoint is written, because the directory is deleted next.
         """
-        closing: Pending[bool] = Pending()
         if self.offline or self._handle is None:
-            closing.complete(False)
-            return closing
-        self._closing = closing
+            return completed(False)
+        closing = self._closing = Pending[bool]()
         self.writer.on_idle = self._continue_shutdown
         self._broker_epoch = broker_epoch
         self.writer.flush()
@@ -672,7 +666,7 @@ class LogDirectory:
         for log in self.logs.values():
             log.seal()
         touched = [log for log in self.logs.values() if not log.untouched]
-        captures = [capture_checkpoint(log) for log in touched if self._files.exists(log.directory)]
+        captures = [capture_checkpoint(log) for log in touched if self.files.exists(log.directory)]
         points = encode_offsets({key: log.end_offset for key, log in self.logs.items()})
         unsynced = self.checkpoints.unsynced_files()
         changed = 3 * len(captures) + sum(len(part.paths) for part in unsynced)
@@ -681,7 +675,7 @@ class LogDirectory:
             self.path, captures, unsynced, filesystem, points, *self._offsets(), self._broker_epoch
         )
         last = last._replace(segment_list=encode_segment_list(self.logs.values(), points), unconfirmed=self.unconfirmed)
-        self._workers.files.submit(partial(write_shutdown_checkpoint, self._files, last), self._closed)
+        self._workers.files.submit(partial(write_shutdown_checkpoint, self.files, last), self._closed)
 
     def _closed(self, _: object, failure: BaseException | None) -> None:
         closing, self._closing = self._closing, None
@@ -696,7 +690,7 @@ class LogDirectory:
             log.close()
         for handle in (*self._sync_handles, self._lock):
             if handle is not None:
-                self._files.close(handle)
+                self.files.close(handle)
         self._sync_handles.clear()
         self._handle = self._lock = None
 

@@ -15,9 +15,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.base.files import Files, replace_file, write_all, writing
+from moldau.core.base.files import Files, write_all, writing
 from moldau.core.base.ids import ZERO_UUID, uuid_from_text, uuid_text
-from moldau.core.log.file_names import NEW_SUFFIX, TEMPORARY_SUFFIX
+from moldau.core.log.file_names import TEMPORARY_SUFFIX
 
 PartitionOffsets = Mapping[tuple[str, int], int]
 _UNCONFIRMED_KEY = "moldauUnconfirmed"
@@ -154,11 +154,6 @@ def replace_unsynced(files: Files, path: str, content: bytes) -> None:
     temporary = path + TEMPORARY_SUFFIX
     write_at(files, temporary, 0, content)
     files.rename(temporary, path)
-
-
-def replace_concurrently(files: Files, path: str, content: bytes) -> None:
-    """Like `Files.write_file`, with a different temporary name: another thread may be replacing `path` too."""
-    replace_file(files, path, content, NEW_SUFFIX)
 
 
 def _pairs(content: bytes, separator: str) -> dict[str, str]:

@@ -242,7 +242,7 @@ class Checkpointer:
         self.filesystem_handle: int | None = None
         self.syncfs_threshold = 0
         self.logs: Callable[[], list[PartitionLog]] = list
-        self.on_failure: Callable[[str], None] = _log_failure
+        self.on_failure: Callable[[str], None] = logger.critical
         self.on_idle: Callable[[], None] = do_nothing
         self.stopped = False
         self.taken = 0
@@ -508,7 +508,3 @@ def _write_points(
         files.write_file(f"{root}/{RECOVERY_POINTS_FILE}", recovery)
     replace_unsynced(files, f"{root}/{WRITTEN_POINTS_FILE}", points)
     remove_all(stale)
-
-
-def _log_failure(problem: str) -> None:
-    logger.critical("%s", problem)

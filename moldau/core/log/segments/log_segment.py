@@ -38,12 +38,12 @@ class FileSlice:
 
     __slots__ = ("file", "length", "position", "unverified")
 
-    def __init__(self, file: OpenFile, position: int, length: int, unproven: PendingCheck | None = None) -> None:
+    def __init__(self, file: OpenFile, position: int, length: int) -> None:
         file.references += 1
         self.file = file
         self.position = position
         self.length = length
-        self.unverified = unproven  # if set, `verify` must run before it is served
+        self.unverified: PendingCheck | None = None  # if set, `verify` must run before it is served
 
     def __len__(self) -> int:
         return self.length

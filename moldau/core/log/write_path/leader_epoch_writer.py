@@ -9,11 +9,12 @@ import logging
 from functools import partial
 
 from moldau.core.base.executors import Executor
+from moldau.core.base.files import replace_file
 from moldau.core.log.file_fencing import FilesGone
-from moldau.core.log.file_names import EPOCHS_FILE
+from moldau.core.log.file_names import EPOCHS_FILE, NEW_SUFFIX
 from moldau.core.log.leader_epoch_cache import LeaderEpochCache
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.recovery.checkpoint_files import encode_epochs, replace_concurrently
+from moldau.core.log.recovery.checkpoint_files import encode_epochs
 
 logger = logging.getLogger(__name__)
 
@@ -33,7 +34,8 @@ class LeaderEpochWriter:
         content = encode_epochs(epochs.entries)
         path = f"{log.directory}/{EPOCHS_FILE}"
         done = partial(self._saved, log, epochs, version)
-        self._worker.submit(partial(replace_concurrently, log.fencing.files, path, content), done)
+        # A temporary name of its own: another thread may be replacing the file too.
+        self._worker.submit(partial(replace_file, log.fencing.files, path, content, NEW_SUFFIX), done)
 
     def _saved(
         self, log: PartitionLog, epochs: LeaderEpochCache, version: int, _: object, failure: BaseException | None

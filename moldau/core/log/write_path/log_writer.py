@@ -82,7 +82,7 @@ class LogWriter:
         self.on_start_moved: Callable[[PartitionLog, list[LogSegment]], None] = _not_open
         self.on_epoch: Callable[[PartitionLog], None] = do_nothing  # saves the leader epochs of a page-cache log
         self.on_idle: Callable[[], None] | None = None  # set during shutdown
-        self.on_disk_failure: Callable[[str], None] = _log_failure
+        self.on_disk_failure: Callable[[str], None] = logger.critical
         self.on_backpressure: Callable[[], None] = do_nothing  # `backpressure` has changed
         self.logs: Callable[[], list[PartitionLog]] = list
         self.newest: LastWrite | None = None
@@ -461,7 +461,3 @@ def _write_all(runs: dict[PartitionLog, PendingWrite], reserve: DiskReserve) -> 
 
 def _not_open(log: PartitionLog, _: object) -> None:
     raise InvariantBroken(f"{log.directory} belongs to a log directory that is not open")
-
-
-def _log_failure(problem: str) -> None:
-    logger.critical("%s", problem)

@@ -101,7 +101,7 @@ class SyncRounds:
         self._done_ms = 0
         self.release_reserve: Callable[[], bool] = _no_reserve  # called on the thread when the disk is full
         self.on_round: Callable[[], None] = do_nothing
-        self.on_failure: Callable[[str], None] = _log_failure
+        self.on_failure: Callable[[str], None] = logger.critical
         self.on_timed: Callable[[int], None] | None = None  # called with each round's duration in ms
         self.rounds = 0
 
@@ -303,7 +303,3 @@ def sync_method(files: Files, config: DirectoryConfig, root: str) -> SyncMethod:
         asked=config.sync_method,
         files_max=config.sync_files_max,
     )
-
-
-def _log_failure(problem: str) -> None:
-    logger.critical("%s", problem)

@@ -236,7 +236,7 @@ class ConnectionManager:
         """Drop the connections that hold the most memory, so that the others can continue."""
         self._relieving = False
         while self.send_budget.exceeded and self._sessions:
-            session = max(self._sessions, key=_held_bytes)
+            session = max(self._sessions, key=lambda session: session.held_bytes)
             if not session.held_bytes:
                 break
             log.warning(
@@ -278,10 +278,6 @@ class ConnectionManager:
         self.quiescing = True
         for session in list(self._sessions):
             session.close()
-
-
-def _held_bytes(session: ManagedSession) -> int:
-    return session.held_bytes
 
 
 def listen_error(endpoint: ListenerAddress, error: OSError | UnicodeError) -> StorageError:

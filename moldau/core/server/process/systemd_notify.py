@@ -34,7 +34,6 @@ class SystemdNotifier:
             except OSError as error:
                 log.warning("cannot connect to the service manager at %s: %s", address, error.strerror)
                 self.close()
-        self._timer: asyncio.TimerHandle | None = None
 
     @classmethod
     def from_environment(cls, environment: MutableMapping[str, str], pid: int) -> SystemdNotifier:
@@ -60,7 +59,7 @@ class SystemdNotifier:
         """Send ALIVE periodically for as long as the loop runs."""
         if self._socket is not None and self.interval_s is not None:
             self.send(ALIVE)
-            self._timer = loop.call_later(self.interval_s, self.keep_alive, loop)
+            loop.call_later(self.interval_s, self.keep_alive, loop)
 
     def close(self) -> None:
         if self._socket is not None:
