@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from moldau.core.base.modules import import_all
 from moldau.core.protocol import messages
-from moldau.core.protocol.schema import MAX_VERSION, schema_of
+from moldau.core.protocol.schema import MAX_VERSION, declared_in, schema_of
 
 API_VERSIONS_KEY = 18
 NEVER_FLEXIBLE = MAX_VERSION + 1
@@ -85,12 +85,6 @@ def _api(request: type[Any], response: type[Any]) -> ApiSpec:
     )
 
 
-def _declared_apis() -> dict[int, ApiSpec]:
-    """Pair each request in `messages` with the response of the same API key."""
-    classes = [cls for module in import_all(messages) for cls in vars(module).values() if hasattr(cls, "__schema__")]
-    requests = {schema_of(cls).key: cls for cls in classes if schema_of(cls).kind == "request"}
-    responses = {schema_of(cls).key: cls for cls in classes if schema_of(cls).kind == "response"}
-    return {key: _api(requests[key], responses[key]) for key in sorted(requests)}
-
-
-APIS = _declared_apis()
+_REQUESTS = declared_in(import_all(messages), "request")
+_RESPONSES = declared_in(import_all(messages), "response")
+APIS = {key: _api(_REQUESTS[key], _RESPONSES[key]) for key in sorted(_REQUESTS)}

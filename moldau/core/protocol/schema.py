@@ -20,9 +20,10 @@ instance.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import cache
 from inspect import get_annotations
+from types import ModuleType
 from typing import Any, Literal, NamedTuple, TypedDict, TypeVar, Unpack, cast, dataclass_transform, overload
 
 import msgspec
@@ -156,6 +157,12 @@ def schema_of(cls: type[Any]) -> MessageSpec:
     if not isinstance(schema, MessageSpec):
         raise InvariantBroken(f"{cls.__name__} is not a declared message or struct")
     return schema
+
+
+def declared_in(modules: Iterable[ModuleType], kind: MessageKind) -> dict[int, type[Any]]:
+    """The messages of this kind that `modules` declare, by key."""
+    classes = (item for module in modules for item in vars(module).values() if hasattr(item, "__schema__"))
+    return {schema_of(cls).key: cls for cls in classes if schema_of(cls).kind == kind}
 
 
 # --- fields -----------------------------------------------------------------------------------------------------

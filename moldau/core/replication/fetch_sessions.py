@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable
+from dataclasses import dataclass, field
+from operator import attrgetter
 from typing import Any, Protocol
 
 from moldau.core.base.errors import ErrorCode
@@ -29,6 +31,10 @@ SessionKey = tuple[str | bytes, int]  # topic name, or its id in sessions of ver
 RequestedPartition = tuple[str, bytes, FetchPartition]  # topic name, topic id (only one is set), request
 
 
+_BY_TURN = attrgetter("turn")
+_BY_SIZE = attrgetter("size", "id")
+
+
 class SessionWaiter(Protocol):
     def moved(self, part: SessionPartition) -> None:
         """The readable range of `part` may have changed. It is no longer among its partition's waiters."""
@@ -40,31 +46,19 @@ class SessionWaiter(Protocol):
         """Respond with what is available: the session is about to close."""
 
 
+@dataclass(slots=True, eq=False)
 class SessionPartition:
     """One partition of a session: the request for it, and the offsets last sent. A `FetchWaiter`."""
 
-    __slots__ = (
-        "asked",
-        "high_watermark",
-        "known_as",
-        "log_start_offset",
-        "partition",
-        "session",
-        "topic",
-        "topic_id",
-        "turn",
-    )
-
-    def __init__(self, session: FetchSession, topic: str, topic_id: bytes, asked: FetchPartition) -> None:
-        self.session = session
-        self.topic = topic
-        self.topic_id = topic_id
-        self.known_as = ""  # the name of the topic, once one with this id was found
-        self.asked = asked
-        self.high_watermark = -1
-        self.log_start_offset = -1
-        self.turn = 0  # its rank in responses
-        self.partition: Any = None  # the hosted `Partition`, once it was found
+    session: FetchSession
+    topic: str
+    topic_id: bytes
+    asked: FetchPartition
+    known_as: str = ""  # the name of the topic, once one with this id was found
+    high_watermark: int = -1
+    log_start_offset: int = -1
+    turn: int = 0  # its rank in responses
+    partition: Any = None  # the hosted `Partition`, once it was found
 
     def watch(self) -> None:
         """Become due when the partition changes."""
@@ -87,48 +81,28 @@ class SessionPartition:
         self.session.due[self] = None
 
 
+@dataclass(slots=True, eq=False)
 class FetchSession:
     """One consumer's or follower's partitions. Created and closed by `FetchSessionCache`."""
 
-    __slots__ = (
-        "_turn",
-        "alone",
-        "by_id",
-        "created_ms",
-        "due",
-        "epoch",
-        "evictable",
-        "follower",
-        "follower_epoch",
-        "id",
-        "owner",
-        "partitions",
-        "size",
-        "tenant",
-        "timer_due_ms",
-        "used_ms",
-        "waiter",
-        "weight",
-    )
-
-    def __init__(self, session_id: int, now_ms: int, *, by_id: bool) -> None:
-        self.id = session_id
-        self.by_id = by_id
-        self.owner = ""  # the principal that created it; no other may use it
-        self.tenant = ""  # whose share of the cache it uses; empty for none
-        self.follower = -1  # the follower's broker id, or -1 for a consumer
-        self.follower_epoch = -1  # the broker epoch in its last request
-        self.alone = 0  # consecutive responses for which waiting brought no second record
-        self.epoch = 1  # expected in the next request
-        self.created_ms = self.used_ms = now_ms
-        self.evictable = False
-        self.timer_due_ms = 0  # when its timer fires; 0 if there is none
-        self.size = 0  # partitions at its last use
-        self.weight = SESSION_BYTES
-        self.partitions: dict[SessionKey, SessionPartition] = {}
-        self.due: dict[SessionPartition, None] = {}
-        self.waiter: SessionWaiter | None = None
-        self._turn = 0
+    id: int
+    by_id: bool
+    created_ms: int
+    used_ms: int
+    owner: str = ""  # the principal that created it; no other may use it
+    tenant: str = ""  # whose share of the cache it uses; empty for none
+    follower: int = -1  # the follower's broker id, or -1 for a consumer
+    follower_epoch: int = -1  # the broker epoch in its last request
+    alone: int = 0  # consecutive responses for which waiting brought no second record
+    epoch: int = 1  # expected in the next request
+    evictable: bool = False
+    timer_due_ms: int = 0  # when its timer fires; 0 if there is none
+    size: int = 0  # partitions at its last use
+    weight: int = SESSION_BYTES
+    partitions: dict[SessionKey, SessionPartition] = field(default_factory=dict)
+    due: dict[SessionPartition, None] = field(default_factory=dict)
+    waiter: SessionWaiter | None = None
+    _turn: int = 0
 
     def add(self, topic: str, topic_id: bytes, asked: FetchPartition) -> SessionPartition:
         """Add a new partition, last in the response order."""
@@ -183,7 +157,7 @@ class FetchSession:
 
     def due_in_order(self) -> list[SessionPartition]:
         due = self.due
-        return sorted(due, key=_turn) if len(due) > 1 else list(due)
+        return sorted(due, key=_BY_TURN) if len(due) > 1 else list(due)
 
     def must_send(self, part: SessionPartition, answer: PartitionData) -> bool:
         """Whether `answer` belongs in the incremental response; if so, it counts as sent.
@@ -289,7 +263,7 @@ class FetchSessionCache:
             return None
         if not self._fits(weight, now_ms) or not self._has_slot(size, now_ms):
             return None
-        session = FetchSession(self._new_id(), now_ms, by_id=by_id)
+        session = FetchSession(self._new_id(), by_id, created_ms=now_ms, used_ms=now_ms)
         for place in places:
             session.add(*place)
         self._sessions[session.id] = session
@@ -389,7 +363,7 @@ class FetchSessionCache:
             return True
         if size <= self._smallest_evictable:  # no scan needed: no evictable session is smaller
             return False
-        least = min((session for session in sessions.values() if session.evictable), key=_size, default=None)
+        least = min((session for session in sessions.values() if session.evictable), key=_BY_SIZE, default=None)
         self._smallest_evictable = EPOCH_MAX if least is None else least.size
         if least is None or size <= least.size:
             return False
@@ -410,11 +384,3 @@ class FetchSessionCache:
 def next_epoch(epoch: int) -> int:
     """The next session epoch. It wraps to 1, because 0 asks for a new session."""
     return 1 if epoch == EPOCH_MAX else epoch + 1
-
-
-def _turn(part: SessionPartition) -> int:
-    return part.turn
-
-
-def _size(session: FetchSession) -> tuple[int, int]:
-    return session.size, session.id

@@ -13,19 +13,13 @@ from typing import Any
 from moldau.core.base.errors import CorruptData
 from moldau.core.protocol import codec
 from moldau.core.protocol.primitives import Buffer, read_uvarint, uvarint
-from moldau.core.protocol.schema import schema_of
+from moldau.core.protocol.schema import declared_in, schema_of
 from moldau.core.protocol.stored import metadata
 
 _FRAME_VERSION = 1
 
 
-def _declared(module: Any, kind: str) -> dict[int, type[Any]]:
-    """The messages of one kind that a module declares, by their record type."""
-    classes = (item for item in vars(module).values() if isinstance(item, type) and "__schema__" in vars(item))
-    return {schema_of(cls).key: cls for cls in classes if schema_of(cls).kind == kind}
-
-
-METADATA_RECORDS = _declared(metadata, "metadata")
+METADATA_RECORDS = declared_in([metadata], "metadata")
 
 
 def encode_metadata(record: Any, version: int) -> bytes:
