@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import scale
 from tests.support.simulation import seeds
 
 
@@ -15,6 +16,7 @@ def test_proofs_continue_where_the_last_ones_ended(tmp_path: Path, monkeypatch: 
     monkeypatch.setattr(seeds, "proven", {})
     monkeypatch.setenv("PROVE", "1")
     monkeypatch.delenv("SEED", raising=False)
+    monkeypatch.delenv("PROVE_SHARE", raising=False)
     ran: list[int] = []
     for _ in range(2):
         each = seeds.Seeds("some", test=1, prove=5, piece=3)
@@ -27,6 +29,13 @@ def test_proofs_continue_where_the_last_ones_ended(tmp_path: Path, monkeypatch: 
     with pytest.raises(AssertionError, match=r"seed 10: lost\nagain: SEED=10 .*test_seeds.py::test_proofs_continue"):
         failing.run(10, _fail)
     assert seeds.proven == {}
+
+
+@pytest.mark.parametrize(("proving", "share", "count"), [("", "0.1", 10), ("1", "0.1", 110), ("1", "", 1010)])
+def test_a_share_shortens_only_the_proofs(monkeypatch, proving, share, count):
+    monkeypatch.setenv("PROVE", proving)
+    monkeypatch.setenv("PROVE_SHARE", share)
+    assert scale.amount("some", test=10, prove=1010) == count
 
 
 def _fail(_seed: int) -> None:

@@ -13,11 +13,15 @@ def proving() -> bool:
 
 
 def amount(name: str, *, test: int, prove: int) -> int:
-    """How many rounds, frames, ... `name` asks for. PROVE_<NAME> in the environment overrides both figures."""
+    """How many rounds, frames, ... `name` asks for. PROVE_<NAME> in the environment overrides both figures.
+
+    With PROVE_SHARE=0.02, `make prove` goes only that share of the way from `test` to `prove`.
+    """
     given = os.environ.get(f"PROVE_{name.upper()}")
     if given:
         return int(given)
-    return prove if proving() else test
+    share = float(os.environ.get("PROVE_SHARE") or 1) if proving() else 0
+    return test + round((prove - test) * share)
 
 
 def examples(count: int) -> int:
