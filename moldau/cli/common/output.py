@@ -20,6 +20,7 @@ from moldau.cli.common.errors import CliError, Exit
 REPEAT_AFTER_S = 60.0
 ROWS_PER_PAGE = 1000
 WIDEST_CELL = 100
+SHORTEST_PATH = 12
 FORMATS = ("table", "json", "ndjson", "name")
 
 OutputRow = Mapping[str, Any]
@@ -84,10 +85,8 @@ def emit_object(form: str, item: OutputRow, text: Callable[[], Iterable[str]]) -
     """Print one object. `text` returns the lines of its table form."""
     if form == "json":
         click.echo(json.dumps(item, indent=2))
-    elif form == "ndjson":
-        click.echo(json.dumps(item))
-    elif form == "name":
-        click.echo(_cell(next(iter(item.values()))))
+    elif form in ("ndjson", "name"):
+        emit_rows(form, list(item), [item])
     else:
         for line in text():
             click.echo(line)
@@ -105,8 +104,15 @@ def table(columns: Sequence[str], rows: Iterable[OutputRow]) -> list[str]:
     return [_aligned(line, widths, right) for line in [head, *cells]]
 
 
-def shorten_path(path: str, width: int) -> str:
-    """Shorten a path to `width`, keeping its end."""
+def path_table(columns: Sequence[str], rows: Sequence[OutputRow], width: int) -> list[str]:
+    """A `table` whose first column has paths. They lose their beginning if the table would exceed `width`."""
+    first = columns[0]
+    without_paths = table(columns, [{**row, first: ""} for row in rows])
+    room = max(SHORTEST_PATH, width - max(map(len, without_paths)) + len(first))
+    return table(columns, [{**row, first: _shortened(row[first], room)} for row in rows])
+
+
+def _shortened(path: str, width: int) -> str:
     return path if len(path) <= width else f"…{path[len(path) - width + 1 :]}"
 
 

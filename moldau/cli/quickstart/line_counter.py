@@ -8,8 +8,7 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Sequence
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, TopicPartition
 
@@ -20,8 +19,18 @@ from moldau.connect.files.positions import HEADER
 
 GROUP = "quickstart"
 MEMBERS = 2
-BATCH = 2_000
-POLL_S = 0.1
+_BATCH = 2_000
+_POLL_S = 0.1
+_SETTINGS = {
+    "group.id": GROUP,
+    "isolation.level": "read_committed",
+    "auto.offset.reset": "earliest",
+    "auto.commit.interval.ms": 1_000,
+    "session.timeout.ms": 10_000,
+    "enable.partition.eof": True,
+    "fetch.wait.max.ms": 100,
+    "fetch.queue.backoff.ms": 10,
+}
 
 # Committed offsets are only informational, so the last commit is not worth a long wait.
 _LEAVE_S = 5.0
@@ -66,11 +75,11 @@ class LineCounter:
     def _count_until_stopped(self, number: int) -> None:
         # Static membership lets the next run rejoin at once, without waiting for this run's session timeout.
         settings = {"client.id": f"quickstart-{number}", "group.instance.id": f"quickstart-{number}"}
-        consumer = self._connection.consumer(consumer_settings(GROUP, settings))
+        consumer = self._connection.consumer(_SETTINGS | settings)
         try:
             consumer.subscribe([self._topic], on_assign=self._on_assign)
             while not self._stop.is_set():
-                self._count(consumer.consume(BATCH, POLL_S))
+                self._count(consumer.consume(_BATCH, _POLL_S))
         finally:
             consumer.close()
 
@@ -84,31 +93,13 @@ class LineCounter:
             for message in messages:
                 error, partition, offset = message.error(), message.partition() or 0, message.offset() or 0
                 if error is None:
-                    self.counts.count(partition, offset, line_record(message))
+                    self.counts.count(partition, offset, _line_record(message))
                 elif error.code() == KafkaError._PARTITION_EOF:
                     self.counts.skip_to(partition, offset)
                 else:
                     raise KafkaException(error)
 
 
-def line_record(message: Message) -> LineRecord:
-    header: bytes | None = None
-    for name, content in headers_of(message):
-        if name == HEADER:
-            header = content
-    key, value = message.key() or b"", message.value() or b""
-    return key.decode(errors="backslashreplace"), value, header, message.timestamp()[1]
-
-
-def consumer_settings(group: str, more: Mapping[str, Any]) -> dict[str, Any]:
-    return {
-        "group.id": group,
-        "isolation.level": "read_committed",
-        "auto.offset.reset": "earliest",
-        "auto.commit.interval.ms": 1_000,
-        "session.timeout.ms": 10_000,
-        "enable.partition.eof": True,
-        "fetch.wait.max.ms": 100,
-        "fetch.queue.backoff.ms": 10,
-        **more,
-    }
+def _line_record(message: Message) -> LineRecord:
+    key, header = (message.key() or b"").decode(errors="backslashreplace"), dict(headers_of(message)).get(HEADER)
+    return key, message.value() or b"", header, message.timestamp()[1]

@@ -10,7 +10,7 @@ this run read.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 import msgspec
@@ -45,6 +45,7 @@ class LineCounts:
     nexts: dict[int, int] = field(default_factory=dict)
     totals: dict[str, Severities] = field(default_factory=dict)
     minutes: dict[str, dict[int, Severities]] = field(default_factory=dict)
+    positions: dict[str, FilePosition] = field(default_factory=dict)  # as an earlier release saved them
     run: dict[str, Severities] = field(default_factory=dict)
     counted: int = 0
     caught_up: int = 0
@@ -95,41 +96,19 @@ class LineCounts:
             self.counted += 1
             _add(self.run.setdefault(key, {}), severity)
 
-    def latest_minutes(self) -> Iterator[tuple[str, int, Severities]]:
-        """(source, its latest minute, the lines in it)"""
-        for source, of_source in self.minutes.items():
-            minute = max(of_source)
-            yield source, minute, of_source[minute]
-
     def encode(self, cluster_id: str, topic_id: str) -> bytes:
-        saved = SavedCounts(
-            cluster_id=cluster_id,
-            topic_id=topic_id,
-            nexts=self.nexts,
-            totals=self.totals,
-            minutes=self.minutes,
-        )
-        return msgspec.json.encode(saved)
+        return msgspec.json.encode(SavedCounts(cluster_id, topic_id, self.nexts, self.totals, self.minutes))
 
     @classmethod
     def decode(cls, content: bytes, cluster_id: str, topic_id: str) -> LineCounts:
         """The saved state. It is empty if it is invalid or of another topic: the topic is then counted again."""
-        saved = _saved(content, cluster_id, topic_id)
-        return cls() if saved is None else cls(nexts=saved.nexts, totals=saved.totals, minutes=saved.minutes)
-
-
-def saved_positions(content: bytes, cluster_id: str, topic_id: str) -> dict[str, FilePosition]:
-    """The file positions, by generation, in a state that an earlier release saved."""
-    saved = _saved(content, cluster_id, topic_id)
-    return {} if saved is None else saved.positions
-
-
-def _saved(content: bytes, cluster_id: str, topic_id: str) -> SavedCounts | None:
-    try:
-        saved = msgspec.json.decode(content, type=SavedCounts)
-    except (msgspec.DecodeError, ValueError):
-        return None
-    return saved if (saved.cluster_id, saved.topic_id) == (cluster_id, topic_id) else None
+        try:
+            saved = msgspec.json.decode(content, type=SavedCounts)
+        except (msgspec.DecodeError, ValueError):
+            return cls()
+        if (saved.cluster_id, saved.topic_id) != (cluster_id, topic_id):
+            return cls()
+        return cls(saved.nexts, saved.totals, saved.minutes, saved.positions)
 
 
 # key, value, position header (None where a record has none), timestamp in ms

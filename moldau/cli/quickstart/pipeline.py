@@ -8,6 +8,7 @@ agree with the topic after a crash.
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -17,19 +18,19 @@ from confluent_kafka import KafkaException
 
 from moldau.cli.common.ack_monitor import AckMonitor
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.quickstart.header_positions import positions_in_topic
 from moldau.cli.quickstart.line_counter import LineCounter
-from moldau.cli.quickstart.line_counts import LineCounts, saved_positions
+from moldau.cli.quickstart.line_counts import LineCounts
 from moldau.cli.quickstart.line_source import QuickstartSource, path_list
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.diagnostics.connectivity import FailureWatch
 from moldau.connect.files.offsets import source_offset
+from moldau.connect.files.positions import HEADER, FilePosition, position_of
 from moldau.connect.runtime.offsets.offset_admin import list_offsets
 from moldau.connect.runtime.tasks import TaskFenced, TaskState, WorkerTask
 from moldau.connect.runtime.worker import ConnectWorker
 from moldau.connect.runtime.worker_settings import WorkerSettings
-from moldau.core.base.errors import ErrorCode
 from moldau.core.base.files import OsFiles
 
 PARTITIONS = 4
@@ -62,7 +63,8 @@ class LogPipeline:
         self._state_path = data_dir / STATE_NAME
         self._began_s = self._saved_at = time.monotonic()
         self._cluster = Admin(connection)
-        self._ids = _identity(self._cluster, topic)
+        self._cluster.create_unless_exists(topic, PARTITIONS, -1, {})
+        self._ids = self._cluster.id(), self._cluster.topics([topic])[0].id
         saved = self._state_path.read_bytes() if self._state_path.exists() else b""
         self.counts = LineCounts.decode(saved, *self._ids)
         self._counter = LineCounter(connection, topic, self.counts)
@@ -81,7 +83,7 @@ class LogPipeline:
         ends = self._ends()
         self.counts.begin_run(ends)
         if any(ends.values()):
-            self._recover_offsets(saved, ends)
+            self._recover_offsets()
         self._commits = AckMonitor(FailureWatch(connection), _COMMIT_TIMEOUT_S)
 
     def start(self) -> None:
@@ -180,18 +182,33 @@ class LogPipeline:
                 code=Exit.TIMEOUT,
             ) from None
 
-    def _recover_offsets(self, saved: bytes, ends: Mapping[int, int]) -> None:
+    def _recover_offsets(self) -> None:
         """Store source offsets for the lines in the topic, unless there are some. They are stored atomically."""
         config = self._connector.config
         # This aborts a killed run's transaction, which would block the reads below until its timeout.
         self._worker.change_offsets(config.name, [])
         if list_offsets(config.name, self._worker.settings, self._connection, is_source=True):
             return
-        known = saved_positions(saved, *self._ids)
-        known |= positions_in_topic(self._connection, self.topic, self.counts.nexts if known else {}, ends)
-        if known:
-            offsets = [source_offset(generation, position) for generation, position in known.items()]
+        if offsets := [source_offset(generation, position) for generation, position in self._positions().items()]:
             self._worker.change_offsets(config.name, list(offsets))
+
+    def _positions(self) -> dict[str, FilePosition]:
+        """The last position in each file generation.
+
+        Releases up to e7dcdba1 stored no source offsets: `quickstart.json` held the positions up to its offsets, and
+        the headers of the records after those offsets had the rest.
+        """
+        positions = dict(self.counts.positions)
+        starts = self.counts.nexts if positions else {}
+        with BulkReader(self._connection) as reader:
+            for partition, record in reader.whole_topic(self.topic, math.inf):
+                header = dict(record.headers).get(HEADER)
+                if header is None or record.offset < starts.get(partition, 0):
+                    continue
+                path = bytes(record.key or b"").decode(errors="backslashreplace")
+                if parsed := position_of(path, bytes(record.value or b""), bytes(header), record.timestamp):
+                    positions[parsed[0]] = parsed[1]
+        return positions
 
     def _save(self) -> None:
         with self.lock:
@@ -207,13 +224,3 @@ class LogPipeline:
         (topic,) = self._cluster.topics([self.topic])
         offsets = self._cluster.required_offsets(topic.keys, latest=True)
         return {partition: end for (_, partition), end in offsets.items()}
-
-
-def _identity(cluster: Admin, topic: str) -> tuple[str, str]:
-    """(cluster id, topic id). Creates the topic if it does not exist."""
-    try:
-        cluster.create_replicated_topic(topic, PARTITIONS, -1, {})
-    except KafkaException as error:
-        if error.args[0].code() != ErrorCode.TOPIC_ALREADY_EXISTS:
-            raise
-    return cluster.id(), cluster.topics([topic])[0].id

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from tempfile import TemporaryFile
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -18,19 +18,17 @@ from moldau.cli.common.data_dir import check_data_dir, data_dir_option, default_
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.invocation import command_prefix
 from moldau.cli.common.options import output_option
-from moldau.cli.common.output import emit_object, message, shorten_path, table
+from moldau.cli.common.output import emit_object, message, path_table, table
 from moldau.cli.common.signals import deferred_interrupts, interrupted_by_signals
+from moldau.cli.quickstart.broker_process import LOG_NAME, PORT, QuickstartBroker
+from moldau.cli.quickstart.live_view import LiveView
+from moldau.cli.quickstart.pipeline import LogPipeline
+from moldau.client.config import with_hosts
 from moldau.connect.parsing.severity import SEVERITIES
-
-if TYPE_CHECKING:
-    from moldau.cli.quickstart.broker_process import QuickstartBroker
-    from moldau.cli.quickstart.live_view import LiveView
-    from moldau.cli.quickstart.pipeline import LogPipeline
 
 DEFAULT_FOLDER = "/var/log"
 TOPIC = "logs"
 
-_SHORTEST_SOURCE = 12
 _WAIT_S = 0.05
 
 
@@ -57,11 +55,6 @@ def quickstart(
       moldau quickstart
       moldau quickstart --once --output json /var/log/dpkg.log
     """
-    from moldau.cli.quickstart.broker_process import LOG_NAME, PORT, QuickstartBroker
-    from moldau.cli.quickstart.live_view import LiveView
-    from moldau.cli.quickstart.pipeline import LogPipeline
-    from moldau.client.config import with_hosts
-
     place = Path(data_dir or default_data_dir()).absolute()
     live = sys.stdout.isatty() and not once and output == "table"
     if bootstrap is None:
@@ -128,11 +121,7 @@ def _summary_lines(summary: dict[str, Any], width: int | None) -> Iterator[str]:
         for source, lines in sources.items()
     ]
     columns = ("source", "read", *severities)
-    if width is not None:
-        beside = table(columns, [{**row, "source": ""} for row in rows])
-        room = max(_SHORTEST_SOURCE, width - max(map(len, beside)) + len("source"))
-        rows = [{**row, "source": shorten_path(row["source"], room)} for row in rows]
-    yield from table(columns, rows)
+    yield from table(columns, rows) if width is None else path_table(columns, rows, width)
     yield ""
     yield f"{summary['lines_read']} lines read, {summary['lines_counted']} counted, in {summary['seconds']} s"
     if summary["caught_up"]:

@@ -19,7 +19,7 @@ from moldau.cli.common.output import (
     emit_pages,
     emit_rows,
     message,
-    shorten_path,
+    path_table,
     table,
 )
 
@@ -91,8 +91,9 @@ def test_confirm_needs_a_yes_or_a_terminal(monkeypatch: pytest.MonkeyPatch, caps
 
 
 def test_of_a_long_path_the_end_is_kept() -> None:
-    assert shorten_path("/var/log/syslog", 15) == "/var/log/syslog"
-    assert shorten_path("/var/log/syslog", 7) == "…syslog"
+    rows = [{"file": "/var/log/apt/history.log", "lines": 7}]
+    assert path_table(("file", "lines"), rows, 31)[1] == "/var/log/apt/history.log      7"
+    assert path_table(("file", "lines"), rows, 23)[1] == "…apt/history.log      7"
 
 
 def test_a_repeated_client_error_is_printed_once_a_minute(capsys: pytest.CaptureFixture[str]) -> None:

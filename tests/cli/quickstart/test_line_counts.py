@@ -29,7 +29,7 @@ def test_lines_are_counted_by_source_severity_and_minute() -> None:
         "a": [{"error": 2}],
         "b": [{"plain": 1}],
     }
-    assert ("b", 1, {"plain": 1}) in list(state.latest_minutes())
+    assert list(state.minutes["b"]) == [1]
     assert (state.counted, state.caught_up, state.repeated) == (3, 0, 0)
 
 

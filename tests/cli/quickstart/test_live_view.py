@@ -2,47 +2,61 @@
 
 from __future__ import annotations
 
-import io
+from collections.abc import Callable
 from contextlib import closing, nullcontext
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from rich.console import Console
 
-from moldau.cli.quickstart.line_counts import LineCounts
-from moldau.cli.quickstart.live_view import LiveView, LiveViewState, SourceRow, render
+from moldau.cli.quickstart import live_view
+from moldau.cli.quickstart.line_counts import LineCounts, Severities
+from moldau.cli.quickstart.live_view import LiveView
 
-ROWS = [
-    SourceRow("/var/log/syslog", "11-24 14:49", {"error": 2, "info": 1}, {"error": 5, "info": 1200}),
-    SourceRow("/var/log/dpkg.log", "11-24 14:00", {"plain": 1}, {"plain": 7}),
-]
+Draw = Callable[..., str]
 
-
-def picture(**given: Any) -> LiveViewState:
-    facts: dict[str, Any] = {
-        "address": "127.0.0.1:9092",
-        "topic": "logs",
-        "rows": ROWS,
-        "lines_read": 12345,
-        "read_rate": 99.6,
-        "count_rate": 80.0,
-        "lag": 7,
-        "left_out": 0,
-        "has_moved": False,
-    }
-    return LiveViewState(**{**facts, **given})
+# By source: its lines in the latest minute, and in all.
+SOURCES = {
+    "/var/log/syslog": ({"error": 2, "info": 1}, {"error": 5, "info": 1200}),
+    "/var/log/dpkg.log": ({"plain": 1}, {"plain": 7}),
+}
 
 
-def shown(what: LiveViewState, rows: int = 10, width: int = 130) -> str:
-    console = Console(file=io.StringIO(), width=width, force_terminal=False)
-    console.print(render(what, rows, width))
-    text: str = console.file.getvalue()  # type: ignore[attr-defined]
-    return text
+@pytest.fixture
+def draw(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Draw:
+    """The screen for a pipeline whose two latest samples, a second apart, differ by 100 read and 80 counted lines."""
+
+    def screen(
+        sources: dict[str, tuple[Severities, Severities]] = SOURCES,
+        *,
+        address: str = "127.0.0.1:9092",
+        left_out: str = "",
+        has_moved: bool = False,
+        width: int = 130,
+        height: int = 30,
+    ) -> str:
+        monkeypatch.setenv("COLUMNS", str(width))
+        monkeypatch.setenv("LINES", str(height))
+        counts = LineCounts(
+            totals={source: in_all for source, (_, in_all) in sources.items()},
+            minutes={source: {1: {"error": 9}, 2: in_minute} for source, (in_minute, _) in sources.items()},
+        )
+        pipeline: Any = SimpleNamespace(
+            counts=counts, lock=nullcontext(), lag=lambda: 7, address=address, topic="logs", left_out=set(left_out)
+        )
+        clock = SimpleNamespace(strftime=live_view.time.strftime, localtime=live_view.time.localtime)
+        monkeypatch.setattr(live_view, "time", clock)
+        with closing(LiveView(pipeline, has_moved=has_moved)) as view:
+            for now_s, read, counted in ((1.0, 12245, 0), (2.0, 12345, 80)):
+                clock.monotonic, pipeline.read, counts.counted = now_s.__float__, {"/a.log": read}, counted
+                view.refresh()
+        return capsys.readouterr().out
+
+    return screen
 
 
-def test_it_shows_address_rate_lag_and_counts() -> None:
-    text = shown(picture())
+def test_it_shows_address_rate_lag_and_counts(draw: Draw) -> None:
+    text = draw()
     assert "127.0.0.1:9092" in text
     assert "12,345 lines read  100/s in  80/s counted  lag 7" in text
     assert "/var/log/syslog" in text
@@ -51,51 +65,38 @@ def test_it_shows_address_rate_lag_and_counts() -> None:
     assert "left out" not in text
 
 
-def test_it_says_what_to_try_next() -> None:
-    text = shown(picture())
+def test_it_says_what_to_try_next(draw: Draw, monkeypatch: pytest.MonkeyPatch) -> None:
+    text = draw()
     assert "moldau consume logs -o -5 -f '%k %v\\n'" in text
     assert " -b 127" not in text.replace("kcat -b", "")
-    assert "moldau group describe quickstart -b 1 " in shown(picture(address="127.0.0.1:1"))
-    assert "moldau group describe quickstart -b kafka:1 " in shown(picture(address="kafka:1"))
-    assert "source ~/moldau/bin/activate" in shown(picture(activation="source ~/moldau/bin/activate"))
+    assert "moldau group describe quickstart -b 1 " in draw(address="127.0.0.1:1")
+    assert "moldau group describe quickstart -b kafka:1 " in draw(address="kafka:1")
+    monkeypatch.setattr(live_view, "activation_command", lambda: "source ~/moldau/bin/activate")
+    assert "source ~/moldau/bin/activate" in draw()
 
 
 MANY = {"critical": 4, "error": 12345, "warning": 77, "info": 123456, "debug": 5, "plain": 1234567}
 
 
 @pytest.mark.parametrize("width", [60, 80, 100])
-def test_a_narrow_terminal_keeps_the_sources_and_whole_commands(width: int) -> None:
-    rows = [
-        SourceRow("/var/log/apt/history.log", "11-24 14:49", MANY, MANY),
-        SourceRow(f"/{'x' * 90}/app.log", "", {}, {"info": 1}),
-    ]
-    text = shown(picture(rows=rows, address="127.0.0.1:34567"), width=width)
+def test_a_narrow_terminal_keeps_the_sources_and_whole_commands(draw: Draw, width: int) -> None:
+    sources = {"/var/log/apt/history.log": (MANY, MANY), f"/{'x' * 90}/app.log": ({}, {"info": 1})}
+    text = draw(sources, address="127.0.0.1:34567", width=width)
     lines = text.splitlines()
     assert max(map(len, lines)) <= width
-    assert any("log/apt/history.log  " in line for line in lines)
+    assert any("log/apt/history.log  " in line and line.endswith("1,370,454") for line in lines)
     assert any(line.startswith("…") and "xxx/app.log " in line for line in lines)
     assert "ERROR" in text
     assert "moldau consume logs -o -5 -f '%k %v\\n' -b 34567 " in text
 
 
-def test_it_fits_the_screen() -> None:
-    many = [SourceRow(f"/{number}", "11-24 14:49", {}, {"plain": number}) for number in range(1, 20)]
-    text = shown(picture(rows=many, left_out=3, has_moved=True), 4)
+def test_it_fits_the_screen(draw: Draw) -> None:
+    many = {f"/{number}": ({}, {"plain": number}) for number in range(1, 20)}
+    text = draw(many, left_out="abc", has_moved=True, height=24)
+    assert len(text.splitlines()) <= 24
     assert "/19" in text
     assert "/15" not in text
     assert "and 15 more" in text
     assert "3 files left out" in text
     assert "note the address" in text
-    assert "1 file left out" in shown(picture(left_out=1))
-
-
-def test_the_view_draws_the_counts_of_its_pipeline(capsys: pytest.CaptureFixture[str]) -> None:
-    counts = LineCounts()
-    counts.count(0, 0, ("/a.log", b"ERROR one", b"header", 0))
-    facts = {"address": "kafka:1", "topic": "logs", "read": {"/a.log": 12345}, "left_out": {}}
-    pipeline: Any = SimpleNamespace(counts=counts, lock=nullcontext(), lag=lambda: 7, **facts)
-    with closing(LiveView(pipeline, has_moved=False)) as view:
-        view.refresh()
-    text = capsys.readouterr().out
-    assert "12,345 lines read  0/s in  0/s counted  lag 7" in text
-    assert "1 / 1" in text
+    assert "1 file left out" in draw(left_out="a")

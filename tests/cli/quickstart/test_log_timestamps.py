@@ -19,7 +19,7 @@ MINUTE_MS = 60_000
 def minute_of(line: bytes, arrival_ms: int) -> int:
     counts = LineCounts()
     counts.count(0, 0, ("file", line, b"header", arrival_ms))
-    ((_, minute, _),) = counts.latest_minutes()
+    (minute,) = counts.minutes["file"]
     return minute
 
 
