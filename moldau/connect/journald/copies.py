@@ -2,15 +2,53 @@
 
 It flushes its runtime journal to the persistent one once that is writable, and some versions repeat a file's last entry
 as the first of the next file. A copy has another sequence number, but the same boot, times and hash.
+A file can be mounted anywhere, so only its entries show that it is a copy.
 """
 
 from __future__ import annotations
 
+import re
+from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
-from moldau.connect.journald.journal_files import cursor_fields
+from moldau.connect.journald.journal_files import JournalFile, cursor_fields
 
-_MACHINES_MAX = 16
+_MARKS_MAX = 16
+_ENDED_SEQUENCES_MAX = 8
+_CURSOR = re.compile(r"s=(\w+);i=[0-9a-f]+;b=(\w+);m=([0-9a-f]+);t=[0-9a-f]+;x=\w+")
+
+
+class LastEntries:
+    """For each sequence of files, the last entry that was read or skipped. Any of them may be a runtime journal."""
+
+    def __init__(self, cursors: Iterable[str] = ()) -> None:
+        self._entries: dict[str, tuple[str, int, str]] = {}  # by the sequence's id: boot, monotonic time and cursor
+        for cursor in cursors:
+            self.note(cursor)
+
+    def cursors(self) -> list[str]:
+        return [cursor for _, _, cursor in self._entries.values()]
+
+    def note(self, cursor: str) -> None:
+        """A cursor that a user has shortened is ignored."""
+        if fields := _CURSOR.fullmatch(cursor):
+            self._entries.pop(fields[1], None)
+            self._entries[fields[1]] = fields[2], int(fields[3], 16), cursor
+
+    def not_before(self, cursor: str) -> list[str]:
+        """Return those that are of an entry's boot, and not earlier than it."""
+        if not (fields := _CURSOR.fullmatch(cursor)):
+            return []
+        boot, monotonic_us = fields[2], int(fields[3], 16)
+        return [
+            last for its_boot, its_us, last in self._entries.values() if its_boot == boot and its_us >= monotonic_us
+        ]
+
+    def forget_ended(self, files: Collection[JournalFile]) -> None:
+        """Of the sequences that no longer have an open file, only the latest are kept."""
+        active = {file.sequence_id for file in files if not file.is_archived}
+        for sequence_id in [name for name in self._entries if name not in active][:-_ENDED_SEQUENCES_MAX]:
+            del self._entries[sequence_id]
 
 
 class _Mark(NamedTuple):
@@ -20,42 +58,40 @@ class _Mark(NamedTuple):
 
 
 class RuntimeMarks:
-    """For each machine, the last entry that was read from its runtime journal. Raises ValueError for invalid text."""
+    """For each sequence that got a flush, the last entry read from the original. Raises ValueError for invalid text."""
 
     def __init__(self, stored: str = "") -> None:
         self._marks: dict[str, _Mark] = {}
         for text in filter(None, stored.split(",")):
-            machine, boot, monotonic, entry_hash, *_ = *text.split(":"), ""
-            self._marks[machine] = _Mark(boot, int(monotonic, 16), entry_hash)
+            name, boot, monotonic, entry_hash, *_ = *text.split(":"), ""
+            self._marks[name] = _Mark(boot, int(monotonic, 16), entry_hash)
 
     def text(self) -> str:
         """The stored form."""
         marks = self._marks.items()
         return ",".join(f"{name}:{mark.boot}:{mark.monotonic_us:x}:{mark.hash}".rstrip(":") for name, mark in marks)
 
-    def note(self, machine: str, cursor: str) -> None:
-        """An entry of the runtime journal was read."""
+    def note(self, name: str, cursor: str) -> None:
+        """A sequence repeats what was read up to this entry."""
         fields = cursor_fields(cursor)
-        self._marks.pop(machine, None)
-        self._marks[machine] = _Mark(fields["b"], int(fields["m"], 16), fields["x"])
-        if len(self._marks) > _MACHINES_MAX:
+        self._marks.pop(name, None)
+        self._marks[name] = _Mark(fields["b"], int(fields["m"], 16), fields["x"])
+        if len(self._marks) > _MARKS_MAX:
             del self._marks[next(iter(self._marks))]
 
-    def covers(self, machine: str, cursor: str) -> bool:
-        """Return whether an entry is not later than the machine's mark."""
-        mark = self._marks.get(machine)
+    def covers(self, name: str, cursor: str) -> bool:
+        """Return whether an entry is not later than a sequence's mark."""
+        mark = self._marks.get(name)
         return mark is not None and mark.boot in cursor and int(cursor_fields(cursor)["m"], 16) <= mark.monotonic_us
 
-    def take_copy(self, machine: str, cursor: str) -> bool:
+    def take_copy(self, name: str, cursor: str) -> bool:
         """Return whether the next entry of the persistent journal was already read from the runtime journal."""
-        mark = self._marks.get(machine)
-        if mark is None or mark.boot not in cursor:
+        if not self.covers(name, cursor):
             return False
-        fields = cursor_fields(cursor)
-        monotonic_us = int(fields["m"], 16)
-        if (monotonic_us, fields["x"]) == (mark.monotonic_us, mark.hash):  # the next entries of this time are new
-            self._marks[machine] = _Mark(mark.boot, monotonic_us - 1)
-        return monotonic_us <= mark.monotonic_us
+        mark, fields = self._marks[name], cursor_fields(cursor)
+        if (int(fields["m"], 16), fields["x"]) == (mark.monotonic_us, mark.hash):  # later entries of this time are new
+            self._marks[name] = _Mark(mark.boot, mark.monotonic_us - 1)
+        return True
 
 
 def is_same_entry(cursor: str, other: str) -> bool:
@@ -64,8 +100,8 @@ def is_same_entry(cursor: str, other: str) -> bool:
     return all(fields.get(name) == other_fields.get(name) for name in "btx")
 
 
-def precedes_in_boot(cursor: str, other: str) -> bool:
-    """Return whether an entry is of the same boot as another, and not later."""
+def is_flushed_copy(cursor: str, other: str) -> bool:
+    """As `is_same_entry`, but not for the entry itself, or for its repetition at a rotation."""
     fields, other_fields = cursor_fields(cursor), cursor_fields(other)
-    is_same_boot = other_fields.keys() >= set("sbmtx") and fields["b"] == other_fields["b"]
-    return is_same_boot and int(fields["m"], 16) <= int(other_fields["m"], 16)
+    is_adjacent = fields["s"] == other_fields["s"] and abs(int(fields["i"], 16) - int(other_fields["i"], 16)) <= 1
+    return not is_adjacent and is_same_entry(cursor, other)

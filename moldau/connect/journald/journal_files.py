@@ -20,8 +20,6 @@ _ARCHIVED = 2
 REMOTE_FOLDER = "remote"  # where systemd-journal-remote writes
 _MACHINE_ID = re.compile(r"[0-9a-f]{32}")
 _MACHINE_FOLDER = re.compile(r"/([0-9a-f]{32}(?:\.[\w.-]+)?)/[^/]+\Z")  # a namespace may follow the id
-# Also where a container has the host's folder, such as /host/run/log/journal or /journals/run.
-_RUNTIME_PATH = re.compile(r"/run(?:/log)?(?:/journal)?(?:/[0-9a-f]{32}[^/]*)?/[^/]+\Z")
 
 
 class JournalFile(NamedTuple):
@@ -36,7 +34,6 @@ class JournalFile(NamedTuple):
     is_archived: bool  # nothing is added any more
     last_us: int = 0
     inode: int = 0
-    is_runtime: bool = False  # journald keeps it in memory, and may flush it to the persistent journal
     machine: str = ""  # the name of its folder, if that is a machine's
 
     def cursor_at(self, sequence: int) -> str:
@@ -98,8 +95,8 @@ def open_file(path: str) -> tuple[int, JournalFile]:
         raise
     is_archived, (first_us, last_us) = state == _ARCHIVED, times_us
     file = JournalFile(path, file_id.hex(), sequence_id.hex(), first, last, first_us, is_archived, last_us, stat.st_ino)
-    machine, is_runtime = _MACHINE_FOLDER.search(path), _RUNTIME_PATH.search(path) is not None
-    return descriptor, file._replace(is_runtime=is_runtime, machine=machine[1] if machine else "")
+    machine = _MACHINE_FOLDER.search(path)
+    return descriptor, file._replace(machine=machine[1] if machine else "")
 
 
 def cursor_fields(cursor: str) -> dict[str, str]:

@@ -1,15 +1,17 @@
 """The source offset of a journal: how far each of its files is read.
 
-    {"cursor": "s=...;i=...", "files": "ID:SEQUENCE::TIME,ID:SEQUENCE:complete,ID:SEQUENCE:MS", "runtime": "..."}
+    {"cursor": "s=...;i=...", "files": "ID:SEQUENCE::TIME,ID:SEQUENCE:complete,ID:SEQUENCE:MS", "last": "..."}
 
 `files` has the beginning of each file's id and its last sequence number that was read; then `complete` if nothing more
 can come, or the time since which the file is missing; then, if it is known, that entry's time in hexadecimal
 microseconds. `cursor` is that of the last entry. An offset that has only `cursor` means
 everything up to that entry, in journalctl's order.
 
-`runtime` is optional. It has `MACHINE:BOOT:MONOTONIC_TIME:HASH` of the last entry that was read from each machine's
-runtime journal, separated by commas. The hash is optional. For a flush that was recognized by its entries, the id of
-the persistent files' sequence numbers takes the place of MACHINE.
+`last` is optional. It has the cursors of the last entries of the other sequences of files, separated by commas.
+
+`runtime` is optional. For each flush, it has `NAME:BOOT:MONOTONIC_TIME:HASH` of the last entry that was read from the
+runtime journal, separated by commas. The hash is optional. NAME is the id of the persistent files' sequence numbers;
+earlier releases wrote the machine's id, or nothing.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass
 
-from moldau.connect.journald.copies import RuntimeMarks
+from moldau.connect.journald.copies import LastEntries, RuntimeMarks
 from moldau.connect.journald.journal_files import JournalFile
 from moldau.connect.records import Position
 
@@ -47,6 +49,7 @@ class JournalOffset:
     def __init__(self, stored: Position | None = None) -> None:
         stored = stored or {}
         self.cursor = str(stored.get("cursor") or "") or None
+        self.last = LastEntries([self.cursor or "", *str(stored.get("last") or "").split(",")])
         self.runtime = RuntimeMarks(str(stored.get("runtime") or ""))
         self._files: dict[str, FileOffset] = {}
         for text in filter(None, str(stored.get("files") or "").split(",")):
@@ -60,8 +63,9 @@ class JournalOffset:
             state = file.missing_ms or (_COMPLETE if file.is_complete else "")
             time_us = f"{file.time_us:x}" if file.time_us else ""
             files.append(f"{file_id}:{file.sequence}:{state}:{time_us}".rstrip(":"))
-        runtime = self.runtime.text()
-        return {"cursor": self.cursor, "files": ",".join(files)} | ({"runtime": runtime} if runtime else {})
+        last = ",".join(cursor for cursor in self.last.cursors() if cursor != self.cursor)
+        optional = {name: text for name, text in (("last", last), ("runtime", self.runtime.text())) if text}
+        return {"cursor": self.cursor, "files": ",".join(files), **optional}
 
     def of(self, file: JournalFile) -> FileOffset:
         return self._files.setdefault(file.id[:_ID_DIGITS], FileOffset())

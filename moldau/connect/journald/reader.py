@@ -11,11 +11,13 @@ import re
 import time
 from collections.abc import Callable, Collection, Generator, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
+from itertools import takewhile
+from operator import itemgetter
 from typing import Any, NamedTuple
 
 import msgspec
 
-from moldau.connect.journald.copies import is_same_entry, precedes_in_boot
+from moldau.connect.journald.copies import is_flushed_copy, is_same_entry
 from moldau.connect.journald.journal_files import JournalFile, cursor_fields, open_file
 from moldau.connect.journald.journalctl import Journalctl, JournalError, Oversized
 from moldau.connect.journald.offsets import JournalOffset
@@ -58,6 +60,7 @@ class JournalReader:
         self._report = report
         self._report_loss = report_loss
         self._verified: dict[str, int] = {}  # by file id: the inode in which the entry at its offset was found
+        self._compared: set[tuple[str, str]] = set()  # in this round: a file's id, and a last entry of another file
         self._running: set[Journalctl] = set()
         self._is_interrupted = False
         # By file id: its last sequence number at the last run, and when to run again although that has not changed.
@@ -70,15 +73,15 @@ class JournalReader:
         for file in files:
             with suppress(JournalError, OSError):  # reading the file reports it
                 self._follow_restore(file)
-        waiting = sorted(filter(self._is_due, files), key=lambda file: (file.first_us, not file.is_runtime))
+        self._compared.clear()
+        waiting = sorted(filter(self._is_due, files), key=lambda file: file.first_us)
         waiting.reverse()
-        # Of entries with one time, an original comes before its copy, and a rotated file before its successor.
-        heads: list[tuple[int, tuple[bool, int, str], Entry, JournalFile, Iterator[Entry]]] = []
+        # Of entries with one time, those of a rotated file come before those of its successor.
+        heads: list[tuple[int, tuple[int, str], Entry, JournalFile, Iterator[Entry]]] = []
 
         def advance(file: JournalFile, run: Iterator[Entry]) -> None:
             if (entry := next(run, None)) is not None:
-                rank = not file.is_runtime, file.first_us, file.id
-                heapq.heappush(heads, (_time_us(entry.fields), rank, entry, file, run))
+                heapq.heappush(heads, (_time_us(entry.fields), (file.first_us, file.id), entry, file, run))
 
         with ExitStack() as runs:
             while waiting or heads:
@@ -90,6 +93,7 @@ class JournalReader:
                 if self._take(file, entry, time_us, files):
                     yield entry
                 advance(file, run)
+        self._offset.last.forget_ended(files)
 
     def skip_to(self, cursor: str, files: Collection[JournalFile]) -> bool:
         """Treat everything up to a cursor as read. Returns whether its entry exists. Raises JournalError."""
@@ -101,14 +105,14 @@ class JournalReader:
             else:
                 sequence = self._sequence_before(cursor, file)
             self._offset.of(file).sequence = min(sequence, file.last)
-        self._mark_runtime_offsets(files)
+        self._note_skipped(files)
         return exists
 
     def skip_all(self, files: Collection[JournalFile]) -> None:
         """Treat the files as read to their ends."""
         for file in files:
             self._offset.of(file).move_to_end(file)
-        self._mark_runtime_offsets(files)
+        self._note_skipped(files)
 
     def interrupt(self) -> None:
         """May be called from another thread."""
@@ -118,55 +122,64 @@ class JournalReader:
 
     def _take(self, file: JournalFile, entry: Entry, time_us: int, files: Collection[JournalFile]) -> bool:
         """Move the offset past an entry. Returns False for a copy of one that was read."""
-        offset, cursor, previous = self._offset.of(file), entry.fields["__CURSOR"], self._offset.cursor
-        is_repeated = bool(entry.sequence == file.first and previous and is_same_entry(cursor, previous))
-        is_after_other_file = previous and not previous.startswith(f"{file.cursor_at(offset.sequence)};")
-        if previous and is_after_other_file and not (file.is_runtime or is_repeated):
-            self._note_flush(file, cursor, previous, files)
+        offset, cursor, marks = self._offset.of(file), entry.fields["__CURSOR"], self._offset.runtime
+        is_copy = False
+        for last in self._offset.last.not_before(cursor):
+            if last.startswith(f"{file.cursor_at(offset.sequence)};"):  # this file's own
+                continue
+            if is_same_entry(cursor, last):
+                is_copy = True
+            elif not marks.covers(file.sequence_id, last) and (file.id, last) not in self._compared:
+                self._compared.add((file.id, last))
+                if self._is_flush(file, entry, last, files):
+                    marks.note(file.sequence_id, last)
         self._offset.cursor, offset.sequence, offset.time_us = cursor, entry.sequence, time_us
-        marks = self._offset.runtime
-        if file.is_runtime:
-            marks.note(file.machine, cursor)
-        elif marks.take_copy(file.machine, cursor) or marks.take_copy(file.sequence_id, cursor):
-            return False
-        return not is_repeated
+        is_copy |= marks.take_copy(file.sequence_id, cursor)
+        is_copy |= marks.take_copy(file.machine, cursor)  # a mark of an earlier release
+        if not is_copy:
+            self._offset.last.note(cursor)
+        return not is_copy
 
-    def _note_flush(self, file: JournalFile, cursor: str, previous: str, files: Collection[JournalFile]) -> None:
-        """Recognize the flush of a runtime journal whose path does not show what it is.
+    def _is_flush(self, file: JournalFile, entry: Entry, last: str, files: Collection[JournalFile]) -> bool:
+        """Return whether the file repeats, from `entry` on, what was read from other files up to the cursor `last`.
 
-        If the entry at `cursor` is not later than the last one that was read, and either is also in the other's file,
-        this file repeats what was read up to there. The mark is only for its sequence of files.
+        Either `last` follows in this file or a successor, or the entry was read in the sequence of `last`.
         """
-        marks = self._offset.runtime
-        if not precedes_in_boot(cursor, previous) or marks.covers(file.machine, previous):
-            return
-        if marks.covers(file.sequence_id, previous):
-            return
-        sequence_id, time_us = cursor_fields(previous)["s"], int(cursor_fields(cursor)["t"], 16)
-        originals = [  # a file's last entry proves nothing, because a rotation may repeat it
-            other
+        cursor, fields = entry.fields["__CURSOR"], cursor_fields(last)
+        for other in files:
+            is_successor = other.sequence_id == file.sequence_id and other.first > entry.sequence
+            may_have_last = other is file or (is_successor and other.first_us <= int(fields["t"], 16) <= other.last_us)
+            if may_have_last and self._sequence_of_copy(last, other) > entry.sequence:
+                return True
+        return any(
+            0 < self._sequence_of_copy(cursor, other) <= self._offset.of(other).sequence
             for other in files
-            if other.id != file.id and other.sequence_id == sequence_id and other.first_us <= time_us < other.last_us
-        ]
-        has_previous = is_same_entry(cursor, previous) or self._has_entry(file, previous)
-        if has_previous or any(self._has_entry(other, cursor) for other in originals):
-            marks.note(file.sequence_id, previous)
+            if other is not file and other.sequence_id == fields["s"]
+            if other.first_us <= _time_us(entry.fields) < other.last_us  # a rotation may repeat a file's last entry
+        )
 
-    def _has_entry(self, file: JournalFile, cursor: str) -> bool:
-        fields = cursor_fields(cursor)
-        with suppress(JournalError, OSError), self._opened(file) as descriptor:  # reading the file reports it
-            entry = self._look_up(descriptor, ";".join(f"{name}={fields[name]}" for name in "bmtx"))
-            return entry is not None and is_same_entry(cursor, entry["__CURSOR"])
-        return False
+    def _sequence_of_copy(self, cursor: str, file: JournalFile) -> int:
+        """Return the sequence number under which a file has an entry's copy, or 0."""
+        moment = "b={b};m={m};t={t}".format_map(cursor_fields(cursor))
+        with (
+            suppress(JournalError, OSError),  # reading the file reports it
+            self._opened(file) as descriptor,
+            closing(self._entries_from(descriptor, moment)) as entries,
+        ):
+            for other in takewhile(lambda other: f";{moment};" in other, map(itemgetter("__CURSOR"), entries)):
+                if is_flushed_copy(cursor, other):
+                    return int(cursor_fields(other)["i"], 16)
+        return 0
 
-    def _mark_runtime_offsets(self, files: Collection[JournalFile]) -> None:
+    def _note_skipped(self, files: Collection[JournalFile]) -> None:
         """Skipped entries must stay skipped when journald flushes them."""
-        for file in sorted(files, key=lambda file: file.first):
-            sequence = self._offset.of(file).sequence
-            if file.is_runtime and sequence >= file.first:
+        for sequence_id in {file.sequence_id for file in files if not file.is_archived}:
+            skipped = [file for file in files if file.sequence_id == sequence_id]
+            skipped = [file for file in skipped if 0 < file.first <= self._offset.of(file).sequence]
+            if file := max(skipped, key=lambda file: self._offset.of(file).sequence, default=None):
                 with suppress(JournalError, OSError), self._opened(file) as descriptor:  # reading the file reports it
-                    if entry := self._look_up(descriptor, file.cursor_at(sequence)):
-                        self._offset.runtime.note(file.machine, entry["__CURSOR"])
+                    if entry := self._look_up(descriptor, file.cursor_at(self._offset.of(file).sequence)):
+                        self._offset.last.note(entry["__CURSOR"])
 
     def _follow_restore(self, file: JournalFile) -> None:
         """A file that went back to a snapshot repeats sequence numbers. Then the entries of a later time are unread."""
@@ -272,14 +285,17 @@ class JournalReader:
         return Entry(int(sequence[1], 16), fields, self._most_bytes if isinstance(line, Oversized) else len(line))
 
     def _look_up(self, descriptor: int, cursor: str) -> dict[str, Any] | None:
-        """The first entry from a cursor on, without filters. Its fields of more than 4 kB are null."""
+        with closing(self._entries_from(descriptor, cursor)) as entries:
+            return next(entries, None)
+
+    def _entries_from(self, descriptor: int, cursor: str) -> Generator[dict[str, Any], None, None]:
+        """The entries from a cursor on, without filters. Their fields of more than 4 kB are null."""
         with self._run(descriptor, [f"--cursor={cursor}"]) as child:
-            entries = child.read(_LOOKUP_S, 1)
-            if not entries and not child.has_ended:
+            while lines := child.read(_LOOKUP_S, 1):
+                for line in lines:
+                    yield {"__CURSOR": line.cursor, "MESSAGE": None} if isinstance(line, Oversized) else _decoded(line)
+            if not child.has_ended:
                 raise JournalError(f"journalctl found no entry within {_LOOKUP_S:.0f} s; try `journalctl --verify`")
-        if entries and isinstance(entries[0], Oversized):
-            return {"__CURSOR": entries[0].cursor, "MESSAGE": None}
-        return _decoded(entries[0]) if entries and isinstance(entries[0], bytes) else None
 
     @contextmanager
     def _opened(self, file: JournalFile) -> Iterator[int]:

@@ -178,8 +178,8 @@ class JournaldSource(ParserSettings, SourceConnector):
         for path, problem in problems.items():
             self._report(path, problem)
         if lost := self._offset.note_present(files, time.time_ns() // 1_000_000):
-            what = f"{lost} of the files that were being read are no longer in the journal. {_VACUUMED}"
-            self._report_loss(lost, f"{what}. {_FLUSHED}" if self._offset.runtime.text() else what)
+            what = f"{lost} of the files that were being read are no longer in the journal"
+            self._report_loss(lost, f"{what}. {_VACUUMED}. {_FLUSHED}")
         return list(files.values())
 
     def _begin_round(self) -> None:

@@ -28,7 +28,16 @@ def test_both_stored_forms_are_read() -> None:
     assert offset.runtime.take_copy("f" * 32, CURSOR)
 
 
-def test_each_machine_has_its_own_last_runtime_entry() -> None:
+def test_the_last_entry_of_each_open_sequence_is_stored() -> None:
+    others = [CURSOR.replace("d" * 32, f"{number:032x}") for number in range(20)]
+    stored = {"cursor": CURSOR, "files": "", "last": ",".join(others)}
+    offset = JournalOffset(stored)
+    assert (offset.position(), offset.last.not_before(CURSOR)) == (stored, [CURSOR, *others])
+    offset.last.forget_ended([file("a"), file("b")._replace(sequence_id="0" * 32)])
+    assert offset.last.cursors() == [CURSOR, others[0], *others[-8:]]
+
+
+def test_each_flush_has_its_own_mark() -> None:
     offset, later = JournalOffset(), CURSOR.replace("m=1c9c380", "m=1c9c390")
     offset.runtime.note("a", CURSOR)
     offset.runtime.note("", later)

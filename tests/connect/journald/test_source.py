@@ -63,12 +63,12 @@ class Journal:
             self.count = time_ms - 1
             self.write([[("MESSAGE", f"{Path(name).name[0]}{time_ms}")]], name, boot=ord(Path(name).name[0]))
 
-    def say_in_one_boot(self, name: str, *messages: str) -> None:
+    def say_in_one_boot(self, name: str, *messages: str, boot: int = 1) -> None:
         """Each message, such as "10b", begins with two digits that are its time."""
         (self.folder / name).parent.mkdir(parents=True, exist_ok=True)
         for message in messages:
             self.count = int(message[:2]) - 1
-            self.write([[("MESSAGE", message)]], name, boot=1)
+            self.write([[("MESSAGE", message)]], name, boot=boot)
 
     def rotate(self, name: str) -> Path:
         """As journald does it: the state in the header, and another name."""
@@ -265,7 +265,7 @@ def test_entries_that_journald_moves_from_run_to_var_are_not_read_again(
     assert journal.messages() == ["b15", "a30"]
 
 
-@pytest.mark.parametrize("layout", ["{}", f"host/{{}}/log/journal/{'0' * 32}"])
+@pytest.mark.parametrize("layout", ["{}", "mounted-{}-here", f"host/{{}}/log/journal/{'0' * 32}"])
 @pytest.mark.parametrize("read_from", ["beginning", "end"])
 def test_a_flush_between_named_files_repeats_and_loses_nothing(journal: Journal, layout: str, read_from: str) -> None:
     pattern = f"{journal.folder}/{layout.format('*')}/*.journal"
@@ -294,6 +294,33 @@ def test_a_flush_is_recognized_under_any_mount_name(journal: Journal, copied_at_
     journal.say_in_one_boot("disk/system", *first[copied_at_poll:], *unread, "50")
     shutil.rmtree(journal.folder / "volatile")
     assert lines + journal.messages() == [*first, *unread, "50"]
+
+
+@pytest.mark.parametrize(("name", "boot"), [("machine", 2), ("namespace", 1)])
+def test_a_flush_is_recognized_after_entries_of_another_journal(journal: Journal, name: str, boot: int) -> None:
+    journal.settings = {"topic": "t", "journal.files": f"{journal.folder}/*/*.journal"}
+    journal.say_in_one_boot("volatile/system", "10", "20a", "20b")
+    journal.say_in_one_boot(f"{name}/system", "15", "25", boot=boot)
+    assert journal.messages() == ["10", "15", "20a", "20b", "25"]
+    journal.say_in_one_boot("disk/system", "05", boot=3)
+    journal.say_in_one_boot("disk/system", "10", "20a", "20b", "20c", "22")
+    shutil.rmtree(journal.folder / "volatile")
+    assert journal.messages() == ["05", "20c", "22"]
+
+
+def test_a_folder_named_run_does_not_hide_the_late_entries_of_another_journal(journal: Journal) -> None:
+    journal.settings = {"topic": "t", "journal.files": f"{journal.folder}/*/*.journal"}
+    journal.say_in_one_boot("run/system", "10", "30")
+    assert journal.messages() == ["10", "30"]
+    journal.say_in_one_boot("namespace/system", "20", "40")
+    assert journal.messages() == ["20", "40"]
+
+
+def test_a_flush_after_an_upgrade_follows_the_mark_of_the_machine(journal: Journal) -> None:
+    machine = "f" * 32
+    journal.topics.positions.set({"journal": str(journal.folder)}, {"files": "", "runtime": f"{machine}:{1:032x}:14"})
+    journal.say_in_one_boot(f"{machine}/system", "10", "20", "30")
+    assert journal.messages() == ["30"]
 
 
 def test_a_flush_does_not_repeat_what_precedes_a_stored_cursor(journal: Journal) -> None:
