@@ -162,3 +162,15 @@ def rejecting_errors(record: Record) -> Record:
     if record.value["severity"] == "error":
         raise ValueError("an error")
     return record
+
+
+def with_json_payload(record: Record) -> Record:
+    return record.replace(value={"kind": "event", "payload": json.dumps(record.value)})
+
+
+def with_json_message(record: Record) -> Record:
+    return record.replace(value=record.value | {"message": json.dumps([record.value["message"]])})
+
+
+def with_site(record: Record) -> Record:
+    return record.replace(value=record.value | {"site": "shop"})

@@ -5,6 +5,7 @@ piece has the source's own fields and those that transforms add. Only the first 
 with its id the pieces would replace each other, and an amount would count several times.
 
 What a user's function has serialized cannot be split. Its pieces are what the function makes of its input's pieces.
+Text in a struct does not show whether it is serialized, so it is split with a warning.
 """
 
 from __future__ import annotations
@@ -32,6 +33,11 @@ _NOT_SPLIT = (
     "A Python transform has serialized a value above record.max.bytes, but it drops, rejects or empties pieces of its "
     "input, so the value is not split. If it is too large, raise record.max.bytes and the topic's max.message.bytes."
 )
+_SPLIT_RESULT = (
+    "A value that a Python transform has produced exceeds record.max.bytes, and is split as text. If it is serialized, "
+    "such as JSON, its pieces cannot be decoded separately: raise record.max.bytes and the topic's max.message.bytes. "
+    "The counter split_transform_results has further ones."
+)
 
 _json = msgspec.json.encode
 
@@ -44,6 +50,8 @@ class LongValues:
         self._chain = chain
         self._measure = split.measure
         self._serialized: dict[int, Callable[[int], list[Any]]] = {}  # what splits a function's result, by its id
+        self._has_changed_struct = False  # whether a function has changed an oversized one
+        self._is_result_split = False  # in the value that is being fitted
         self._envelope = COMMON.union(split.own)
         oversized = [value for value in split.whole if split.measure(value) > split.most]
         fields = [item for value in oversized if type(value) is dict for item in value.items()]
@@ -74,6 +82,8 @@ class LongValues:
         outcome = apply(record)
         values = [result.value for result in records_of(outcome)]
         for index, value in enumerate(values):
+            if type(value) is dict and self._is_oversized(value):
+                self._has_changed_struct |= before is None or value != before.value
             is_unchanged = value is given and isinstance(value, str | bytes | msgspec.Raw)
             if type(value) is dict or is_unchanged or not self._is_oversized(value):
                 continue
@@ -113,10 +123,21 @@ class LongValues:
 
     def fitted(self, value: Any) -> list[Any]:
         """Return the value, or its pieces."""
+        self._is_result_split = False
         try:
-            return self._fitted(value, self._split.most)
+            values = self._fitted(value, self._split.most)
         except _NOT_JSON:  # the converter decides about it
             return [value]
+        if self._is_result_split and values[1:]:
+            self._chain.counts["split_transform_results"] += 1
+            if self._chain.counts["split_transform_results"] == 1:
+                logger.warning(_SPLIT_RESULT)
+        return values
+
+    def _pieces(self, text: str, most: int) -> list[str]:
+        if self._has_changed_struct and not (text in self._texts or self.is_from_line(text)):
+            self._is_result_split = True
+        return list(pieces(text, most))
 
     def _fitted(self, value: Any, most: int) -> list[Any]:
         if self._measure(value) <= most:
@@ -127,11 +148,10 @@ class LongValues:
             if type(value) is not str or value.startswith(("{", "[", "<")):  # only plain text may be split anywhere
                 logger.warning(_NOT_SPLIT)
                 return [value]
+            self._is_result_split = True
         value = parsed(value)
-        if type(value) is str:
-            return list(pieces(value, most))
         if type(value) is not dict:
-            return list(pieces(_json(value).decode(), most))
+            return self._pieces(value if type(value) is str else _json(value).decode(), most)
         for name, content in value.items() if self._split.text_field not in value else ():
             is_wrapped = type(content) is dict and name not in self._line_names and self._split.text_field in content
             is_wrapped = is_wrapped or id(content) in self._serialized
@@ -158,7 +178,7 @@ class LongValues:
                 is_complete = False
         if not is_complete or self._split.as_json:
             text = _json(value).decode()
-        first, *others = pieces(str(text), most - self._measure(bare))
+        first, *others = self._pieces(str(text), most - self._measure(bare))
         repeated = {field: content for field, content in bare.items() if self._is_repeated(field, content)}
         return [bare | {name: first}, *(repeated | {name: part} for part in others)]
 

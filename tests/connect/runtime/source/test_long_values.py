@@ -135,6 +135,26 @@ def test_plain_text_is_split_if_the_function_needs_the_whole_line(tmp_path: Path
     assert "".join(values_of(tmp_path, line, JSON, settings_of(f"{MINE}with_tenant_as_text", {}))) == f"acme: {WORDS}"
 
 
+@pytest.mark.parametrize(
+    ("function", "count"),
+    [
+        *(("with_json_payload", 2), ("with_json_message", 2), ("with_tenant_as_text", 2)),
+        *(("only_acme", 0), ("with_site", 0), ("as_json_text", 0)),
+    ],
+)
+def test_splitting_text_that_a_function_has_produced_is_warned_of_and_counted(
+    function: str, count: int, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    lines = (json.dumps({"msg": text, "tenant": "acme"}) for text in (WORDS, "short", WORDS))
+    (tmp_path / "a").write_text("\n".join(lines) + "\n")
+    settings = {"file": str(tmp_path / "a"), "topic": "t", "record.max.bytes": str(MOST), **JSON}
+    steps = settings_of(MINE + function, {"copies": "keep"})
+    conversion = conversion_of({"connector.class": "FileStreamSource", **settings, **steps})
+    assert sum(len(conversion.convert(batch)[0]) for batch in batches_of(FileSource("s", settings))) > 3
+    assert conversion._counts["split_transform_results"] == count
+    assert caplog.text.count("cannot be decoded separately: raise record.max.bytes") == min(count, 1)
+
+
 def test_a_line_above_the_limit_is_skipped_whole_if_its_first_piece_is_rejected(tmp_path: Path) -> None:
     text = f"2026-01-05 10:11:12 ERROR {WORDS}\n2026-01-05 10:11:13 INFO next"
     records, failures = converted(tmp_path, text, IN_PIECES, settings_of(f"{MINE}rejecting_errors", {}))
