@@ -22,7 +22,7 @@ class _Source(ParserSettings):
     def __init__(self, settings: Mapping[str, str]) -> None:
         self.settings = parse_settings(declared(type(self)), settings, "Source")
 
-    def timestamp_parser(self) -> TimestampParser:
+    def timestamp_parser(self, counts: Counter[str]) -> TimestampParser:
         return TimestampParser(UTC, lambda: NOW)
 
 

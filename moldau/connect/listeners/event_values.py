@@ -48,9 +48,9 @@ class EventValues:
         self._counters = counters
         self._parser = settings.value_parser(counts)
         self._has_parser = settings.parser is not None
-        times = settings.timestamp_parser()
+        times = settings.timestamp_parser(counts)
         self._common, self._repeated_hours = CommonFields(times), times.repeated_hours
-        self.read_time = settings.timestamp_parser().read  # for times outside of a record
+        self.read_time = settings.timestamp_parser(counts).read  # for times outside of a record
         self._budget = ValueBudget(most)
         self._rejected, self._reason = 0, ""
 

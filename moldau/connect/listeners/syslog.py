@@ -33,7 +33,7 @@ class SyslogSource(ListenerSource):
         """Continue in the task's queue after what is committed."""
         super().start(positions)
         parser = self.value_parser(self.counts)
-        self._syslog = SyslogValues(self.timestamp_parser(), parser, self.parser is not None, self.counts)
+        self._syslog = SyslogValues(self.timestamp_parser(self.counts), parser, self.parser is not None, self.counts)
 
     def _handlers(self) -> Handlers:
         protocol = _SyslogProtocol(self.message_bytes)

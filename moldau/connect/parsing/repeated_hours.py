@@ -6,6 +6,7 @@ The time of the line's envelope decides, or else the clock, or else the order of
 from __future__ import annotations
 
 import logging
+from collections import Counter
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
@@ -18,8 +19,9 @@ _LIVE_MS = 60_000
 _PAUSE_MS = 1000
 _DAY_MS = 86_400_000
 _GUESSED = (
-    "The local time of a line%s is in the hour that came twice at the end of summer time, and no earlier line shows "
-    "which. It is read as the first, so such lines may be an hour early. A zone in the line avoids this."
+    "The local time of a line%s is in the hour that came twice at the end of summer time. Only the order of the lines "
+    "shows which, so it may be wrong by an hour. A zone in the line avoids this. The counter ambiguous_times has "
+    "further ones."
 )
 
 
@@ -38,10 +40,12 @@ class RepeatedHours:
     """The caller sets `line` before it parses one. While that is None, a time is the first of the two."""
 
     def __init__(self) -> None:
+        self.counts: Counter[str] = Counter()  # the caller may set its task's
         # The fields that name the line's origin, the time of reading, and the time of its envelope.
         self.line: tuple[Mapping[str, Any], int, int | None] | None = None
         self.count = 0  # of the times that had two meanings
         self.previous: dict[str, _Previous] = {}  # by origin: its last time that had two meanings
+        self._guessed_line: object = None  # several formats may try one line
         self._warned_ms = 0  # a time of the last hour that was warned of
 
     def last_of(self, own: Mapping[str, Any]) -> int | None:
@@ -67,12 +71,14 @@ class RepeatedHours:
         self.previous[origin] = _Previous(time_ms, read_ms)
         if len(self.previous) > _ORIGINS_MAX:
             del self.previous[next(iter(self.previous))]
-        is_late = read_ms > second_ms + _LIVE_MS
-        if is_late and (previous is None or abs(previous.time_ms - first_ms) > _DAY_MS):
-            self._warn_of_guess(first_ms, own)
+        is_live = time_ms == second_ms and abs(read_ms - second_ms) <= _LIVE_MS
+        if not (is_live or _is_before_second(first_ms, second_ms, read_ms) or self.line is self._guessed_line):
+            self._report_guess(first_ms, own)
         return time_ms
 
-    def _warn_of_guess(self, time_ms: int, own: Mapping[str, Any]) -> None:
+    def _report_guess(self, time_ms: int, own: Mapping[str, Any]) -> None:
+        self._guessed_line = self.line
+        self.counts["ambiguous_times"] += 1
         if abs(time_ms - self._warned_ms) > _DAY_MS:
             self._warned_ms = time_ms
             origin = own.get("file") or own.get("sender")
@@ -83,8 +89,12 @@ def _origin(own: Mapping[str, Any]) -> str:
     return repr([own.get(name) for name in _ORIGIN_FIELDS])
 
 
+def _is_before_second(first_ms: int, second_ms: int, read_ms: int) -> bool:
+    return first_ms <= read_ms + _DISORDER_MS < second_ms
+
+
 def _is_second(first_ms: int, second_ms: int, read_ms: int, previous: _Previous | None) -> bool:
-    if first_ms <= read_ms + _DISORDER_MS < second_ms:  # it has not come yet
+    if _is_before_second(first_ms, second_ms, read_ms):
         return False
     # A backlog of the first hour also passes the clock's time, but without a pause.
     if abs(read_ms - second_ms) <= _LIVE_MS and (previous is None or read_ms - previous.read_ms >= _PAUSE_MS):

@@ -95,7 +95,7 @@ class ParserSettings:
             if (self.parser == kind) != (self.settings[f"parser.{kind}"] is not None):
                 problems[f"parser.{kind}"] = f"parser.{kind} and parser={kind} must be set together"
         try:
-            times = self.timestamp_parser()
+            times = self.timestamp_parser(Counter())
         except (KeyError, ValueError, OSError):
             problems["timezone"] = f"unknown time zone {self.timezone!r}; an example is Europe/Prague"
             times = TimestampParser(None, _now_ms)
@@ -109,13 +109,15 @@ class ParserSettings:
         """The named patterns of grok, with the user's own. Raises BadSettings."""
         return grok_definitions(_lines(self.parser_definitions))
 
-    def timestamp_parser(self) -> TimestampParser:
+    def timestamp_parser(self, counts: Counter[str]) -> TimestampParser:
         """A parser of times in `timezone`."""
-        return TimestampParser(None if self.timezone is None else ZoneInfo(self.timezone), _now_ms)
+        times = TimestampParser(None if self.timezone is None else ZoneInfo(self.timezone), _now_ms)
+        times.repeated_hours.counts = counts
+        return times
 
     def value_parser(self, counts: Counter[str]) -> ValueParser:
         """A new parser, for one thread. Without the setting `parser`, each line is just the message."""
-        times = self.timestamp_parser()
+        times = self.timestamp_parser(counts)
         parser = self._value_parser(times, counts)
         parser.repeated_hours = times.repeated_hours
         return parser

@@ -30,7 +30,7 @@ LINE = b"<13>1 2026-11-24T14:49:01.5Z web app 7 - - %d\n"
 
 def syslog_values() -> SyslogValues:
     source = SyslogSource("logs", {"topic": "logs", "timezone": "UTC"})
-    return SyslogValues(source.timestamp_parser(), source.value_parser(Counter()), False, Counter())
+    return SyslogValues(source.timestamp_parser(Counter()), source.value_parser(Counter()), False, Counter())
 
 
 def framed(stream: bytes, most: int, rng: random.Random) -> tuple[list[bytes], int]:

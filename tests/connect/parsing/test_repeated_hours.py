@@ -99,7 +99,7 @@ def test_the_time_of_the_envelope_decides(parser: ValueParser, minute: int) -> N
 
 def test_a_batch_of_syslog_messages_keeps_its_order() -> None:
     source, minutes = source_of({}), list(range(0, 120, 10))
-    times = source.timestamp_parser()
+    times = source.timestamp_parser(Counter())
     times._now_ms = lambda: ms(NEXT_DAY)
     syslog = SyslogValues(times, source.value_parser(Counter()), False, Counter())
     messages = [local(minute, "<14>%b %d %H:%M:%S web app: tick").encode() for minute in minutes]
@@ -128,10 +128,24 @@ def test_a_file_keeps_its_order_over_restarts_and_a_rotation(tmp_path: Path, mul
     assert [record.value["timestamp"] for record in topics.records] == list(map(ms, minutes))
 
 
+@pytest.mark.parametrize("settings", [{"parser": "auto"}, {"parser": "regex", "parser.regex": "(?<time>.*)"}])
+def test_times_that_only_their_order_decides_are_warned_of_and_counted(
+    settings: dict[str, str], caplog: pytest.LogCaptureFixture
+) -> None:
+    counts = Counter[str]()
+    parser = source_of(settings).value_parser(counts)
+    minutes_of(parser, [local(-10), local(10), local(40)], read=40)
+    minutes_of(parser, [local(100), local(100)], read=100)
+    parser.value(local(70), {}, ms(NEXT_DAY), ms(70))
+    assert (counts["ambiguous_times"], caplog.text) == (0, "")
+    minutes_of(parser, [local(50), local(80), local(20), local(130)], read=130)
+    assert (counts["ambiguous_times"], caplog.text.count("may be wrong by an hour")) == (3, 1)
+
+
 def test_a_late_time_without_an_earlier_one_is_warned_of(parser: ValueParser, caplog: pytest.LogCaptureFixture) -> None:
     minutes_of(parser, [local(70)], read=70, file="live")
     assert not caplog.text
     minutes_of(parser, [local(70), local(80)])
     minutes_of(parser, [local(70)], file="b")
-    assert caplog.text.count("may be an hour early") == 1
+    assert caplog.text.count("may be wrong by an hour") == 1
     assert "a line from a is" in caplog.text
