@@ -5,12 +5,13 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import ConfigError
+from moldau.core.base.options import table
 from moldau.core.server.config.oauth_config import (
     CALLBACK_HANDLER_KEY,
     JWKS_URL_KEY,
     SIGNED_HANDLERS,
     UNSIGNED_HANDLER,
-    rows,
+    OAuthConfig,
 )
 from moldau.core.server.config.sasl_config import listener_options, sasl_settings
 
@@ -63,4 +64,4 @@ def test_the_unsigned_handler_class_enables_unsigned_tokens() -> None:
     assert settings.bearer is not None
     assert settings.bearer.unsigned
     assert "Unsecured" in UNSIGNED_HANDLER
-    assert CALLBACK_HANDLER_KEY in rows()
+    assert CALLBACK_HANDLER_KEY in table(OAuthConfig)
