@@ -159,6 +159,11 @@ def schema_of(cls: type[Any]) -> MessageSpec:
     return schema
 
 
+def cache_by_type(function: Callable[[type], T]) -> Callable[[type], T]:
+    """`functools.cache` for a function of a message class, which its annotations do not accept as hashable."""
+    return cache(function)
+
+
 def declared_in(modules: Iterable[ModuleType], kind: MessageKind) -> dict[int, type[Any]]:
     """The messages of this kind that `modules` declare, by key."""
     classes = (item for module in modules for item in vars(module).values() if hasattr(item, "__schema__"))

@@ -143,4 +143,5 @@ def _authorized_token(
 
 def _with_expiry(token: DelegationTokenRecord, expires_ms: int) -> Decision[int | Refusal]:
     expires_ms = min(token.max_timestamp, expires_ms)
-    return Decision([replace(token, expiration_timestamp=expires_ms)], expires_ms)
+    changed = replace(token, expiration_timestamp=expires_ms)  # type: ignore[type-var]  # messages are Structs
+    return Decision([changed], expires_ms)

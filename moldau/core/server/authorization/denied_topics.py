@@ -7,11 +7,10 @@ row repeats the topic's name, id and partitions.
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import cache
 from typing import Any, NamedTuple
 
 from moldau.core.base.errors import ErrorCode, InvariantBroken
-from moldau.core.protocol.schema import FieldSpec, schema_of
+from moldau.core.protocol.schema import FieldSpec, cache_by_type, schema_of
 from moldau.core.server.dispatch.context import RequestContext
 
 PARTITION_FIELDS = ("partition_index", "partition", "index", "partition_id")
@@ -27,7 +26,7 @@ class TopicFields(NamedTuple):
     parts: FieldSpec | None
 
 
-@cache
+@cache_by_type
 def topic_fields(message: type) -> TopicFields:
     """Where a message has its topics. Raises InvariantBroken for one that has none."""
     for field in schema_of(message).fields:

@@ -11,7 +11,6 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Mapping
 from copy import copy
-from functools import cache
 from typing import Any, NamedTuple
 
 from msgspec import Struct
@@ -20,7 +19,7 @@ from msgspec.structs import astuple, force_setattr
 from moldau.core.base.errors import ErrorCode, InvariantBroken
 from moldau.core.coordinators.pending_results import map_pending
 from moldau.core.protocol.api_keys import ApiSpec
-from moldau.core.protocol.schema import schema_of
+from moldau.core.protocol.schema import cache_by_type, schema_of
 from moldau.core.server.authorization.visibility import ENTITIES, NameVisibility, visibility_for
 from moldau.core.server.dispatch.api_registry import FETCH, PRODUCE, Handler
 from moldau.core.server.dispatch.context import RequestContext
@@ -39,7 +38,7 @@ class NameFields(NamedTuple):
     has_code: bool
 
 
-@cache
+@cache_by_type
 def name_fields(message: type) -> NameFields | None:
     """Where a message type has names; None if it has none."""
     own: list[tuple[str, AclResourceType]] = []

@@ -72,8 +72,8 @@ class LeaderOffsets:
             if leader != NO_LEADER:
                 by_leader.setdefault(leader, []).append(place)
         asked = [(leader, some) for leader, led in by_leader.items() for some in batched(led, PARTITIONS_AT_ONCE)]
-        requests = gather_pending([self._request_end_offsets(leader, some) for leader, some in asked])
-        when_complete(requests, lambda _: answer.complete(self._ends))
+        requests: list[bool | Pending[bool]] = [self._request_end_offsets(leader, some) for leader, some in asked]
+        when_complete(gather_pending(requests), lambda _: answer.complete(self._ends))
         return answer
 
     def _request_end_offsets(self, leader: int, places: list[MetricsPartition]) -> Pending[bool]:

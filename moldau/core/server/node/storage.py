@@ -127,8 +127,8 @@ class NodeStorage:
         flushing = [metadata, *(online for online in self._directories.online if online is not metadata)]
         epoch = self._controller.broker_epoch if keep else None
         closing: Pending[bool] = Pending()
-        outcomes = gather_pending([directory.shut_down(epoch) for directory in flushing])
-        when_complete(outcomes, lambda clean: closing.complete(all(clean)))
+        outcomes: list[bool | Pending[bool]] = [directory.shut_down(epoch) for directory in flushing]
+        when_complete(gather_pending(outcomes), lambda clean: closing.complete(all(clean)))
         return closing
 
 
