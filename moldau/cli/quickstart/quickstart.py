@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from tempfile import TemporaryFile
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -20,11 +20,12 @@ from moldau.cli.common.invocation import command_prefix
 from moldau.cli.common.options import output_option
 from moldau.cli.common.output import emit_object, message, path_table, table
 from moldau.cli.common.signals import deferred_interrupts, interrupted_by_signals
-from moldau.cli.quickstart.broker_process import LOG_NAME, PORT, QuickstartBroker
-from moldau.cli.quickstart.live_view import LiveView
-from moldau.cli.quickstart.pipeline import LogPipeline
-from moldau.client.config import with_hosts
 from moldau.connect.parsing.severity import SEVERITIES
+
+if TYPE_CHECKING:
+    from moldau.cli.quickstart.broker_process import QuickstartBroker
+    from moldau.cli.quickstart.live_view import LiveView
+    from moldau.cli.quickstart.pipeline import LogPipeline
 
 DEFAULT_FOLDER = "/var/log"
 TOPIC = "logs"
@@ -55,6 +56,11 @@ def quickstart(
       moldau quickstart
       moldau quickstart --once --output json /var/log/dpkg.log
     """
+    from moldau.cli.quickstart.broker_process import LOG_NAME, PORT, QuickstartBroker
+    from moldau.cli.quickstart.live_view import LiveView
+    from moldau.cli.quickstart.pipeline import LogPipeline
+    from moldau.client.config import with_hosts
+
     place = Path(data_dir or default_data_dir()).absolute()
     live = sys.stdout.isatty() and not once and output == "table"
     if bootstrap is None:

@@ -61,7 +61,7 @@ def brokers(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, address: str) -> It
         made.append(FakeBroker(data_dir, address))
         return made[-1]
 
-    monkeypatch.setattr(quickstart, "QuickstartBroker", start)
+    monkeypatch.setattr(broker_process, "QuickstartBroker", start)
     monkeypatch.setattr(quickstart, "DEFAULT_FOLDER", str(tmp_path / "var-log"))
     yield made
     delete_topic(address, "logs")
