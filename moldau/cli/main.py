@@ -13,6 +13,7 @@ from importlib import import_module
 
 import click
 
+from moldau import __version__
 from moldau.cli.common.errors import TRACEBACK, CliError, Exit, describe_error
 from moldau.cli.common.invocation import with_invocation
 
@@ -83,18 +84,8 @@ class LazyGroup(click.Group):
             formatter.write_dl([(name, text) for name, (_, _, text) in COMMANDS.items()])
 
 
-def _print_version(ctx: click.Context, _parameter: click.Parameter, value: bool) -> None:
-    if value and not ctx.resilient_parsing:
-        from moldau import __version__
-
-        click.echo(f"moldau {__version__}")
-        ctx.exit()
-
-
 @click.group(cls=LazyGroup, context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110})
-@click.option(
-    "--version", is_flag=True, is_eager=True, expose_value=False, callback=_print_version, help="Show the version."
-)
+@click.version_option(__version__, message="moldau %(version)s", help="Show the version.")
 def cli() -> None:
     """Moldau, a streaming platform that speaks the Apache Kafka protocol.
 
@@ -108,9 +99,6 @@ def run(arguments: Sequence[str], command: click.Command = cli) -> int:
     try:
         returned = command.main(list(arguments), prog_name="moldau", standalone_mode=False)
         return returned if isinstance(returned, int) else Exit.OK
-    except click.exceptions.NoArgsIsHelpError as error:
-        error.show()
-        return Exit.USAGE
     except click.ClickException as error:
         error.show()
         return Exit.USAGE

@@ -6,11 +6,21 @@ from typing import Any
 
 import click
 
+from moldau.cli.broker.serve import load_settings
 from moldau.cli.common.data_dir import data_dir_option
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import KEY_VALUE, option_group, output_option
 from moldau.cli.common.output import emit_rows, message
 from moldau.cli.security.user import password_from
+from moldau.core.offline.storage_tool import (
+    COLUMNS,
+    FORMATTED,
+    InitialQuorum,
+    describe,
+    directories_of,
+    format_directories,
+    random_id,
+)
 
 settings_options = option_group(
     data_dir_option,
@@ -32,8 +42,6 @@ def info(output: str, **given: Any) -> int:
 
     Exits with 3 if one is not formatted.
     """
-    from moldau.core.offline.storage_tool import COLUMNS, FORMATTED, describe, directories_of
-
     rows = [describe(path) for path in directories_of(settings_of(**given))]
     emit_rows(output, COLUMNS, rows)
     return Exit.OK if all(row["state"] == FORMATTED for row in rows) else Exit.NOT_FOUND
@@ -67,7 +75,7 @@ def info(output: str, **given: Any) -> int:
 )
 @settings_options
 @output_option
-def format_directories(
+def format_command(
     output: str,
     cluster_id: str,
     ignore_formatted: bool,
@@ -84,15 +92,6 @@ def format_directories(
     `serve` does this automatically. Use this command to choose the cluster id, an initial user or the initial
     controllers.
     """
-    from moldau.core.offline.storage_tool import (
-        COLUMNS,
-        FORMATTED,
-        InitialQuorum,
-        describe,
-        directories_of,
-        format_directories,
-    )
-
     settings = settings_of(**given)
     paths = directories_of(settings)
     taken = [path for path in paths if describe(path)["state"] == FORMATTED]
@@ -111,8 +110,6 @@ def format_directories(
 @storage.command("random-uuid")
 def print_random_id() -> None:
     """Print a random UUID for use as a cluster id."""
-    from moldau.core.offline.storage_tool import random_id
-
     click.echo(random_id())
 
 
@@ -120,8 +117,6 @@ def settings_of(
     *, data_dir: str | None, files: tuple[str, ...], overrides: tuple[tuple[str, str], ...]
 ) -> dict[str, str]:
     """The broker settings that `settings_options` select, merged as `serve` does."""
-    from moldau.cli.broker.serve import load_settings
-
     settings = load_settings(data_dir=data_dir, listeners=(), files=files, overrides=overrides, dev=False, offline=True)
     for warning in settings.warnings:
         message(f"warning: {warning}")

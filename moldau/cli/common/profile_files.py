@@ -22,7 +22,7 @@ from moldau.core.base.text import decode_text
 PROJECT_FILE = ".moldau.toml"
 VARIABLE = "MOLDAU_PROFILE"
 REGISTRY_VARIABLE = "MOLDAU_REGISTRY"
-_KEYS = frozenset({"bootstrap", "command_config", "settings", "registry"})
+_TEXT_KEYS = ("bootstrap", "command_config", "registry")
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,12 +110,7 @@ def to_text(profiles: Profiles) -> str:
     lines = [f"current = {_quoted(profiles.current)}"] if profiles.current else []
     for name, profile in sorted(profiles.named.items()):
         lines += ["", f"[profile.{_quoted(name)}]"]
-        if profile.bootstrap:
-            lines.append(f"bootstrap = {_quoted(profile.bootstrap)}")
-        if profile.command_config:
-            lines.append(f"command_config = {_quoted(profile.command_config)}")
-        if profile.registry:
-            lines.append(f"registry = {_quoted(profile.registry)}")
+        lines += [f"{key} = {_quoted(text)}" for key in _TEXT_KEYS if (text := getattr(profile, key))]
         if profile.settings:
             lines.append(f"[profile.{_quoted(name)}.settings]")
             lines += [f"{_quoted(key)} = {_quoted(value)}" for key, value in sorted(profile.settings.items())]
@@ -124,10 +119,10 @@ def to_text(profiles: Profiles) -> str:
 
 def _profile(path: Path, name: str, table: Any) -> Profile:
     where = f"{path}: profile {name}"
-    if not isinstance(table, dict) or table.keys() - _KEYS:
+    if not isinstance(table, dict) or table.keys() - {*_TEXT_KEYS, "settings"}:
         raise ConfigError(f"{where}: only bootstrap, command_config, settings and registry are allowed")
     settings = table.get("settings", {})
-    texts = [table.get(key, "") for key in ("bootstrap", "command_config", "registry")]
+    texts = [table.get(key, "") for key in _TEXT_KEYS]
     if not isinstance(settings, dict) or not all(isinstance(text, str) for text in texts):
         raise ConfigError(f"{where}: bootstrap, command_config and registry must be strings, and settings a table")
     return Profile(texts[0], texts[1], {key: _text(value) for key, value in settings.items()}, texts[2])

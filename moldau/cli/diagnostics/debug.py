@@ -15,6 +15,7 @@ from moldau.cli.common.output import message
 from moldau.cli.diagnostics.debug_bundle import BundleSources, pack, parts
 from moldau.client.config import Connection
 from moldau.core.base.errors import ConfigError
+from moldau.core.offline.storage_tool import directories_of
 from moldau.security.redaction import Redactor, secrets_in
 
 
@@ -46,7 +47,7 @@ def bundle(
       moldau debug bundle --data-dir /var/lib/moldau --unit moldau -b localhost:9092
     """
     settings = _settings(**given)
-    dirs = _directories(settings) or ["."]
+    dirs = (directories_of(settings) if settings else []) or ["."]
     path = target or time.strftime("moldau-debug-%Y%m%d-%H%M%S.tar.gz")
     places = BundleSources(
         dirs, logs, unit, metrics if metrics is not None else settings.get("moldau.metrics.listener", "")
@@ -73,9 +74,3 @@ def _settings(**given: Any) -> dict[str, str]:
     except ConfigError as error:
         message(f"the settings cannot be used: {error}")
         return {"log.dirs": given["data_dir"]} if given["data_dir"] else {}
-
-
-def _directories(settings: dict[str, str]) -> list[str]:
-    from moldau.core.offline.storage_tool import directories_of
-
-    return directories_of(settings) if settings else []

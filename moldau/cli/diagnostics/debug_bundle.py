@@ -20,8 +20,17 @@ from importlib import metadata
 from typing import Any, NamedTuple
 
 from moldau import __version__
+from moldau.cli.diagnostics.doctor_machine import machine
+from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.log_dirs import log_directories
+from moldau.client.admin.metadata import cluster_state
+from moldau.client.admin.quorum import quorum
 from moldau.client.config import Connection
+from moldau.client.groups.group_admin import all_groups
+from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import MoldauError
+from moldau.core.offline.backup.control_client import connect_to_broker
+from moldau.core.offline.storage_tool import describe
 from moldau.security.redaction import Redactor, is_secret_name
 
 PART_MAX = 8 << 20
@@ -45,13 +54,13 @@ class BundleSources(NamedTuple):
 def parts(connection: Connection, places: BundleSources) -> Iterator[BundlePart]:
     """Each part's file name in the archive, and the function that collects it."""
     yield "versions.json", versions
-    yield "machine.json", lambda: _machine(places.data_dirs[0])
+    yield "machine.json", lambda: [check.row() for check in machine(places.data_dirs[0])]
     yield "broker.json", lambda: _broker(places.data_dirs)
     yield "files.txt", lambda: "\n".join(_files(places.data_dirs))
-    yield "cluster.json", lambda: _cluster(connection)
-    yield "groups.json", lambda: _groups(connection)
+    yield "cluster.json", lambda: _ask(connection, cluster_state)
+    yield "groups.json", lambda: _ask(connection, all_groups)
     yield "settings.json", lambda: _settings(connection)
-    yield "quorum.json", lambda: _quorum(connection)
+    yield "quorum.json", lambda: {"quorum": quorum(connection), "log_directories": log_directories(connection)}
     yield "metrics.txt", lambda: _metrics(places.metrics)
     for number, path in enumerate(places.logs, 1):
         yield f"log-{number}.txt", partial(tail, path)
@@ -88,15 +97,18 @@ def _collect(make: Callable[[], Any]) -> tuple[str, str]:
 
 
 def _json(content: Any) -> str:
-    return json.dumps(content, indent=1, default=_plain, ensure_ascii=False) + "\n"
+    return json.dumps(_plain(content), indent=1, default=str, ensure_ascii=False) + "\n"
 
 
 def _plain(value: Any) -> Any:
-    if dataclasses.is_dataclass(value) and not isinstance(value, type):
-        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    """Converts what JSON does not allow: dataclasses, sets, and tuples as keys."""
+    if dataclasses.is_dataclass(value):
+        value = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    if isinstance(value, Mapping):
+        return {"-".join(map(str, key)) if isinstance(key, tuple) else key: _plain(value[key]) for key in value}
     if isinstance(value, set | frozenset):
         return sorted(value)
-    return str(value)
+    return [_plain(item) for item in value] if isinstance(value, list | tuple) else value
 
 
 def _add(archive: tarfile.TarFile, name: str, content: bytes) -> None:
@@ -119,15 +131,7 @@ def versions() -> dict[str, Any]:
     }
 
 
-def _machine(data_dir: str) -> Any:
-    from moldau.cli.diagnostics.doctor_machine import machine
-
-    return [each.row() for each in machine(data_dir)]
-
-
 def _broker(data_dirs: Sequence[str]) -> Any:
-    from moldau.core.offline.backup.control_client import connect_to_broker
-    from moldau.core.offline.storage_tool import describe
 
     state: dict[str, Any] = {"directories": [describe(path) for path in data_dirs]}
     broker = connect_to_broker(list(data_dirs))
@@ -156,37 +160,13 @@ def _files(data_dirs: Sequence[str]) -> Iterator[str]:
                 yield f"{state.st_size:>14} {changed} {path}"
 
 
-def _cluster(connection: Connection) -> Any:
-    from moldau.client.admin.metadata import cluster_state
-    from moldau.client.net.broker_pool import BrokerPool
-
+def _ask(connection: Connection, request: Callable[[BrokerPool], Any]) -> Any:
     with BrokerPool(connection) as brokers:
-        return cluster_state(brokers)
-
-
-def _groups(connection: Connection) -> Any:
-    from moldau.client.groups.group_admin import all_groups
-    from moldau.client.net.broker_pool import BrokerPool
-
-    with BrokerPool(connection) as brokers:
-        found = all_groups(brokers)
-    return {field.name: _keyed(getattr(found, field.name)) for field in dataclasses.fields(found)}
-
-
-def _keyed(value: Any) -> Any:
-    """Converts tuple keys, which JSON does not allow, to strings."""
-    if dataclasses.is_dataclass(value) and not isinstance(value, type):
-        return {field.name: _keyed(getattr(value, field.name)) for field in dataclasses.fields(value)}
-    if isinstance(value, Mapping):
-        return {
-            "-".join(map(str, key)) if isinstance(key, tuple) else str(key): _keyed(each) for key, each in value.items()
-        }
-    return [_keyed(each) for each in value] if isinstance(value, list | tuple) else value
+        return request(brokers)
 
 
 def _settings(connection: Connection) -> Any:
     """Non-default broker and topic configs. Brokers hide sensitive values; secret-like names are hidden too."""
-    from moldau.client.admin.admin_client import Admin
 
     cluster = Admin(connection)
     found = {f"broker {each.id}": cluster.broker_configs(each.id) for each in cluster.description().brokers}
@@ -199,13 +179,6 @@ def _settings(connection: Connection) -> Any:
         }
         for name, configs in found.items()
     }
-
-
-def _quorum(connection: Connection) -> Any:
-    from moldau.client.admin.log_dirs import log_directories
-    from moldau.client.admin.quorum import quorum
-
-    return {"quorum": quorum(connection), "log_directories": log_directories(connection)}
 
 
 def _metrics(address: str) -> str:

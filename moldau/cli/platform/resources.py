@@ -90,6 +90,4 @@ def wait_for_transactions(connection: Connection, topics: Collection[str]) -> li
 
 def _partitions(cluster: Admin, topics: Iterable[str]) -> list[PartitionKey]:
     existing = [topic for topic in dict.fromkeys(topics) if cluster.has_topic(topic)]
-    return [
-        (topic.name, each.id) for topic in (cluster.topics(existing) if existing else []) for each in topic.partitions
-    ]
+    return [key for topic in cluster.topics(existing) for key in topic.keys]

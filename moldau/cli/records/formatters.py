@@ -9,9 +9,9 @@ A null key or value prints as nothing; its length is -1.
 
 from __future__ import annotations
 
+import re
 from base64 import b64encode
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from typing import Any, BinaryIO, Protocol
 
 import msgspec
@@ -46,13 +46,14 @@ class ConsumedMessage(Protocol):
 
 RecordFormatter = Callable[[Any], bytes]
 
-_ESCAPES = {"n": b"\n", "t": b"\t", "r": b"\r", "0": b"\0", "\\": b"\\"}
+_TOKEN = re.compile(r"\\x.{0,2}|[%\\].?|.", re.DOTALL)  # an escape, a field or a character
+_ESCAPES = {r"\n": b"\n", r"\t": b"\t", r"\r": b"\r", r"\0": b"\0", "\\\\": b"\\", "%%": b"%"}
 
 
 def compile_format(text: str) -> RecordFormatter:
     """A function that formats a record as bytes. Raises ValueError for an invalid format string."""
     parts: list[bytes | RecordFormatter] = []
-    for piece in _pieces(text):
+    for piece in map(_piece, _TOKEN.findall(text)):
         if isinstance(piece, bytes) and parts and isinstance(parts[-1], bytes):
             parts[-1] += piece
         else:
@@ -82,62 +83,27 @@ def as_json(message: ConsumedMessage) -> dict[str, Any]:
     return shown
 
 
-def _pieces(text: str) -> list[bytes | RecordFormatter]:
-    pieces: list[bytes | RecordFormatter] = []
-    position = 0
-    while position < len(text):
-        character = text[position]
-        position += 1
-        if character not in "%\\":
-            pieces.append(character.encode())
-            continue
-        if position == len(text):
-            raise ValueError(f"a lone {character} at the end of the format")
-        code = text[position]
-        position += 1
-        if character == "%":
-            pieces.append(_field(code))
-        elif code == "x":
-            pieces.append(_hex(text[position : position + 2]))
-            position += 2
-        elif code in _ESCAPES:
-            pieces.append(_ESCAPES[code])
-        else:
-            raise ValueError(f"\\{code} is not a valid escape in a format")
-    return pieces
-
-
-def _field(code: str) -> bytes | RecordFormatter:
-    if code == "%":
-        return b"%"
-    if code not in _FIELDS:
-        raise ValueError(f"%{code} is not a valid field in a format")
-    return _FIELDS[code]
-
-
-def _hex(digits: str) -> bytes:
-    if len(digits) == 2:
-        with suppress(ValueError):
-            return bytes.fromhex(digits)
-    raise ValueError(f"\\x{digits} is not a valid escape in a format")
+def _piece(token: str) -> bytes | RecordFormatter:
+    lead, code = token[0], token[1:]
+    if lead not in "%\\":
+        return token.encode()
+    if not code:
+        raise ValueError(f"a lone {lead} at the end of the format")
+    if token in _ESCAPES:
+        return _ESCAPES[token]
+    if lead == "%" and code in _FIELDS:
+        return _FIELDS[code]
+    if re.fullmatch(r"\\x[0-9a-fA-F]{2}", token):
+        return bytes.fromhex(code[1:])
+    raise ValueError(f"{token} is not a valid {'field' if lead == '%' else 'escape'} in a format")
 
 
 def _joined(parts: list[bytes | RecordFormatter]) -> RecordFormatter:
-    if len(parts) == 2 and parts[0] is _value and isinstance(parts[1], bytes):
+    if len(parts) == 2 and parts[0] is _FIELDS["v"] and isinstance(parts[1], bytes):
         # The common %v\n: one call less for each record.
         end = parts[1]
         return lambda message: (message.value() or b"") + end
     return lambda message: b"".join([part if isinstance(part, bytes) else part(message) for part in parts])
-
-
-def _key(message: ConsumedMessage) -> bytes:
-    key: bytes = message.key() or b""
-    return key
-
-
-def _value(message: ConsumedMessage) -> bytes:
-    value: bytes = message.value() or b""
-    return value
 
 
 def _headers(message: ConsumedMessage) -> bytes:
@@ -153,8 +119,8 @@ _FIELDS: dict[str, RecordFormatter] = {
     "p": lambda message: b"%d" % message.partition(),
     "o": lambda message: b"%d" % message.offset(),
     "T": lambda message: b"%d" % message.timestamp()[1],
-    "k": _key,
-    "v": _value,
+    "k": lambda message: message.key() or b"",
+    "v": lambda message: message.value() or b"",
     "h": _headers,
     "K": lambda message: _length(message.key()),
     "V": lambda message: _length(message.value()),

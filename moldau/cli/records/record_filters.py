@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import fnmatch
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from moldau.client.consumer.headers import headers_of
@@ -17,37 +17,31 @@ RecordFilter = Callable[[Any], bool]
 
 
 def compile_filters(
-    keys: Iterable[str], values: Iterable[str], headers: Iterable[tuple[str, str]]
+    keys: Sequence[str], values: Sequence[str], headers: Sequence[tuple[str, str]]
 ) -> RecordFilter | None:
     """A predicate for records, or None if there are no filters.
 
     Globs of one kind are alternatives; a record must match each kind that is given.
     """
     checks: list[RecordFilter] = []
-    if key_glob := _any_of(keys):
+    if keys:
+        key_glob = _any_of(keys)
         checks.append(lambda message: _matches(key_glob, message.key()))
-    if value_glob := _any_of(values):
+    if values:
+        value_glob = _any_of(values)
         checks.append(lambda message: _matches(value_glob, message.value()))
-    for name, glob in _by_name(headers).items():
-        checks.append(_header_check(name, glob))
+    checks += (_header_check(wanted, headers) for wanted in dict(headers))
     if not checks:
         return None
     return checks[0] if len(checks) == 1 else lambda message: all(check(message) for check in checks)
 
 
-def _any_of(globs: Iterable[str]) -> re.Pattern[bytes] | None:
-    parts = [fnmatch.translate(glob) for glob in globs]
-    return re.compile("|".join(parts).encode(), re.DOTALL) if parts else None
+def _any_of(globs: Iterable[str]) -> re.Pattern[bytes]:
+    return re.compile("|".join(map(fnmatch.translate, globs)).encode(), re.DOTALL)
 
 
-def _by_name(headers: Iterable[tuple[str, str]]) -> dict[str, re.Pattern[bytes]]:
-    globs: dict[str, list[str]] = {}
-    for name, glob in headers:
-        globs.setdefault(name, []).append(glob)
-    return {name: pattern for name, each in globs.items() if (pattern := _any_of(each)) is not None}
-
-
-def _header_check(wanted: str, glob: re.Pattern[bytes]) -> RecordFilter:
+def _header_check(wanted: str, globs: Iterable[tuple[str, str]]) -> RecordFilter:
+    glob = _any_of(text for name, text in globs if name == wanted)
     return lambda message: any(name == wanted and _matches(glob, value) for name, value in headers_of(message))
 
 

@@ -357,7 +357,8 @@ class CliProducer:
             self._producer.poll(0.05)
         self._is_new_topic, self._is_missing = self._is_missing, False
         if self._is_new_topic:
-            message(f"Topic {self._topic} did not exist: created it with {_partitions(len(known.partitions))}.")
+            count = len(known.partitions)
+            message(f"Topic {self._topic} did not exist: created it with {count} partition{'' if count == 1 else 's'}.")
         if partition != ANY_PARTITION and partition not in known.partitions:
             raise NotFound(f"topic {self._topic} has no partition {partition}, only 0 to {len(known.partitions) - 1}")
 
@@ -392,10 +393,6 @@ class CliProducer:
         except (KafkaException, MoldauError):
             return False
         return any(entry.name == "cleanup.policy" and "compact" in (entry.value or "") for entry in configs)
-
-
-def _partitions(number: int) -> str:
-    return "1 partition" if number == 1 else f"{number} partitions"
 
 
 def _header(item: dict[str, Any]) -> tuple[str, bytes | None]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -92,7 +93,9 @@ def create(connection: Connection, output: str, name: str, admins: tuple[str, ..
     login = _login(connection, flags)
     if names := [*admins, *([login.user] if login else [])]:
         settings[ADMINS] = admins_text(names)
-    there = _find(connection, name)
+    there = None
+    with suppress(NotFound):
+        there = tenants.describe_tenant(connection, name)
     if there is not None and not _is_unfinished(connection, there, settings, login):
         raise CliError(f"tenant {name} already exists", hint=f"moldau tenant alter {name} changes it")
     if login is not None:
@@ -299,13 +302,6 @@ def _save(connection: Connection, login: LoginFile, of: TenantDescription) -> No
     except BaseException:
         message(f"the login of {of.name}'s administrator is not complete: run this command again")
         raise
-
-
-def _find(connection: Connection, name: str) -> TenantDescription | None:
-    try:
-        return tenants.describe_tenant(connection, name)
-    except NotFound:
-        return None
 
 
 def _is_unfinished(

@@ -41,17 +41,14 @@ def forget(connection: Connection, topic: str, subjects: tuple[str, ...], keys: 
         keyring = Keyring(keys, topic)
     confirm(f"Forget {', '.join(subjects)} in {topic} for good?", yes=yes)
 
-    async def work() -> None:
-        log = TopicLog(connection, topic, partitions=0)
+    async def work(log: TopicLog) -> None:
         try:
-            await log.open()
             await keyring.open(log)
             for subject in subjects:
                 had_key = await keyring.forget(subject, key_lost=key_lost)
                 message(f"{subject} is forgotten" + ("" if had_key else " (it never had a key: check its spelling)"))
         finally:
             await keyring.close()
-            await log.close()
 
     with interrupted_by_signals():
-        asyncio.run(work())
+        asyncio.run(TopicLog(connection, topic, partitions=0).run(work))

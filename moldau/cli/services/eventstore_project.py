@@ -6,7 +6,7 @@ import asyncio
 import os
 import time
 import traceback
-from typing import TYPE_CHECKING
+from contextlib import ExitStack, closing
 
 import click
 
@@ -18,11 +18,13 @@ from moldau.cli.services.eventstore_subscriptions import find_store
 from moldau.cli.services.listener_options import listener_options
 from moldau.cli.services.user_objects import find_object
 from moldau.client.config import Connection, split_address
+from moldau.client.pipeline.reports import ProjectionReport
 from moldau.core.base.errors import MoldauError
-
-if TYPE_CHECKING:
-    from moldau.eventstore import Progress
-    from moldau.worker.listener import ListenerSecurity
+from moldau.eventstore import Progress, Projection
+from moldau.eventstore.projections.projection_status import ProjectionStatus
+from moldau.worker.failures import LastFailure, caused_by, record_of
+from moldau.worker.listener import ListenerSecurity, open_listener
+from moldau.worker.tracing import tracer_from_environment
 
 PROGRESS_EVERY_S = 5.0
 
@@ -58,12 +60,6 @@ def project(
       moldau eventstore project shop.views:balances shop.events:store --database sqlite:///shop.db
     """
     from moldau.cli.common.readiness import notify_ready
-    from moldau.client.pipeline.reports import ProjectionReport
-    from moldau.eventstore import Projection
-    from moldau.eventstore.projections.projection_status import ProjectionStatus
-    from moldau.worker.failures import LastFailure, caused_by, record_of
-    from moldau.worker.listener import open_listener
-    from moldau.worker.tracing import tracer_from_environment
 
     if not http and (security.certificate or security.login or security.names):
         raise CliError("--certificate, --login and --name need --http HOST:PORT", code=Exit.USAGE)
@@ -99,21 +95,17 @@ def project(
                 if following is not None:
                     following.cancel()
 
-    listener = None
-    try:
+    with ExitStack() as stack:
+        if events.tracer is not None:
+            stack.callback(events.tracer.close)
         if http:
             exposure = "read the projection's status and errors"
             listener = open_listener(host, port, status.routes(), connection, security, exposure=exposure)
-            listener.start()
+            stack.enter_context(closing(listener)).start()
             message(f"{view.name} reports its status at {listener.url}/status")
         with last_failure.recording(status.report), interrupted_by_signals():
             asyncio.run(work())
         last_failure.forget()
-    finally:
-        if listener is not None:
-            listener.close()
-        if events.tracer is not None:
-            events.tracer.close()
     message(f"{view.name} is up to date")
 
 

@@ -7,9 +7,10 @@ import signal
 from collections.abc import Sequence
 from contextlib import AsyncExitStack, ExitStack
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
+import msgspec
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.options import connection_options, option_group, output_option
@@ -17,18 +18,16 @@ from moldau.cli.common.output import emit_rows, message
 from moldau.cli.services.listener_options import listener_options
 from moldau.cli.services.user_objects import find_object
 from moldau.client.config import Connection, split_address
-
-if TYPE_CHECKING:
-    from moldau.eventstore import Parked, ProcessManager, Store, Subscription
-    from moldau.eventstore.subscriptions.parking import Request
-    from moldau.eventstore.subscriptions.status import SubscriptionStatus
-    from moldau.worker.listener import ListenerSecurity
+from moldau.eventstore import Parked, ProcessManager, Store, Subscription, SyncStore
+from moldau.eventstore.subscriptions.overview import parked_events, request_parked, subscriptions_of
+from moldau.eventstore.subscriptions.parking import Request
+from moldau.eventstore.subscriptions.status import SubscriptionStatus
+from moldau.worker.listener import ListenerSecurity, open_listener
+from moldau.worker.tracing import tracer_from_environment
 
 
 def find_subscription(name: str) -> Subscription | ProcessManager[Any]:
     """Raises CliError."""
-    from moldau.eventstore import ProcessManager, Subscription
-
     found = find_object(name, object)
     if not isinstance(found, Subscription | ProcessManager):
         raise CliError(f"{name} is of type {type(found).__name__}, not Subscription or ProcessManager", code=Exit.USAGE)
@@ -37,8 +36,6 @@ def find_subscription(name: str) -> Subscription | ProcessManager[Any]:
 
 def find_store(name: str, connection: Connection | None = None) -> Store:
     """The named `Store`, or a new one like the named `SyncStore`, which handlers may still use. Raises CliError."""
-    from moldau.eventstore import Store, SyncStore
-
     found = find_object(name, object)
     if not isinstance(found, Store | SyncStore):
         raise CliError(f"{name} is of type {type(found).__name__}, not Store or SyncStore", code=Exit.USAGE)
@@ -77,11 +74,6 @@ def subscribe(
     Example:
       moldau eventstore subscribe shop.mail:emails shop.events:store
     """
-    from moldau.eventstore import ProcessManager
-    from moldau.eventstore.subscriptions.status import SubscriptionStatus
-    from moldau.worker.listener import open_listener
-    from moldau.worker.tracing import tracer_from_environment
-
     if not http and (security.certificate or security.login or security.names):
         raise CliError("--certificate, --login and --name need --http HOST:PORT", code=Exit.USAGE)
     it = find_subscription(subscription)
@@ -121,7 +113,6 @@ async def _run(
     skip_deleted: bool,
 ) -> None:
     from moldau.cli.common.readiness import notify_ready
-    from moldau.eventstore import ProcessManager
 
     # Cancelling lets handlers finish and commits. KeyboardInterrupt would be raised in the middle of one.
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
@@ -142,8 +133,6 @@ async def _run(
 @connection_options
 def subscriptions(connection: Connection, topic: str, output: str) -> None:
     """List the subscriptions and process managers of a store, with their lag."""
-    from moldau.eventstore.subscriptions.overview import subscriptions_of
-
     rows = [each._asdict() for each in subscriptions_of(connection, topic, count_records=True)]
     emit_rows(output, ("name", "kind", "members", "lag", "parked"), rows)
     if bounded := [row["name"] for row in rows if row["lag"] and not row["lag_is_exact"]]:
@@ -157,15 +146,11 @@ def subscriptions(connection: Connection, topic: str, output: str) -> None:
 @connection_options
 def parked(connection: Connection, topic: str, name: str, output: str) -> None:
     """List the parked events of the subscription or process manager NAME."""
-    from moldau.eventstore.subscriptions.overview import parked_events
-
     rows = [_row(each) for each in parked_events(connection, topic, name)]
     emit_rows(output, ("stream", "version", "type", "time", "attempts", "requested", "error"), rows)
 
 
 def _row(entry: Parked) -> dict[str, Any]:
-    import msgspec
-
     row = msgspec.structs.asdict(entry)
     when = datetime.fromtimestamp(row.pop("time_ms") / 1000, UTC).isoformat(timespec="seconds")
     return {**row, "time": when.replace("+00:00", "Z")}
@@ -206,8 +191,6 @@ def discard(
 def _request(
     connection: Connection, topic: str, name: str, action: Request, stream: str | None, version: int | None
 ) -> None:
-    from moldau.eventstore.subscriptions.overview import request_parked
-
     if version is not None and stream is None:
         raise CliError("--version needs a STREAM", code=Exit.USAGE)
     count = request_parked(connection, topic, name, action, stream, version)

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -23,10 +23,16 @@ from moldau.cli.common.rest_options import (
     profile_for,
     rest_options,
 )
+from moldau.client.net.access_token import access_token, supports_token_settings
+from moldau.client.net.http_client import cluster_cas
 from moldau.core.base.text import decode_text
-
-if TYPE_CHECKING:
-    from moldau.serialization.registry_client import RegisteredSchema, RegistryClient, SchemaReference
+from moldau.serialization.registry_client import (
+    RegisteredSchema,
+    RegistryClient,
+    RegistryRejected,
+    RegistryUnreachable,
+    SchemaReference,
+)
 
 DEFAULT_URL = "http://localhost:8081"
 KINDS = {".avsc": "AVRO", ".json": "JSON", ".proto": "PROTOBUF"}
@@ -46,8 +52,6 @@ def schema() -> None:
 @contextmanager
 def registry_client(login: RestLogin) -> Iterator[RegistryClient]:
     """A client of the registry, whose errors become messages and exit codes."""
-    from moldau.serialization.registry_client import RegistryRejected, RegistryUnreachable
-
     with closing(client_of(login)) as client:
         try:
             yield client
@@ -65,16 +69,11 @@ registry_options = rest_options(_url_option, registry_client, "A profile with a 
 
 def client_of(login: RestLogin) -> RegistryClient:
     """A client for the registry that the options or the profile select."""
-    from moldau.client.net.http_client import cluster_cas
-    from moldau.serialization.registry_client import RegistryClient
-
     chosen = profile_for(login.url, login.profile)
     settings = client_settings(chosen, login.command_config, login.settings)
     user, password = settings.get("sasl.username", ""), settings.get("sasl.password", "")
     token = ""
     if settings.get("sasl.mechanism", settings.get("sasl.mechanisms", "")) == "OAUTHBEARER":
-        from moldau.client.net.access_token import access_token, supports_token_settings
-
         token, user, password = access_token(settings).text if supports_token_settings(settings) else "", "", ""
     return RegistryClient(
         login.url or chosen.registry or DEFAULT_URL,
@@ -140,8 +139,6 @@ def _schema_in(file: str, kind: str | None, references: tuple[tuple[str, str], .
 
 
 def _reference(name: str, place: str) -> SchemaReference:
-    from moldau.serialization.registry_client import SchemaReference
-
     subject, colon, version = place.rpartition(":")
     if not colon or not subject or not (version.isdecimal() or version == "latest"):
         raise CliError(f"--reference {name}={place} is not NAME=SUBJECT:VERSION", code=Exit.USAGE)
@@ -232,7 +229,6 @@ def register(client: RegistryClient, output: str, subject: str, normalize: bool,
       moldau schema register orders-value order.avsc
     """
     from moldau.serialization.compatibility import explain_rejection
-    from moldau.serialization.registry_client import RegistryRejected
 
     wanted = _schema_in(**given)
     try:
@@ -283,8 +279,6 @@ def diff(client: RegistryClient, subject: str, old: str | None, new: str, file: 
       moldau schema diff orders-value 1 3
       moldau schema diff orders-value --file order.avsc
     """
-    from moldau.serialization.registry_client import RegisteredSchema
-
     if file is not None:
         before = client.version(subject, old or "latest")
         text = decode_text(Path(file).read_bytes(), file)

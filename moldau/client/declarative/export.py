@@ -78,10 +78,8 @@ def _toml(content: Mapping[str, Any]) -> Iterator[str]:
         for name, table in content.get(section, {}).items():
             yield from ("", f"[{section}.{_name(name)}]")
             for key, value in table.items():
-                if not isinstance(value, dict):
+                if key != "config" or not isinstance(value, dict):
                     yield f"{_name(key)} = {_scalar(value)}"
-                elif key != "config":
-                    yield f"{_name(key)} = {{{', '.join(_pairs(value))}}}"
             if isinstance(table.get("config"), dict):
                 yield from (f"[{section}.{_name(name)}.config]", *_pairs(table["config"]))
 
@@ -121,7 +119,7 @@ def _scalar(value: Any) -> str:
         return f"{value:.0f}" if value.is_integer() and value < 1e15 else repr(value)
     if isinstance(value, bool):
         return str(value).lower()
-    if isinstance(value, dict):  # only in TOML's lists
+    if isinstance(value, dict):  # only in TOML
         return f"{{{', '.join(_pairs(value))}}}"
     if isinstance(value, list):
         return f"[{', '.join(map(_scalar, value))}]"

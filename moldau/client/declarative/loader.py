@@ -39,23 +39,18 @@ def _files(paths: Sequence[str]) -> Iterator[str]:
             yield path
             continue
         if not os.path.isdir(path):
-            if path.lower().rpartition(".")[2] not in EXTENSIONS:
+            if not _has_extension(path):
                 raise InvalidDeclaration(f"{path}: unknown file extension; use one of .{', .'.join(EXTENSIONS)}")
             yield path
             continue
-        found = [
-            os.path.join(folder, name)
-            for folder, folders, names in os.walk(path)
-            if _visible(folders)
-            for name in names
-            if name.lower().rpartition(".")[2] in EXTENSIONS and not name.startswith(".")
-        ]
+        found: list[str] = []
+        for folder, folders, names in os.walk(path):
+            folders[:] = [name for name in folders if not name.startswith(".")]  # such as .git
+            found += [os.path.join(folder, name) for name in names if _has_extension(name) and not name.startswith(".")]
         if not found:
             raise InvalidDeclaration(f"{path} has no file that ends with .{', .'.join(EXTENSIONS)}")
         yield from sorted(found)
 
 
-def _visible(folders: list[str]) -> bool:
-    """Have `os.walk` leave out hidden folders, such as .git."""
-    folders[:] = sorted(each for each in folders if not each.startswith("."))
-    return True
+def _has_extension(name: str) -> bool:
+    return name.lower().rpartition(".")[2] in EXTENSIONS

@@ -53,12 +53,7 @@ def declare(document: dict[str, Any], source: str, wanted: DeclaredState) -> Non
     for name, tenant in whole.tables("tenants"):
         declare_tenant(name, tenant, source, wanted)
     for name, topic in whole.tables("topics"):
-        wanted.add(
-            ItemKey(TOPIC, name), TopicSize(topic.positive_int("partitions"), topic.positive_int("replicas")), source
-        )
-        config = topic.table("config")
-        for setting, text in texts(config.left, config.where).items():
-            wanted.add(ItemKey(SETTING, name, setting), text, source)
+        declare_topic(name, topic, source, wanted)
         topic.end("partitions, replicas, config")
     for name, user in whole.tables("users"):
         password = _password(user, source)
@@ -79,6 +74,15 @@ def declare(document: dict[str, Any], source: str, wanted: DeclaredState) -> Non
         settings = {"name": name, **texts(connector.left, connector.where)}
         wanted.add(ItemKey(CONNECTOR, name), settings, source)
     whole.end(", ".join(SECTIONS))
+
+
+def declare_topic(name: str, table: DocumentTable, source: str, wanted: DeclaredState) -> None:
+    """Take `partitions`, `replicas` and `config` from the table. Raises InvalidDeclaration."""
+    size = TopicSize(table.positive_int("partitions"), table.positive_int("replicas"))
+    wanted.add(ItemKey(TOPIC, name), size, source)
+    config = table.table("config")
+    for setting, text in texts(config.left, config.where).items():
+        wanted.add(ItemKey(SETTING, name, setting), text, source)
 
 
 def _password(user: DocumentTable, source: str) -> PasswordSource:

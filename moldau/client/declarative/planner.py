@@ -220,10 +220,6 @@ def _setting(name: str, before: str | None, after: str | None) -> str:
 
 
 def _shown(value: ItemValue) -> str:
-    return (
-        f"{value:g}"
-        if isinstance(value, float) and value < 1e6
-        else f"{value:.0f}"
-        if isinstance(value, float)
-        else str(value).replace("\n", "; ")
-    )
+    if isinstance(value, float):
+        return f"{value:g}" if value < 1e6 else f"{value:.0f}"
+    return str(value).replace("\n", "; ")

@@ -15,16 +15,13 @@ from moldau.client.declarative.items import (
     ACL,
     CONNECTOR,
     QUOTA,
-    SETTING,
-    TOPIC,
     USER,
     DeclaredState,
     InvalidDeclaration,
     ItemKey,
     PasswordSource,
-    TopicSize,
 )
-from moldau.client.declarative.native_format import entity_text, number, relative_to_source
+from moldau.client.declarative.native_format import declare_topic, entity_text, number, relative_to_source
 from moldau.security import acl_text
 from moldau.security.acl import ANY_HOST, CLUSTER_NAME, AclBinding, AclPermissionType, AclResourceType, PatternType
 from moldau.security.acl_text import OPERATIONS, RESOURCE_TYPES, AclSyntaxError
@@ -109,11 +106,7 @@ def _name(content: Mapping[str, Any]) -> str:
 
 
 def _topic(name: str, spec: DocumentTable, source: str, wanted: DeclaredState, _secrets: Mapping[str, Any]) -> None:
-    name = spec.text("topicName") or name
-    wanted.add(ItemKey(TOPIC, name), TopicSize(spec.positive_int("partitions"), spec.positive_int("replicas")), source)
-    config = spec.table("config")
-    for key, text in texts(config.left, config.where).items():
-        wanted.add(ItemKey(SETTING, name, key), text, source)
+    declare_topic(spec.text("topicName") or name, spec, source, wanted)
     spec.end("partitions, replicas, config, topicName")
 
 
