@@ -138,6 +138,10 @@ class Connection:
         servers = overrides.get("bootstrap.servers", self.bootstrap)
         return replace(self, bootstrap=servers, settings={**self.settings, **overrides})
 
+    def with_timeout_at_most(self, timeout_s: float) -> Connection:
+        """For a probe, or a lookup that must not keep its caller waiting."""
+        return replace(self, timeout_s=min(self.timeout_s, timeout_s))
+
     @property
     def fallback_servers(self) -> list[str]:
         """The known brokers that are not bootstrap servers."""
@@ -230,11 +234,11 @@ class Connection:
 
     def consumer(self, extra: Mapping[str, Any]) -> Consumer:
         """`extra`: the caller's settings and callbacks. The user's settings override them."""
-        from confluent_kafka import Consumer
+        from moldau.client.consumer.group_consumer import GroupConsumer
 
         self.check()
         self._ask_for_brokers()
-        return Consumer({**_CONSUMER, **self._settings(extra)})
+        return GroupConsumer({**_CONSUMER, **self._settings(extra)})
 
     def _settings(self, extra: Mapping[str, Any]) -> dict[str, Any]:
         """Adds a callback for a given or file-based access token: librdkafka accepts one in no other way."""
@@ -253,6 +257,11 @@ class Connection:
         return settings
 
 
+def properties_text(path: str | None) -> str:
+    """The content of a properties file; empty without a path. Raises OSError, TextDecodeError."""
+    return decode_properties(Path(path).read_bytes(), path) if path else ""
+
+
 def follow_settings_file(path: str, earlier: Mapping[str, str] | None = None) -> None:
     """Use the inline certificates of a client's properties file anew when it is replaced.
 
@@ -261,7 +270,7 @@ def follow_settings_file(path: str, earlier: Mapping[str, str] | None = None) ->
     """
 
     def read() -> dict[str, str]:
-        return from_java(parse_properties(decode_properties(Path(path).read_bytes(), path)))
+        return from_java(parse_properties(properties_text(path)))
 
     with suppress(ConfigError, OSError, ValueError):
         follow_inline_pem(path, read, earlier)

@@ -25,9 +25,9 @@ from moldau.client.net.http_client import (
 from moldau.core.base.errors import ConfigError, MoldauError
 
 RESPONSE_MAX = 64 << 20
-
 FAILED = "FAILED"
 NOT_MODIFIED = 304
+_NO_SETTINGS: Mapping[str, str] = {}
 
 
 class ConnectUnreachable(MoldauError):
@@ -103,45 +103,26 @@ class SettingCheck:
 class ConnectClient:
     """`url` may contain credentials (http://USER:PASSWORD@HOST:PORT) and a path. Raises ConfigError if invalid.
 
-    All calls raise ConnectUnreachable and ConnectRejected. The CAs in `ca_file` and in the text `ca_pem` are trusted
-    in addition to the system's.
+    All calls raise ConnectUnreachable and ConnectRejected. Of a user's cluster `settings`, the CAs are trusted in
+    addition to the system's, and the credentials are sent if that is safe.
     """
 
-    def __init__(
-        self,
-        url: str,
-        *,
-        user: str = "",
-        password: str = "",
-        token: str = "",
-        ca_file: str | None = None,
-        ca_pem: str | None = None,
-        timeout_s: float = 10.0,
-    ) -> None:
+    def __init__(self, url: str, settings: Mapping[str, str] = _NO_SETTINGS, timeout_s: float = 10.0) -> None:
         base = parse_base_url(url, "the address of Connect")
         self.url, self._path = base.url, base.path
-        tls = trusting(ca_file, ca_pem) if base.is_https else None
+        tls = trusting(**cluster_cas(settings)) if base.is_https else None
         self._http = HttpClient(base.host, base.port, tls, timeout_s=timeout_s, response_max=RESPONSE_MAX)
         self._headers = {"Accept": "application/json", "User-Agent": "moldau"}
-        self._headers |= authorization_header(base, user, password, token)
-        self._is_login_withheld = False
+        self._headers |= authorization_header(base, **credentials(url, settings))
+        self._is_login_withheld = is_withheld(url, settings)
         self.on_warning: Callable[[str], None] = lambda _: None  # gets the text of a response's Warning header
-
-    @classmethod
-    def for_user(cls, url: str, settings: Mapping[str, str], timeout_s: float = 10.0) -> ConnectClient:
-        """A client with the CA of a user's cluster `settings`, and their credentials if it is safe to send them."""
-        client = cls(url, **credentials(url, settings), **cluster_cas(settings), timeout_s=timeout_s)
-        client._is_login_withheld = is_withheld(url, settings)
-        return client
 
     def connectors(self) -> list[ConnectorStatus]:
         """The status of every connector, sorted by name."""
         found = self.ask("GET", "/connectors?expand=status&expand=info")
-        if isinstance(found, list):  # only names: the worker supports one `expand` at a time
+        # Only names, or only one of the two parts: the worker supports one `expand` at a time.
+        if isinstance(found, list) or not all("status" in each and "info" in each for each in found.values()):
             return [self.connector(str(name)) for name in sorted(found)]
-        complete = all("status" in each and "info" in each for each in found.values())
-        if not complete:
-            return [self.connector(name) for name in sorted(found)]
         return [_status(found[name]["status"], found[name]["info"]) for name in sorted(found)]
 
     def names(self) -> list[str]:

@@ -9,7 +9,7 @@ import sys
 from collections.abc import Container, Iterable
 from enum import IntEnum
 
-from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
+from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError, some_of
 
 UNKNOWN_TOPIC = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID})
 COORDINATOR_NOT_READY = frozenset(
@@ -23,7 +23,6 @@ DENIED_RESOURCES: dict[int, str] = {
     ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED: "transactional id",
     ErrorCode.DELEGATION_TOKEN_AUTHORIZATION_FAILED: "delegation token",
 }
-_NAMED_PARTITIONS_MAX = 5
 
 
 class LocalCode(IntEnum):
@@ -115,6 +114,12 @@ def kafka_error(error: BaseException) -> tuple[int, str] | None:
     return (inner.code(), inner.str() or inner.name()) if isinstance(inner, library.KafkaError) else (1, str(inner))
 
 
+def error_text(error: BaseException) -> str:
+    """The message of an exception, for one of confluent-kafka without its code."""
+    known = kafka_error(error)
+    return str(error) if known is None else known[1]
+
+
 def raise_for_error(code: int, message: str | None = None, *, resource: str = "") -> None:
     """Raise KafkaError for a response's error code. Its text is `message` or the code's name, after `resource`."""
     if code:
@@ -126,5 +131,4 @@ def require_offsets(partitions: Iterable[tuple[str, int]], *known: Container[tup
     """Raise OffsetsUnknown, which names the partitions that are missing from any of the `known` offsets."""
     unknown = [f"{key[0]}-{key[1]}" for key in partitions if any(key not in offsets for offsets in known)]
     if unknown:
-        more = f" and {len(unknown) - _NAMED_PARTITIONS_MAX} more" if len(unknown) > _NAMED_PARTITIONS_MAX else ""
-        raise OffsetsUnknown(f"no leader, or it does not respond: {', '.join(unknown[:_NAMED_PARTITIONS_MAX])}{more}")
+        raise OffsetsUnknown(f"no leader, or it does not respond: {some_of(unknown)}")

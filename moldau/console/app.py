@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
+from threading import Event, Thread
 from typing import Any
 from urllib.parse import parse_qsl, quote, urlsplit
 
@@ -26,7 +27,7 @@ from moldau.console.auth.clusters import TOKEN, ConsoleCluster, subject_of
 from moldau.console.auth.request_guard import RequestGuard
 from moldau.console.auth.sessions import BrowserSession, ClusterLogin
 from moldau.console.errors import PageError, describe_error
-from moldau.console.monitoring.poller import BackgroundPoller
+from moldau.console.monitoring.poller import poll_until
 from moldau.console.page import ConsolePage, PageContext, PageHandler
 from moldau.console.site import Site
 from moldau.core.base.errors import KafkaError, MoldauError
@@ -59,12 +60,12 @@ def build(site: Site, pages: Sequence[ConsolePage]) -> RequestGuard:
 
     @asynccontextmanager
     async def lifespan(_: Starlette) -> AsyncIterator[None]:
-        observing = BackgroundPoller(site, pages)
-        observing.start()
+        stopped = Event()
+        Thread(target=poll_until, args=(stopped, site.sessions), name="observing", daemon=True).start()
         try:
             yield
         finally:
-            observing.stop()
+            stopped.set()
             site.close()
 
     return RequestGuard(
@@ -126,7 +127,19 @@ async def _handle(
         if login is None:
             return _to_login(site, target, request)
         await run_in_threadpool(lambda: login.tenant)  # pages, also error pages, then need no request for it
-        context = _context(site, pages, session, login, request, form, page)
+        context = PageContext(
+            site=site,
+            pages=pages,
+            session=session,
+            login=login,
+            params={key: value for key, value in request.path_params.items() if key != "cluster"},
+            query=dict(request.query_params),
+            form=dict(form),
+            lists=_by_name([*request.query_params.multi_items(), *form]),
+            address=f"{site.options.root}{_request_path(request)}",
+            section=page.path,
+            is_part="hx-request" in request.headers,
+        )
         response = await run_in_threadpool(handler, context)
     except Exception as error:  # noqa: BLE001 - every error becomes a page
         response = _failed(site, request, session, error, context)
@@ -146,31 +159,11 @@ def _login(site: Site, session: BrowserSession, target: ConsoleCluster) -> Clust
     return site.sessions.anonymous_login(target)
 
 
-def _context(
-    site: Site,
-    pages: Sequence[ConsolePage],
-    session: BrowserSession,
-    login: ClusterLogin,
-    request: Request,
-    form: Sequence[tuple[str, str]],
-    page: ConsolePage,
-) -> PageContext:
+def _by_name(fields: Sequence[tuple[str, str]]) -> dict[str, list[str]]:
     lists: dict[str, list[str]] = defaultdict(list)
-    for name, value in (*request.query_params.multi_items(), *form):
+    for name, value in fields:
         lists[name].append(value)
-    return PageContext(
-        site=site,
-        pages=pages,
-        session=session,
-        login=login,
-        params={key: value for key, value in request.path_params.items() if key != "cluster"},
-        query=dict(request.query_params),
-        form=dict(form),
-        lists=lists,
-        address=f"{site.options.root}{_request_path(request)}",
-        section=page.path,
-        is_part="hx-request" in request.headers,
-    )
+    return lists
 
 
 def _failed(
@@ -215,7 +208,8 @@ async def _show_login(site: Site, request: Request) -> Response:
     found = _session(site, request)
     session = found or site.sessions.begin()
     try:
-        response = await run_in_threadpool(_login_page, site, _target(site, request), session, _next(request), "", "")
+        then = request.query_params.get("next", "")
+        response = await run_in_threadpool(_login_page, site, _target(site, request), session, then, "", "")
     except Exception as error:  # noqa: BLE001 - every error becomes a page
         response = _failed(site, request, session, error)
     return _with_cookie(site, request, response, session, session.id if found else "")
@@ -261,7 +255,7 @@ def _try_login(site: Site, target: ConsoleCluster, session: BrowserSession, form
             raise LoginFailed("a name and a password are needed" if target.mechanisms() != (TOKEN,) else "no token")
         ways = [target.with_token(token)] if token else target.with_password(user, form.get("password", ""))
         connection = _accepted(ways)
-    except (LoginFailed, MoldauError) as error:
+    except MoldauError as error:
         return _login_page(site, target, session, then, user, f"Not logged in: {error}")
     site.sessions.log_in(session, target, connection, subject_of(token) if token else user)
     return RedirectResponse(then, 303)
@@ -290,9 +284,7 @@ async def _log_out(site: Site, request: Request) -> Response:
 
 
 def _to_login(site: Site, target: ConsoleCluster, request: Request) -> Response:
-    then = ""
-    if request.method == "GET":
-        then = _request_path(request)
+    then = _request_path(request) if request.method == "GET" else ""
     address = site.url("c", target.name, "login", next=then)
     if request.headers.get("hx-request"):  # redirect the whole page, not the fragment
         return Response(status_code=204, headers={"hx-redirect": address})
@@ -303,10 +295,6 @@ def _request_path(request: Request) -> str:
     """The requested path and query, without the proxy's prefix."""
     path = quote(request.scope["path"], safe="/")
     return f"{path}?{request.url.query}" if request.url.query else path
-
-
-def _next(request: Request) -> str:
-    return request.query_params.get("next", "")
 
 
 def _safe_redirect(site: Site, target: ConsoleCluster, then: str) -> str:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+
 from moldau.client.connect_rest import ConnectUnreachable
 from moldau.client.errors import DENIED_RESOURCES, UNKNOWN_TOPIC, LoginFailed, NotFound, Unreachable, kafka_error
 from moldau.core.base.errors import ErrorCode, InvariantBroken, KafkaError, MoldauError
@@ -14,6 +17,22 @@ class PageError(Exception):
     def __init__(self, message: str, status: int = 400) -> None:
         super().__init__(message)
         self.status = status
+
+
+@contextmanager
+def input_errors(prefix: str = "") -> Iterator[None]:
+    """Report a ValueError as a mistake in the form."""
+    try:
+        yield
+    except ValueError as error:
+        raise PageError(f"{prefix}{error}.") from None
+
+
+def parse_id(text: str, what: str) -> int:
+    """A number from a URL or a form. `what` it should be is for the message. Raises PageError."""
+    if not (text.isascii() and text.isdigit() and len(text) < 10):
+        raise PageError(f"{text[:40]!r} is not a {what}.")
+    return int(text)
 
 
 def describe_error(error: BaseException) -> tuple[int, str] | None:

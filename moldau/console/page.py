@@ -1,15 +1,16 @@
 """The interface of a page: its routes, its navigation entry, and the context that its handlers receive.
 
-A page is a module of `moldau.console.pages` with a `PAGE`. Handlers are synchronous and may block. Each takes the
-request's context and returns a Response, usually `context.page(...)` or, after a write, `context.done(...)`. The
-application turns their exceptions into error pages.
+A page is a module of `moldau.console.pages` with a `PAGE`, whose `get` and `post` decorate its handlers. Handlers are
+synchronous and may block. Each takes the request's context and returns a Response, usually `context.page(...)` or,
+after a write, `context.done(...)`. The application turns their exceptions into error pages.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, auto
+from functools import partial
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
@@ -17,7 +18,7 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response
 
 from moldau.client.model import is_authorized
 from moldau.console.auth.sessions import BrowserSession, ClusterLogin
-from moldau.console.monitoring.cluster_monitor import is_allowed_on_cluster
+from moldau.console.monitoring.cluster_monitor import is_allowed_on_cluster, latest_snapshot
 from moldau.console.site import ConsoleOptions, Site
 from moldau.security.acl import AclOperation
 
@@ -32,15 +33,6 @@ class PageRoute(NamedTuple):
     handler: PageHandler
 
 
-def get(path: str, handler: PageHandler) -> PageRoute:
-    return PageRoute("GET", path, handler)
-
-
-def post(path: str, handler: PageHandler) -> PageRoute:
-    """A route that changes something. The handler is called only if the CSRF token is valid."""
-    return PageRoute("POST", path, handler)
-
-
 class Audience(Enum):
     """Whose navigation has a page. Operators are the users without a tenant."""
 
@@ -53,16 +45,26 @@ class Audience(Enum):
 class ConsolePage:
     """`title` is the navigation entry that links to `path`; a page without a title has none.
 
-    `observe` is called in the background every few seconds for each active login. `needs` is the cluster operation that
-    a user must be allowed in order to see the entry.
+    `needs` is the cluster operation that a user must be allowed in order to see the entry.
     """
 
     path: str
-    title: str
-    routes: Sequence[PageRoute]
-    observe: Callable[[ClusterLogin], None] | None = None
+    title: str = ""
     needs: AclOperation | None = None
     audience: Audience = Audience.EVERYONE
+    routes: list[PageRoute] = field(default_factory=list)
+
+    def get(self, path: str) -> Callable[[PageHandler], PageHandler]:
+        """Decorates the handler of a route that changes nothing."""
+        return partial(self._add_route, "GET", path)
+
+    def post(self, path: str) -> Callable[[PageHandler], PageHandler]:
+        """Decorates the handler of a route that changes something. It is called only if the CSRF token is valid."""
+        return partial(self._add_route, "POST", path)
+
+    def _add_route(self, method: str, path: str, handler: PageHandler) -> PageHandler:
+        self.routes.append(PageRoute(method, path, handler))
+        return handler
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +91,10 @@ class PageContext:
     def service_option(self, kind: str, url: str = "URL") -> str:
         """The console's option that names a `connect`, `program` or `projection` for this user."""
         return f"--tenant-service {self.login.tenant}:{kind}={url}" if self.login.tenant else f"--{kind} {url}"
+
+    def may(self, operation: AclOperation) -> bool:
+        """Whether the user has this permission on the cluster."""
+        return is_authorized(latest_snapshot(self.login).value.state.operations, operation)
 
     def may_change_cluster(self, operations: int, operation: AclOperation) -> bool:
         """For brokers and replicas, which a right on a tenant's virtual cluster does not cover."""

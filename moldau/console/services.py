@@ -37,15 +37,13 @@ def registry(context: PageContext) -> Iterator[RegistryClient]:
     if not url:
         raise PageError("No schema registry is configured. Start the console with --registry URL.", 404)
     settings = context.login.connection.settings
-    client = registry_client(url, settings)
     try:
-        yield client
+        with registry_client(url, settings) as client:
+            yield client
     except RegistryRejected as refused:
         if refused.status != NOT_LOGGED_IN or not is_withheld(url, settings):
             raise
         raise PageError(WITHHELD, 403) from None
-    finally:
-        client.close()
 
 
 def registry_client(url: str, settings: Mapping[str, str]) -> RegistryClient:
@@ -59,7 +57,7 @@ def connect(context: PageContext) -> ConnectClient:
     if not url:
         option = context.service_option("connect")
         raise PageError(f"No Connect worker is configured. Start the console with {option}.", 404)
-    return ConnectClient.for_user(url, context.login.connection.settings, TIMEOUT_S)
+    return ConnectClient(url, context.login.connection.settings, TIMEOUT_S)
 
 
 def cached_connectors(context: PageContext) -> CachedValue[list[ConnectorStatus]]:

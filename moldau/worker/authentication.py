@@ -17,16 +17,16 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 
+from moldau.client.admin.metadata import describe_cluster, topic_metadata
 from moldau.client.config import Connection
-from moldau.client.errors import LoginFailed, TlsFailed, raise_for_error
+from moldau.client.errors import LoginFailed, TlsFailed
+from moldau.client.model import OPERATIONS_OMITTED
 from moldau.client.net.authentication import mechanism_of
 from moldau.client.net.broker_pool import GROUP_KEY, BrokerPool
 from moldau.client.net.sasl_mechanisms import PASSWORD_MECHANISMS, accepted_mechanisms, most_specific, without_login
 from moldau.client.permissions import Permissions
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
-from moldau.core.protocol.messages.describe_cluster import DescribeClusterRequest, DescribeClusterResponse
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
-from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from moldau.security.acl import AclOperation
 from moldau.worker.rest import RestError
 
@@ -34,7 +34,6 @@ CACHE_S = 15.0
 CALLERS_MAX = 1000
 NAMES_MAX = 20_000  # topics, and groups, cached per caller
 TOPICS_PER_REQUEST = 1000  # topics in one request
-UNKNOWN = -(1 << 31)  # the broker did not report the authorized operations
 CLIENT_ID = "moldau-http-caller"
 UNAUTHORIZED = 401
 FORBIDDEN = 403
@@ -179,8 +178,7 @@ class _BrokerCaller:
 
     def log_in(self) -> None:
         with self._brokers() as brokers:
-            about = brokers.any.ask(DescribeClusterRequest(True), DescribeClusterResponse)
-            raise_for_error(about.error_code, about.error_message)
+            about = describe_cluster(brokers)
             self._rights.cluster_id = about.cluster_id
             self._rights.cluster = about.cluster_authorized_operations
 
@@ -233,17 +231,12 @@ def foreign_cluster_id(caller: Permissions) -> str:
 
 
 def _has(bits: int, operation: AclOperation) -> bool:
-    return bits != UNKNOWN and bool(bits >> operation & 1)
+    return bits != OPERATIONS_OMITTED and bool(bits >> operation & 1)
 
 
 def _authorized_operations(brokers: BrokerPool, topics: list[str]) -> Mapping[str, int]:
     """The authorized operations per topic, also for topics that do not exist."""
-    request = MetadataRequest(
-        [MetadataRequestTopic(name=name) for name in topics],
-        allow_auto_topic_creation=False,
-        include_topic_authorized_operations=True,
-    )
-    answer = brokers.any.ask(request, MetadataResponse)
+    answer = topic_metadata(brokers, topics)
     found = {topic.name: topic.topic_authorized_operations for topic in answer.topics if topic.name is not None}
     return {name: found.get(name, 0) for name in topics}
 

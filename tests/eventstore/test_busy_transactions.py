@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 
 from moldau.client.admin.admin_client import Admin
-from moldau.client.admin.offsets import delete_records
 from moldau.client.events.async_topic import TopicIdChanged
 from moldau.eventstore import Decider, Store
 from moldau.eventstore.writing.transaction_cache import BUSY
 from tests.support.apps import bank
 from tests.support.apps.accounts import EVENTS, Deposited
 from tests.support.apps.event_store_connections import Run
+from tests.support.wire.topic_admin import delete_records
 
 ACCOUNTS = 6
 

@@ -18,7 +18,6 @@ from confluent_kafka import KafkaException
 from moldau.cli.records.record_writer import CliProducer, ProduceOptions
 from moldau.client.admin import tenants
 from moldau.client.admin.admin_client import Admin
-from moldau.client.admin.offsets import delete_records
 from moldau.client.config import Connection
 from moldau.client.diagnostics.tenant_limits import limit_note
 from moldau.console.forms import produce_form
@@ -35,6 +34,7 @@ from tests.support.apps.accounts import ACCOUNTS, EVENTS, Account, Deposit, Depo
 from tests.support.apps.connect_cluster import committed_values
 from tests.support.clients.group_members import wait_until
 from tests.support.tenants import PASSWORD, Site, tenant_broker
+from tests.support.wire.topic_admin import delete_records
 from tests.tenants.test_layers import SETTINGS, file_source, worker_of
 
 pytestmark = pytest.mark.slow

@@ -75,7 +75,7 @@ def test_a_password_is_not_sent_over_plain_http() -> None:
     )
     listener.start()
     with pytest.raises(ConnectRejected, match="yours is sent over https or to this machine only"):
-        ConnectClient.for_user(listener.url, login).connectors()
+        ConnectClient(listener.url, login).connectors()
     listener.close()
 
 

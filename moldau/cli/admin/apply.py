@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, NamedTuple
+from typing import Any
 
 import click
 
@@ -80,11 +80,6 @@ files_options = option_group(
 )
 
 
-class _Comparison(NamedTuple):
-    plan: ApplyPlan
-    applier: Applier
-
-
 @click.command()
 @files_options
 @click.option("--dry-run", is_flag=True, help="Show what would change, and change nothing.")
@@ -103,21 +98,20 @@ def apply(connection: Connection, *, dry_run: bool, yes: bool, **options: Any) -
       moldau apply -f kafka/ --prune --yes
       kustomize build | moldau apply -f - --yes
     """
-    compared = _compare(connection, **options)
-    changes = compared.plan.changes
-    _show(compared)
-    code = Exit.CHECK_FAILED if compared.plan.skipped else Exit.OK
+    planned, applier = _compare(connection, **options)
+    changes = planned.changes
+    code = Exit.CHECK_FAILED if planned.skipped else Exit.OK
     if not changes:
-        message("nothing else to change" if compared.plan.skipped else "nothing to change")
+        message("nothing else to change" if planned.skipped else "nothing to change")
         return code
-    compared.applier.check(changes)
+    applier.check(changes)
     if dry_run:
         message(f"{_change_summary(changes)}; nothing was changed")
         return code
     confirm(f"{_change_summary(changes)}. Continue?", yes=yes)
     done: list[PlannedChange] = []
     try:
-        compared.applier.apply(changes, done.append)
+        applier.apply(changes, done.append)
     finally:
         message(f"{len(done)} of {len(changes)} changes made")
     return code
@@ -128,9 +122,8 @@ def apply(connection: Connection, *, dry_run: bool, yes: bool, **options: Any) -
 @connection_options_without_x
 def diff(connection: Connection, **options: Any) -> int:
     """Show what `apply` would change. Exits with 6 if there are changes."""
-    compared = _compare(connection, **options)
-    _show(compared)
-    return Exit.CHECK_FAILED if compared.plan.changes or compared.plan.skipped else Exit.OK
+    planned, _ = _compare(connection, **options)
+    return Exit.CHECK_FAILED if planned.changes or planned.skipped else Exit.OK
 
 
 @click.command()
@@ -174,7 +167,8 @@ def _compare(
     own: str,
     new_passwords: bool,
     connect: str | None,
-) -> _Comparison:
+) -> tuple[ApplyPlan, Applier]:
+    """Plan the changes and print them."""
     wanted = read(paths, strimzi_cluster)
     if replicas_max is not None:
         wanted.limit_replicas(replicas_max)
@@ -209,13 +203,15 @@ def _compare(
         raise CliError("nothing was changed:\n  " + "\n  ".join(found.problems))
     for difference in found.skipped:
         message(f"skipped: {difference}")
-    return _Comparison(found, Applier(connection, cluster, ledger, client))
+    for change in found.changes:
+        click.echo(f"{change.sign} {change.text}")
+    return found, Applier(connection, cluster, ledger, client)
 
 
 def _connect_client(url: str | None, connection: Connection) -> ConnectClient | None:
     if not url:
         return None
-    client = ConnectClient.for_user(url, connection.settings)
+    client = ConnectClient(url, connection.settings)
     client.on_warning = lambda text: message(f"warning: {text}")
     return client
 
@@ -235,11 +231,6 @@ def _is_ours(
         return owners.still_exist(made[key])
     id = made[key] or made.get(ItemKey(TOPIC, key.name), "")  # earlier releases stored the id for the topic only
     return ids.get(key.name) == id or (not id and key.kind == SETTING)
-
-
-def _show(compared: _Comparison) -> None:
-    for change in compared.plan.changes:
-        click.echo(f"{change.sign} {change.text}")
 
 
 def _change_summary(changes: list[PlannedChange]) -> str:

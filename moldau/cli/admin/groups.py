@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +23,7 @@ from moldau.client.groups.offset_reset import (
     OffsetBounds,
     OffsetChange,
     ResetStrategy,
+    clamped,
     parse_target,
     parse_topics,
     partitions_of,
@@ -139,7 +140,7 @@ def reset(connection: Connection, output: str, name: str, **given: Any) -> None:
         raise CliError(f"group {name} has no committed offsets", code=Exit.NOT_FOUND, hint="select topics with --topic")
     rows = [{**asdict(step), "change": step.change} for step in steps]
     if not given["dry_run"]:
-        changes = {(step.topic, step.partition): step.new for step in steps}
+        changes = {step.key: step.new for step in steps}
         _check_no_members(cluster, name)
         confirm(f"Set {len(changes)} offsets of group {name}?", yes=given["yes"])
         cluster.commit(name, changes)
@@ -205,7 +206,8 @@ def delete_offsets(connection: Connection, output: str, name: str, **given: Any)
 def _steps(cluster: Admin, committed: Mapping[PartitionKey, int], given: Mapping[str, Any]) -> list[OffsetChange]:
     """The offset changes that the options request. Raises ValueError."""
     if given["from_file"] is not None:
-        return _clamped(cluster, _steps_from_file(given["from_file"], committed))
+        text = decode_text(Path(given["from_file"]).read_bytes(), given["from_file"])
+        return _clamped(cluster, read_plan(text.splitlines(), committed))
     target = parse_target(given["target"], time.time_ns() // 1_000_000)
     warn_if_not_milliseconds(given["target"])
     wanted = parse_topics(given["topics"])
@@ -215,19 +217,13 @@ def _steps(cluster: Admin, committed: Mapping[PartitionKey, int], given: Mapping
     return plan(target, committed, {key: OffsetBounds(starts[key], ends[key], at_time.get(key, -1)) for key in keys})
 
 
-def _steps_from_file(path: str, committed: Mapping[PartitionKey, int]) -> list[OffsetChange]:
-    return read_plan(decode_text(Path(path).read_bytes(), path).splitlines(), committed)
-
-
 def _clamped(cluster: Admin, steps: Sequence[OffsetChange]) -> list[OffsetChange]:
     """Clamp each new offset to its partition's range. Raises ValueError, NotFound."""
     wanted: dict[str, frozenset[int]] = {}
     for step in steps:
         wanted[step.topic] = wanted.get(step.topic, frozenset()) | {step.partition}
     keys = partitions_of(cluster.topics(sorted(wanted)), wanted)
-    starts, ends = offset_ranges_of(cluster, keys)
-    held = [(step, starts[step.topic, step.partition], ends[step.topic, step.partition]) for step in steps]
-    return [replace(step, new=min(max(start, step.new), end)) for step, start, end in held]
+    return clamped(steps, *offset_ranges_of(cluster, keys))
 
 
 def _check_no_members(cluster: Admin, name: str) -> None:

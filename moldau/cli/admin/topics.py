@@ -7,6 +7,7 @@ from functools import partial
 from typing import Any
 
 import click
+from confluent_kafka import KafkaException
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.offset_ranges import offset_ranges_of, warn_if_not_milliseconds
@@ -16,7 +17,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.record_counts import total_count
 from moldau.client.consumer.start_offset import StartKind, StartOffset, parse_start
-from moldau.client.errors import NotFound, kafka_error
+from moldau.client.errors import NotFound
 from moldau.client.groups.lag import unread_records
 from moldau.client.groups.offset_reset import parse_topics, partitions_of
 from moldau.client.model import ConfigDescription, PartitionKey, TopicDescription
@@ -71,8 +72,8 @@ def create(
     for name in names:
         try:
             cluster.create_topic(name, partitions or -1, replication_factor or -1, dict(configs), validate_only=dry_run)
-        except Exception as error:
-            if not (flags["if_not_exists"] and _already_exists(error)):
+        except KafkaException as error:
+            if not (flags["if_not_exists"] and error.args[0].code() == ErrorCode.TOPIC_ALREADY_EXISTS):
                 raise
     if dry_run:
         message(f"the broker would create {', '.join(names)}")
@@ -274,11 +275,6 @@ def _offsets(
     return {key: at if at >= 0 else ends[key] for key, at in found.items()}
 
 
-def _already_exists(error: Exception) -> bool:
-    known = kafka_error(error)
-    return known is not None and known[0] == ErrorCode.TOPIC_ALREADY_EXISTS
-
-
 def _topic_row(item: TopicDescription) -> dict[str, Any]:
     return {
         "name": item.name,
@@ -290,8 +286,7 @@ def _topic_row(item: TopicDescription) -> dict[str, Any]:
 
 
 def _topic_details(cluster: Admin, item: TopicDescription, configs: list[ConfigDescription]) -> dict[str, Any]:
-    keys = [(item.name, partition.id) for partition in item.partitions]
-    starts, ends = cluster.offsets(keys, latest=False), cluster.offsets(keys, latest=True)
+    starts, ends = cluster.offsets(item.keys, latest=False), cluster.offsets(item.keys, latest=True)
     partitions = [
         {
             "partition": partition.id,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import asdict
 from datetime import UTC, datetime
 from typing import Any
 
@@ -43,15 +44,7 @@ def list_transactions(
         _list_hanging(connection, output, _ms(older_than))
         return
     longer_ms = ANY_DURATION if longer_than is None else _ms(longer_than)
-    rows = [
-        {
-            "transactional_id": each.transactional_id,
-            "state": each.state,
-            "producer_id": each.producer_id,
-            "coordinator": each.coordinator,
-        }
-        for each in transactions(connection, states, longer_ms)
-    ]
+    rows = [asdict(each) for each in transactions(connection, states, longer_ms)]
     emit_rows(output, ("transactional_id", "state", "producer_id", "coordinator"), rows)
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from contextlib import suppress
-from pathlib import Path
 from typing import Any
 
 import click
@@ -15,13 +14,13 @@ from moldau.cli.common.options import KEY_VALUE, connection_options_without_x, o
 from moldau.cli.common.output import emit_rows, message
 from moldau.client.admin.configs import alter_broker_configs, describe_broker_configs
 from moldau.client.admin.propagation import read_until
-from moldau.client.config import Connection
+from moldau.client.config import Connection, properties_text
 from moldau.client.errors import Unreachable
 from moldau.client.model import ConfigDescription
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.reassignment.throttle import RATES
 from moldau.core.base.errors import ErrorCode, KafkaError
-from moldau.core.base.properties import decode_properties, parse_properties
+from moldau.core.base.properties import parse_properties
 
 HIDDEN = "[hidden]"
 OWN, CLUSTER_WIDE = "DYNAMIC_BROKER_CONFIG", "DYNAMIC_DEFAULT_BROKER_CONFIG"
@@ -92,7 +91,7 @@ def _changes(
     file: str | None, pairs: tuple[tuple[str, str], ...], removing: tuple[str, ...]
 ) -> tuple[dict[str, str], list[str]]:
     with usage_errors(file or ""):
-        setting = parse_properties(decode_properties(Path(file).read_bytes(), file)) if file else {}
+        setting = parse_properties(properties_text(file))
     setting.update(pairs)
     if not setting and not removing:
         raise CliError("give --set KEY=VALUE, --reset KEY or a file with settings", code=Exit.USAGE)

@@ -28,7 +28,6 @@ from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 
 _WATCH_S = 1.0
 LEADERLESS = QuorumInfo(-1, -1, -1, ())
-_VOTER_TIMEOUT_MS = 5000  # a controller fetches the metadata several times in this time
 
 
 @click.group()
@@ -41,12 +40,7 @@ def cluster() -> None:
 @output_option
 def info(connection: Connection, output: str) -> None:
     """Show the cluster's id, its controller and its brokers."""
-    found = _description(connection)
-    item: dict[str, Any] = {
-        "id": found.id,
-        "controller": found.controller,
-        "brokers": [asdict(broker) for broker in found.brokers],
-    }
+    item: dict[str, Any] = asdict(_description(connection))
 
     def page() -> Iterator[str]:
         yield f"Cluster {item['id']}  controller {_controller_label(item['controller'])}"
@@ -211,9 +205,7 @@ def _health(connection: Connection) -> dict[str, Any]:
     admin, quorum = Admin(connection), _quorum(connection)
     found = admin.description()
     controller = found.controller if quorum is None else quorum.leader
-    # Voters that have not fetched from the leader recently.
-    voters = [] if quorum is None else [each for each in quorum.replicas if each.role != "observer"]
-    silent = [each.id for each in voters if not 0 <= each.silent_ms <= _VOTER_TIMEOUT_MS]
+    silent = [] if quorum is None else quorum.silent_voters
     alive = {broker.id for broker in found.brokers}
     leaderless, under_replicated, partitions = [], [], 0
     not_eligible: list[dict[str, Any]] = []  # leaderless although a replica is running

@@ -15,11 +15,10 @@ from moldau.client.admin.propagation import read_until
 from moldau.client.config import Connection
 from moldau.client.model import PartitionInfo, PartitionKey
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.base.errors import ErrorCode, KafkaError, some_of
 
 COLUMNS = ("topic", "partition", "leader", "new_leader", "result")
 ELECTED, NOT_NEEDED = "elected", "not needed"
-_NAMED = 5
 _REASONS = {
     ErrorCode.ELECTION_NOT_NEEDED: NOT_NEEDED,
     ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE: "the preferred replica is down or not in sync",
@@ -94,5 +93,4 @@ def _row(key: PartitionKey, before: PartitionInfo, leader: int, result: str) -> 
 
 
 def _names(keys: list[PartitionKey]) -> str:
-    more = f" and {len(keys) - _NAMED} more" if len(keys) > _NAMED else ""
-    return ", ".join(f"{topic}-{index}" for topic, index in keys[:_NAMED]) + more
+    return some_of([f"{topic}-{index}" for topic, index in keys])

@@ -15,6 +15,7 @@ from moldau.cli.common.output import confirm, message
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.quorum import nodes, quorum, remove_voter, unregister_broker
 from moldau.client.config import Connection
+from moldau.client.errors import error_text
 from moldau.client.model import PartitionInfo
 from moldau.client.reassignment.planner import PlacementImpossible, plan
 from moldau.client.reassignment.reassignments import constrained_topics, list_reassignments, reassign, target_replicas
@@ -85,7 +86,7 @@ def _security_settings(connection: Connection, running: list[int], controller_li
     try:
         entries = Admin(connection).broker_configs(running[0]) if running else []
     except (KafkaException, MoldauError) as error:
-        reason = error.args[0].str() if isinstance(error, KafkaException) else error
+        reason = error_text(error)
         message(f"warning: copy the security settings from another node, because they cannot be read: {reason}")
         entries = []
     configured = {entry.name: entry.value for entry in entries if entry.source != "DEFAULT_CONFIG"}
@@ -110,7 +111,7 @@ def leave(connection: Connection, node: int, yes: bool) -> None:
     from moldau.core.server.cluster.join_settings import static_quorum_problem
 
     found = nodes(connection)
-    voters = {each.id: each.directory_id for each in quorum(connection).replicas if each.role != "observer"}
+    voters = {each.id: each.directory_id for each in quorum(connection).voters}
     if node not in found.brokers and node not in voters:
         raise CliError(f"node {node} was not found", code=Exit.NOT_FOUND, hint="`moldau cluster brokers` lists them")
     runs = node in found.brokers and node not in found.away

@@ -15,7 +15,7 @@ from moldau.cli.common.output import FORMATS, message
 from moldau.cli.common.profile_files import VARIABLE, Profile, active_profile
 from moldau.cli.common.tenant_errors import describe_tenant_error
 from moldau.client.errors import LoginFailed, TlsFailed, Unreachable
-from moldau.core.base.properties import decode_properties, parse_properties
+from moldau.core.base.properties import parse_properties
 
 DEFAULT_BOOTSTRAP = "localhost:9092"
 
@@ -112,14 +112,14 @@ def connection_options_without_x(command: Callable[..., Any]) -> Callable[..., A
         timeout_s: float,
         **kwargs: Any,
     ) -> Any:
-        from moldau.client.config import Connection, follow_settings_file, from_java
+        from moldau.client.config import Connection, follow_settings_file, from_java, properties_text
 
         validate_text_params(click.get_current_context())
         chosen = Profile() if bootstrap and profile is None else active_profile(Path.cwd(), profile)
         pairs, is_given = dict(kwargs.pop("client_settings", ())), bool(command_config)
         command_config = command_config or chosen.command_config
         try:
-            file = decode_properties(Path(command_config).read_bytes(), command_config) if command_config else ""
+            file = properties_text(command_config)
             # A profile's login must not replace that of a file which the user names, such as a tenant's.
             from_file = from_java(parse_properties(file)) if is_given else {}
             pairs = {**{key: value for key, value in chosen.settings.items() if key not in from_file}, **pairs}
@@ -133,18 +133,14 @@ def connection_options_without_x(command: Callable[..., Any]) -> Callable[..., A
             return command(*args, connection=connection, **kwargs)
         except Exception as error:
             _explain_address(error, connection.bootstrap, from_file.get("bootstrap.servers"), command_config)
-            if not needs_diagnosis(error):
-                if hinted := describe_tenant_error(error, connection):
-                    raise hinted from None
-                raise
-            from moldau.client.diagnostics.connectivity import find_cause
+            if needs_diagnosis(error):
+                from moldau.client.diagnostics.connectivity import find_cause
 
-            cause = find_cause(connection)
-            if cause is None:
-                if hinted := describe_tenant_error(error, connection):
-                    raise hinted from None
-                raise
-            raise (describe_tenant_error(cause, connection) if connection.tenant else None) or cause from None
+                if cause := find_cause(connection):
+                    raise (describe_tenant_error(cause, connection) if connection.tenant else None) or cause from None
+            if hinted := describe_tenant_error(error, connection):
+                raise hinted from None
+            raise
 
     return with_connection
 

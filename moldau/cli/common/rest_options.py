@@ -18,7 +18,7 @@ from moldau.cli.common.options import (
     validate_text_params,
 )
 from moldau.cli.common.profile_files import VARIABLE, Profile, active_profile
-from moldau.core.base.properties import decode_properties, parse_properties
+from moldau.core.base.properties import parse_properties
 
 LOGIN_HINT = "pass the credentials of a cluster user with --command-config FILE, a profile, or -X"
 
@@ -67,9 +67,9 @@ def profile_for(url: str | None, name: str | None) -> Profile:
 
 def client_settings(profile: Profile, command_config: str | None, given: Iterable[tuple[str, str]]) -> dict[str, str]:
     """The settings of the file, the profile and -X, in librdkafka's names. Raises CliError."""
-    from moldau.client.config import from_java
+    from moldau.client.config import from_java, properties_text
 
     file = command_config or profile.command_config
     with usage_errors(file or ""):
-        read = from_java(parse_properties(decode_properties(Path(file).read_bytes(), file))) if file else {}
+        read = from_java(parse_properties(properties_text(file)))
     return {**read, **profile.settings, **dict(given)}

@@ -8,10 +8,9 @@ from __future__ import annotations
 import time
 import uuid
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
-from dataclasses import replace
 from typing import Any, NamedTuple
 
-from confluent_kafka import TopicPartition
+from confluent_kafka import KafkaException, TopicPartition
 
 from moldau import __version__
 from moldau.cli.diagnostics.doctor_findings import CheckResult, CheckStatus, check_result
@@ -26,9 +25,9 @@ from moldau.client.diagnostics.replica_health import (
     damaged_replicas,
     unclean_election_hint,
 )
-from moldau.client.errors import Unreachable, kafka_error
+from moldau.client.errors import Unreachable, error_text
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.core.base.errors import MoldauError
+from moldau.core.base.errors import MoldauError, some_of
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from moldau.worker.listener import is_loopback
 
@@ -70,14 +69,11 @@ def cluster(connection: Connection, *, write: bool) -> Iterator[CheckResult]:
     yield CheckResult("bootstrap", CheckStatus.OK, connection.bootstrap)
     try:
         metadata = connection.admin().list_topics(timeout=connection.timeout_s)
-    except Exception as error:
-        known = kafka_error(error)
-        if known is None:
-            raise
+    except KafkaException as error:
         yield CheckResult(
             "metadata",
             CheckStatus.FAIL,
-            known[1],
+            error_text(error),
             "the port is open, but Kafka requests get no response: check TLS, SASL and the address",
         )
         return
@@ -168,12 +164,12 @@ def partitions(topics: Any, brokers: int, running: Set[int] = frozenset()) -> It
         hint = "start the brokers that host them"
         if stuck:
             hint = unclean_election_hint(*stuck[0]) if len(stuck) == 1 else unclean_election_hint()
-        yield CheckResult("partitions", CheckStatus.FAIL, f"without a leader: {abbreviated(leaderless)}", hint)
+        yield CheckResult("partitions", CheckStatus.FAIL, f"without a leader: {some_of(sorted(leaderless))}", hint)
     if behind:
         yield CheckResult(
             "partitions",
             CheckStatus.WARN,
-            f"replicas out of sync: {abbreviated(behind)}",
+            f"replicas out of sync: {some_of(sorted(behind))}",
             "check the brokers that host them",
         )
     if not leaderless and not behind:
@@ -199,7 +195,7 @@ def single_replicas(topics: Any, brokers: int) -> Iterator[CheckResult]:
         yield CheckResult(
             "replication",
             CheckStatus.WARN,
-            f"topics with one replica on {brokers} brokers: {abbreviated(single)}",
+            f"topics with one replica on {brokers} brokers: {some_of(sorted(single))}",
             hint,
         )
 
@@ -211,7 +207,7 @@ def damage(replicas: Sequence[DamagedReplica]) -> Iterator[CheckResult]:
             "a broker copies the partition again once another replica is in sync; if none has the records, stop the "
             "broker and accept the loss with `moldau log repair`"
         )
-        yield CheckResult("damaged replicas", CheckStatus.FAIL, abbreviated([str(each) for each in replicas]), hint)
+        yield CheckResult("damaged replicas", CheckStatus.FAIL, some_of(sorted(map(str, replicas))), hint)
 
 
 def out_of_sync(topics: Any) -> dict[str, set[int]]:
@@ -228,7 +224,7 @@ def compaction(lagging: Mapping[str, set[int]], compacted: Set[str]) -> Iterator
     if compacted:
         ids = ", ".join(map(str, sorted({id for name in compacted for id in lagging[name]})))
         found = (
-            f"delayed in {abbreviated(list(compacted))}: tombstones and transaction markers stay until all are in sync"
+            f"delayed in {some_of(sorted(compacted))}: tombstones and transaction markers stay until all are in sync"
         )
         hint = f"bring back broker {ids}, or move its replicas away with `moldau reassign plan --without ID`"
         yield CheckResult("compaction", CheckStatus.WARN, found, hint)
@@ -237,7 +233,7 @@ def compaction(lagging: Mapping[str, set[int]], compacted: Set[str]) -> Iterator
 def log_dirs(connection: Connection) -> CheckResult:
     """Check that the brokers can write. Skipped without the permission to describe the cluster."""
     check = "log directories"
-    quick = replace(connection, timeout_s=min(connection.timeout_s, PROBE_TIMEOUT_S))
+    quick = connection.with_timeout_at_most(PROBE_TIMEOUT_S)
     try:
         directories = log_directories(quick)
         fenced = fenced_log_directories(quick)
@@ -266,7 +262,7 @@ def _free_space(directories: Sequence[LogDirDescription] | None) -> str:
 def controllers(connection: Connection) -> Iterator[CheckResult]:
     """Check the metadata quorum, if the user may describe it."""
     try:
-        state = quorum(replace(connection, timeout_s=min(connection.timeout_s, PROBE_TIMEOUT_S)))
+        state = quorum(connection.with_timeout_at_most(PROBE_TIMEOUT_S))
     except (MoldauError, OSError) as error:
         yield CheckResult("quorum", CheckStatus.SKIPPED, str(error))
     else:
@@ -289,12 +285,6 @@ def voters(replicas: Sequence[QuorumNodeInfo]) -> Iterator[CheckResult]:
         yield check_result("quorum", text, None if spare else CheckStatus.WARN, hint)
 
 
-def abbreviated(names: Sequence[str], most: int = 5) -> str:
-    """The first few, and how many more."""
-    more = len(names) - most
-    return ", ".join(sorted(names)[:most]) + (f" and {more} more" if more > 0 else "")
-
-
 # -- round trip
 
 
@@ -308,11 +298,8 @@ def round_trip(connection: Connection) -> Iterator[CheckResult]:
             yield from _produce_and_consume(connection, name)
         finally:
             admin.delete_topic(name)
-    except Exception as error:
-        known = kafka_error(error)
-        if known is None:
-            raise
-        yield CheckResult("round trip", CheckStatus.FAIL, known[1], "the broker's log may say more")
+    except KafkaException as error:
+        yield CheckResult("round trip", CheckStatus.FAIL, error_text(error), "the broker's log may say more")
 
 
 def _produce_and_consume(connection: Connection, topic: str) -> Iterator[CheckResult]:

@@ -16,14 +16,15 @@ from confluent_kafka import KafkaException
 from moldau.cli.common.errors import CliError
 from moldau.cli.common.output import message
 from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.propagation import read_until
 from moldau.client.admin.replication_factor import FACTOR_REJECTED
 from moldau.client.config import Connection
+from moldau.client.errors import error_text
 from moldau.client.producer.batch_limit import DEFAULT_BYTES
 from moldau.core.base.errors import MoldauError
 
 ANY_PARTITION = -1
 _NOW = 0  # librdkafka's timestamp for the current time
-_PARTITIONS_POLL_S = 0.05
 # They name brokers, or a number of them, of the cluster as it was.
 _NOT_RESTORED = ("leader.replication.throttled.", "follower.replication.throttled.", "min.insync.replicas")
 _MAX_AGE = "message.timestamp.before.max.ms"
@@ -67,7 +68,7 @@ def create_as_backed_up(connection: Connection, topic: str, first: RecordOrigin)
             cluster.create_topic(topic, first.partitions, -1, _restored_configs(first))  # `RestoreTarget` warns
         cluster.new_topics([topic])
     except (KafkaException, MoldauError) as error:
-        reason = error.args[0].str() if isinstance(error, KafkaException) else error
+        reason = error_text(error)
         message(f"warning: topic {topic} cannot be created with the partitions and settings of the backup: {reason}")
         return False
     message(f"Created topic {topic} with the {first.partitions} partitions and the settings of the backup.")
@@ -162,9 +163,8 @@ class RestoreTarget:
         try:
             self._cluster.alter_topic(self._topic, self._last_configs, (), validate_only=False)
         except (KafkaException, MoldauError) as error:
-            reason = error.args[0].str() if isinstance(error, KafkaException) else error
             settings = " ".join(f"-X {name}={value}" for name, value in self._last_configs.items())
-            message(f"warning: cannot finish with `moldau topic alter {self._topic} {settings}`: {reason}")
+            message(f"warning: cannot finish with `moldau topic alter {self._topic} {settings}`: {error_text(error)}")
 
     def _has_records(self) -> bool:
         partitions = [(self._topic, partition) for partition in range(self.partitions)]
@@ -184,14 +184,11 @@ class RestoreTarget:
             if configs:
                 self._cluster.alter_topic(self._topic, configs, (), validate_only=False)
         except (KafkaException, MoldauError) as error:
-            reason = error.args[0].str() if isinstance(error, KafkaException) else error
+            reason = error_text(error)
             message(f"warning: topic {self._topic} cannot get the partitions and settings of the backup: {reason}")
             return
-        deadline = time.monotonic() + self._timeout_s
-        while self._partition_count() < first.partitions:
-            if time.monotonic() > deadline:
-                raise CliError(f"the new partitions of topic {self._topic} did not appear in time; nothing was written")
-            time.sleep(_PARTITIONS_POLL_S)
+        if not read_until(lambda: self._partition_count() >= first.partitions, bool, self._timeout_s):
+            raise CliError(f"the new partitions of topic {self._topic} did not appear in time; nothing was written")
         message(f"Gave topic {self._topic} the {first.partitions} partitions and the settings of the backup.")
 
     def _partition_count(self) -> int:

@@ -13,7 +13,7 @@ from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.options import connection_options, option_group, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message
 from moldau.cli.common.tenant_errors import check_own_name
-from moldau.client.admin.acls import AuthorizerSettings, acls, authorizer_settings, create_acls, delete_acls
+from moldau.client.admin.acls import AuthorizerSettings, acl_row, acls, authorizer_settings, create_acls, delete_acls
 from moldau.client.admin.tenants import describe_tenant
 from moldau.client.config import Connection
 from moldau.core.base.errors import MoldauError
@@ -57,11 +57,8 @@ filter_options = option_group(
 
 def _filter(options: dict[str, Any]) -> AclFilter:
     with usage_errors(caught=AclSyntaxError):
-        kind = (
-            AclResourceType.ANY
-            if options["resource"] is None
-            else value_of(options["resource"], RESOURCE_TYPES, "resource type")
-        )
+        resource = options["resource"]
+        kind = AclResourceType.ANY if resource is None else value_of(resource, RESOURCE_TYPES, "resource type")
         asked = options["operation"]
         operation = AclOperation.ANY if asked is None else value_of(asked, OPERATIONS, "operation")
     pattern = PatternType.MATCH if options["match"] else PatternType.ANY
@@ -81,20 +78,7 @@ def list_acls(connection: Connection, output: str, **options: Any) -> None:
     Example:
       moldau acl list --resource topic --name orders --match
     """
-    emit_rows(output, COLUMNS, [_row(each) for each in acls(connection, _filter(options))])
-
-
-def _row(each: AclBinding) -> dict[str, str]:
-    values = (
-        word(AclPermissionType(each.permission)),
-        each.principal,
-        each.host,
-        word(AclOperation(each.operation)),
-        word(AclResourceType(each.resource)),
-        word(PatternType(each.pattern)),
-        each.name,
-    )
-    return dict(zip(COLUMNS, values, strict=True))
+    emit_rows(output, COLUMNS, [acl_row(each) for each in acls(connection, _filter(options))])
 
 
 @acl.command()
@@ -132,7 +116,7 @@ def delete(connection: Connection, yes: bool, **options: Any) -> None:
         message(f"- {format_acl(each)}")
     if found:
         confirm(f"Delete {len(found)} entries?", yes=yes)
-        delete_acls(connection, [_filter_for(each) for each in found])
+        delete_acls(connection, [AclFilter(*each) for each in found])
     message(f"{len(found)} deleted")
 
 
@@ -226,13 +210,9 @@ def import_acls(connection: Connection, file: str, *, exact: bool, dry_run: bool
     for chunk in _chunks(added):  # create first, so that no principal briefly loses access that it should keep
         create_acls(connection, chunk)
     for chunk in _chunks(removed):
-        delete_acls(connection, [_filter_for(each) for each in chunk])
+        delete_acls(connection, [AclFilter(*each) for each in chunk])
     message(f"{len(added)} created, {len(removed)} deleted")
 
 
 def _chunks(every: Sequence[AclBinding]) -> list[Sequence[AclBinding]]:
     return [every[at : at + ENTRIES_PER_REQUEST] for at in range(0, len(every), ENTRIES_PER_REQUEST)]
-
-
-def _filter_for(each: AclBinding) -> AclFilter:
-    return AclFilter(*each)

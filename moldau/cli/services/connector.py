@@ -6,9 +6,10 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
+import msgspec
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.options import output_option
@@ -20,10 +21,8 @@ from moldau.cli.common.rest_options import (
     profile_for,
     rest_options,
 )
+from moldau.client.connect_rest import ConnectClient, ConnectorStatus, ConnectRejected, ConnectUnreachable
 from moldau.core.base.text import decode_text
-
-if TYPE_CHECKING:
-    from moldau.client.connect_rest import ConnectClient, ConnectorStatus, ConnectRejected
 
 DEFAULT_URL = "http://localhost:8083"
 _TIMEOUT_S = 60.0  # a worker responds after the connector's tasks have stopped
@@ -41,10 +40,8 @@ def connector() -> None:
 @contextmanager
 def _worker_client(login: RestLogin) -> Iterator[ConnectClient]:
     """A client of the worker, whose errors become messages and exit codes."""
-    from moldau.client.connect_rest import ConnectClient, ConnectRejected, ConnectUnreachable
-
     settings = client_settings(profile_for(login.url, login.profile), login.command_config, login.settings)
-    client = ConnectClient.for_user(login.url or DEFAULT_URL, settings, login.timeout_s)
+    client = ConnectClient(login.url or DEFAULT_URL, settings, login.timeout_s)
     client.on_warning = lambda text: message(f"warning: {text}")
     try:
         yield client
@@ -245,8 +242,6 @@ def offsets(client: ConnectClient, name: str, file: str | None, reset: bool, yes
 
 def _offsets_in(file: str) -> list[dict[str, Any]]:
     """A list of offsets, or the REST API's response with one. Raises CliError."""
-    import msgspec
-
     with usage_errors(f"{file} is not valid JSON", caught=msgspec.DecodeError):
         found = msgspec.json.decode(decode_text(_content(file), file))
     found = found.get("offsets") if isinstance(found, dict) else found

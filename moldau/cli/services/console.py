@@ -17,7 +17,6 @@ from moldau.cli.common.profile_files import Profile, all_profiles
 from moldau.client.errors import InvalidAddress
 from moldau.core.base.extras import install_command
 from moldau.core.base.orphans import signal_when_orphaned
-from moldau.core.base.properties import decode_properties
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
@@ -150,15 +149,15 @@ def clusters(given: Connection) -> list[tuple[str, Connection, str]]:
 
 
 def _connection(name: str, profile: Profile, given: Connection) -> Connection:
-    from moldau.client.config import Connection, follow_settings_file
+    from moldau.client.config import Connection, follow_settings_file, properties_text
 
     with usage_errors(f"profile {name}", caught=(OSError, ValueError)):
         path = profile.command_config
-        file = decode_properties(Path(path).read_bytes(), path) if path else ""
+        file = properties_text(path)
         built = Connection.build(profile.bootstrap, given.bootstrap, file, profile.settings, given.timeout_s)
         if path:
             follow_settings_file(path)
-    return replace(built, timeout_s=given.timeout_s)
+    return built
 
 
 def _part_address(flag: str, text: str) -> PartAddress:

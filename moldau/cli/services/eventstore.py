@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import json
 from collections import Counter
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 import click
+import msgspec
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.options import connection_options, output_option
@@ -19,9 +20,12 @@ from moldau.cli.services.eventstore_forget import forget
 from moldau.cli.services.eventstore_project import project
 from moldau.cli.services.eventstore_subscriptions import SUBSCRIPTION_COMMANDS
 from moldau.client.config import Connection
-
-if TYPE_CHECKING:
-    from moldau.eventstore.logs.log import EncodedEvent, EventLog, StoredEvent
+from moldau.core.protocol.event_records import RECEIPT_PREFIX
+from moldau.eventstore.events.codec import check_depth
+from moldau.eventstore.logs.log import PAGE, EncodedEvent, EventLog, StoredEvent, StreamQuery
+from moldau.eventstore.logs.recent_streams import SCAN_BYTES, SCAN_OFFSETS, recent_streams
+from moldau.eventstore.logs.topic_log import TopicLog
+from moldau.eventstore.writing.arguments import checked_id, writable_stream
 
 T = TypeVar("T")
 
@@ -40,11 +44,6 @@ for _command in SUBSCRIPTION_COMMANDS:
     eventstore.add_command(_command)
 
 
-def _run(work: Coroutine[Any, Any, T]) -> T:
-    with interrupted_by_signals():
-        return asyncio.run(work)
-
-
 def _with_log(
     connection: Connection,
     topic: str,
@@ -53,9 +52,8 @@ def _with_log(
     replication_factor: int | None = None,
 ) -> T:
     """Open the topic, which is created only if `partitions` is given, and run `work`."""
-    from moldau.eventstore.logs.topic_log import TopicLog
-
-    return _run(TopicLog(connection, topic, partitions, replication_factor=replication_factor).run(work))
+    with interrupted_by_signals():
+        return asyncio.run(TopicLog(connection, topic, partitions, replication_factor=replication_factor).run(work))
 
 
 @eventstore.command()
@@ -65,30 +63,18 @@ def _with_log(
 @connection_options
 def create(connection: Connection, topic: str, partitions: int, replication_factor: int | None) -> None:
     """Create the topic of an event store."""
+    from moldau.client.admin.admin_client import Admin
 
-    async def work(log: EventLog) -> tuple[int, int | None]:
-        return log.partitions, None if replication_factor is None else await _replication_factor(connection, topic)
+    async def work(log: EventLog) -> int:
+        return log.partitions
 
-    there, factor = _with_log(connection, topic, work, partitions, replication_factor)
+    there = _with_log(connection, topic, work, partitions, replication_factor)
     if there != partitions:
         raise CliError(f"{topic} already exists with {there} partitions; that cannot be changed")
-    if factor not in (None, replication_factor):
+    factor = replication_factor and Admin(connection).new_topics([topic])[0].replication_factor
+    if factor != replication_factor:
         raise CliError(f"{topic} already exists with replication factor {factor}; reassign its partitions to change it")
     message(f"{topic} is ready for events")
-
-
-async def _replication_factor(connection: Connection, name: str) -> int | None:
-    """None if the broker that responds does not know the topic yet, because it was just created."""
-    from moldau.client.events.async_topic import AsyncTopic
-    from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
-
-    topic = AsyncTopic(connection, name)
-    try:
-        request = MetadataRequest([MetadataRequestTopic(name=name)], allow_auto_topic_creation=False)
-        (found,) = (await topic.ask_any(request, MetadataResponse)).topics
-    finally:
-        topic.close()
-    return min((len(part.replica_nodes) for part in found.partitions), default=None)
 
 
 @eventstore.command()
@@ -122,8 +108,6 @@ def read(
 
 
 async def _read_stream(log: EventLog, stream: str, after: int, limit: int, backwards: bool) -> list[StoredEvent]:
-    from moldau.eventstore.logs.log import PAGE, StreamQuery
-
     found: list[StoredEvent] = []
     upto: int | None = None
     while len(found) < limit and (upto is None or after < upto):
@@ -139,8 +123,6 @@ async def _read_stream(log: EventLog, stream: str, after: int, limit: int, backw
 
 
 async def _read_all(log: EventLog, after: int, limit: int, receipts: bool) -> list[StoredEvent]:
-    from moldau.core.protocol.event_records import RECEIPT_PREFIX
-
     found: list[StoredEvent] = []
     for partition in range(log.partitions):
         offset, end = 0, await log.end(partition)
@@ -195,8 +177,6 @@ def streams(
     connection: Connection, topic: str, prefix: str, limit: int, scan: int, receipts: bool, output: str
 ) -> None:
     """List the most recently written streams, newest first."""
-    from moldau.eventstore.logs.recent_streams import SCAN_BYTES, SCAN_OFFSETS, recent_streams
-
     scan_bytes = SCAN_BYTES * max(scan, SCAN_OFFSETS) // SCAN_OFFSETS
     found = _with_log(
         connection,
@@ -250,8 +230,6 @@ def append(
     Example:
       moldau eventstore append accounts acc-1 --expected 0 '{"type": "account-opened", "owner": "Ann"}'
     """
-    from moldau.eventstore.writing.arguments import checked_id, writable_stream
-
     encoded = b"" if metadata is None else _json_object(metadata, "a JSON object", lambda _: True)[1]
     payloads = [_payload(text)._replace(metadata=encoded) for text in events]
     with usage_errors():
@@ -262,18 +240,12 @@ def append(
 
 
 def _payload(text: str) -> EncodedEvent:
-    from moldau.eventstore.logs.log import EncodedEvent
-
     event, data = _json_object(text, 'a JSON object with a "type"', lambda found: isinstance(found.get("type"), str))
     return EncodedEvent(event["type"], data)
 
 
 def _json_object(text: str, wanted: str, fits: Callable[[dict[str, Any]], bool]) -> tuple[dict[str, Any], bytes]:
     """The object, and its text as typed, so that long numbers keep their digits. Raises CliError if it is invalid."""
-    import msgspec
-
-    from moldau.eventstore.events.codec import check_depth
-
     data = text.strip().encode()
     try:
         event = msgspec.json.decode(data)  # as strict as a store: no NaN, no lone surrogates

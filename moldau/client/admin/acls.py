@@ -15,7 +15,16 @@ from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.protocol.messages.create_acls import AclCreation, CreateAclsRequest, CreateAclsResponse
 from moldau.core.protocol.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest, DeleteAclsResponse
 from moldau.core.protocol.messages.describe_acls import DescribeAclsRequest, DescribeAclsResponse
-from moldau.security.acl import AclBinding, AclFilter, Authorizer
+from moldau.security.acl import (
+    AclBinding,
+    AclFilter,
+    AclOperation,
+    AclPermissionType,
+    AclResourceType,
+    Authorizer,
+    PatternType,
+)
+from moldau.security.acl_text import word
 
 SUPER_USERS, ALLOW_WITHOUT_ACL = "super.users", "allow.everyone.if.no.acl.found"
 
@@ -51,6 +60,19 @@ def acls(connection: Connection, wanted: AclFilter | None = None) -> list[AclBin
         for each in response.resources
         for acl in each.acls
     )
+
+
+def acl_row(acl: AclBinding) -> dict[str, str]:
+    """An ACL as tables show it, in the words of `moldau acl create`."""
+    return {
+        "permission": word(AclPermissionType(acl.permission)),
+        "principal": acl.principal,
+        "host": acl.host,
+        "operation": word(AclOperation(acl.operation)),
+        "resource": word(AclResourceType(acl.resource)),
+        "pattern": word(PatternType(acl.pattern)),
+        "name": acl.name,
+    }
 
 
 def create_acls(connection: Connection, wanted: Sequence[AclBinding]) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 from moldau.client.admin.metadata import describe_cluster
@@ -43,18 +43,15 @@ def fenced_log_directories(connection: Connection) -> dict[int, list[LogDirDescr
 
     Metadata omits these brokers, but one that is fenced for its full disk still responds at its address.
     """
-    with BrokerPool(connection) as brokers:
-        fenced = [broker for broker in describe_cluster(brokers, fenced=True).brokers if broker.is_fenced]
-    client_id = connection.settings.get("client.id", "moldau")
     directories: dict[int, list[LogDirDescription] | None] = {}
-    for broker in fenced:
-        try:
-            with BrokerConnection(
-                (broker.host, broker.port), client_id, connection.timeout_s, connection.settings
-            ) as link:
-                directories[broker.broker_id] = _directories(broker.broker_id, _describe(link))
-        except (MoldauError, OSError):
-            directories[broker.broker_id] = None
+    with BrokerPool(connection) as brokers:
+        for broker in describe_cluster(brokers, fenced=True).brokers:
+            if broker.is_fenced:
+                try:
+                    link = brokers.at((broker.host, broker.port))
+                    directories[broker.broker_id] = _directories(broker.broker_id, _describe(link))
+                except (MoldauError, OSError):
+                    directories[broker.broker_id] = None
     return directories
 
 
@@ -76,9 +73,9 @@ def _directories(node_id: int, results: list[DescribeLogDirsResult]) -> list[Log
     return found
 
 
-def replica_sizes(brokers: BrokerPool, node_ids: Iterable[int] | None = None) -> Iterator[tuple[PartitionKey, int]]:
-    """The bytes of each replica on these brokers, or on all. Future replicas are skipped."""
-    for node_id in sorted(brokers.nodes() if node_ids is None else node_ids):
+def replica_sizes(brokers: BrokerPool) -> Iterator[tuple[PartitionKey, int]]:
+    """The bytes of each replica on all brokers. Future replicas are skipped."""
+    for node_id in sorted(brokers.nodes()):
         for result in _describe(brokers.node(node_id)):
             for topic in result.topics:
                 for part in topic.partitions:

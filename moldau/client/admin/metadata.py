@@ -87,7 +87,7 @@ def all_topics(brokers: BrokerPool) -> dict[str, TopicDescription]:
 
 def describe_topic(brokers: BrokerPool, name: str) -> TopicDescription:
     """Raises NotFound."""
-    metadata = topic_metadata(brokers, name)
+    metadata = topic_metadata(brokers, [name])
     code = metadata.topics[0].error_code
     if code in (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.INVALID_TOPIC_EXCEPTION):
         raise NotFound(f"topic {name} does not exist")
@@ -100,9 +100,9 @@ def cluster_operations(brokers: BrokerPool) -> frozenset[str]:
     return operation_names(describe_cluster(brokers).cluster_authorized_operations)
 
 
-def topic_metadata(brokers: BrokerPool, name: str | None) -> MetadataResponse:
-    """The metadata of one topic or of all, with authorized operations. Creates no topic."""
-    topics = None if name is None else [MetadataRequestTopic(name=name)]
+def topic_metadata(brokers: BrokerPool, names: list[str] | None) -> MetadataResponse:
+    """The metadata of these topics or of all, with authorized operations. Creates no topic."""
+    topics = None if names is None else [MetadataRequestTopic(name=name) for name in names]
     request = MetadataRequest(topics, allow_auto_topic_creation=False, include_topic_authorized_operations=True)
     return brokers.any.ask(request, MetadataResponse)
 

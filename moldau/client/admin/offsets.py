@@ -1,22 +1,14 @@
-"""ListOffsets for many partitions, with one request per leader, and DeleteRecords. Both use our own codec."""
+"""ListOffsets for many partitions, with one request per leader, in our own codec."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from moldau.client.config import Connection
-from moldau.client.errors import Unreachable, raise_for_error
+from moldau.client.errors import Unreachable
 from moldau.client.model import PartitionKey, TopicDescription
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.client.net.leader_cache import LeaderCache
-from moldau.core.base.errors import ErrorCode, KafkaError
-from moldau.core.protocol.messages.delete_records import (
-    DeleteRecordsPartition,
-    DeleteRecordsRequest,
-    DeleteRecordsResponse,
-    DeleteRecordsTopic,
-)
+from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.list_offsets import (
     ListOffsetsPartition,
     ListOffsetsRequest,
@@ -60,25 +52,15 @@ def list_offsets(
     return found
 
 
+def partition_offsets(
+    brokers: BrokerPool, leaders: Mapping[PartitionKey, int], keys: Iterable[PartitionKey], timestamp: int
+) -> dict[PartitionKey, int]:
+    """The offsets of `list_offsets`, for one timestamp."""
+    return {key: at.offset for key, at in list_offsets(brokers, leaders, dict.fromkeys(keys, timestamp)).items()}
+
+
 def topic_offsets(brokers: BrokerPool, topics: Iterable[TopicDescription], timestamp: int) -> dict[PartitionKey, int]:
     """`list_offsets` for all partitions of `topics`. Raises Unreachable."""
     leaders = {(topic.name, part.id): part.leader for topic in topics for part in topic.partitions if part.leader >= 0}
     found = list_offsets(brokers, leaders, dict.fromkeys(leaders, timestamp), strict=True)
     return {key: each.offset for key, each in found.items()}
-
-
-def delete_records(connection: Connection, before: Mapping[PartitionKey, int]) -> None:
-    """Delete the records before an offset in each partition. Raises Unreachable, KafkaError."""
-    leaders = LeaderCache(connection)
-    try:
-        leaders.refresh({topic for topic, _ in before})
-        for (topic, partition), offset in before.items():
-            leader = leaders.of((topic, partition))
-            if leader is None:
-                raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, f"{topic}-{partition} has no leader")
-            asked = DeleteRecordsTopic(topic, [DeleteRecordsPartition(partition, offset)])
-            request = DeleteRecordsRequest([asked], int(connection.timeout_s * 1000))
-            (response,) = leaders.link(leader.address).ask(request, DeleteRecordsResponse).topics
-            raise_for_error(response.partitions[0].error_code, resource=f"{topic}-{partition}")
-    finally:
-        leaders.close()

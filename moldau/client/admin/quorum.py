@@ -22,6 +22,7 @@ from moldau.core.protocol.messages.remove_raft_voter import RemoveRaftVoterReque
 from moldau.core.protocol.messages.unregister_broker import UnregisterBrokerRequest, UnregisterBrokerResponse
 
 METADATA_TOPIC = "__cluster_metadata"
+SILENT_MS = 5000  # a controller fetches the metadata several times in this time
 # A broker's errors for a forwarded request while no controller is active.
 NO_CONTROLLER = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT})
 
@@ -47,6 +48,15 @@ class QuorumInfo:
     epoch: int
     high_watermark: int
     replicas: tuple[QuorumNodeInfo, ...]
+
+    @property
+    def voters(self) -> list[QuorumNodeInfo]:
+        return [replica for replica in self.replicas if replica.role != "observer"]
+
+    @property
+    def silent_voters(self) -> list[int]:
+        """The ids of those that have not fetched from the leader recently."""
+        return [voter.id for voter in self.voters if not 0 <= voter.silent_ms <= SILENT_MS]
 
 
 def quorum(connection: Connection) -> QuorumInfo:

@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from moldau.client.admin.propagation import read_until
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound, raise_for_error
 from moldau.client.model import PartitionKey
@@ -38,7 +39,6 @@ from moldau.core.protocol.messages.write_txn_markers import (
 )
 
 ENDED_BY_COORDINATOR = ("Ongoing", "PrepareCommit", "PrepareAbort")
-RETRY_S = 0.1
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,8 +46,8 @@ class TransactionListing:
     """A transactional id, and the broker that coordinates it."""
 
     transactional_id: str
-    producer_id: int
     state: str
+    producer_id: int
     coordinator: int
 
 
@@ -92,7 +92,7 @@ def _list(brokers: BrokerPool, request: ListTransactionsRequest) -> list[Transac
         if response.unknown_state_filters:
             raise KafkaError(ErrorCode.INVALID_REQUEST, f"no such state: {', '.join(response.unknown_state_filters)}")
         found += [
-            TransactionListing(each.transactional_id, each.producer_id, each.transaction_state, node_id)
+            TransactionListing(each.transactional_id, each.transaction_state, each.producer_id, node_id)
             for each in response.transaction_states
         ]
     return found
@@ -216,13 +216,13 @@ def abort_hanging(connection: Connection, partition: PartitionKey, start_offset:
 
 def fence(connection: Connection, transactional_id: str) -> None:
     """Fence the producer of a transactional id, which aborts its open transaction. Raises NotFound, KafkaError."""
-    deadline = time.monotonic() + connection.timeout_s
     with BrokerPool(connection) as brokers:
         node_id, state = _describe(brokers, transactional_id)
         request = InitProducerIdRequest(transactional_id, state.transaction_timeout_ms)
-        while True:
-            response = brokers.node(node_id).ask(request, InitProducerIdResponse)
-            if response.error_code not in NOT_APPLIED or time.monotonic() >= deadline:
-                break
-            time.sleep(RETRY_S)  # the abort is in progress
+        # The request is not applied while the abort is in progress.
+        response = read_until(
+            lambda: brokers.node(node_id).ask(request, InitProducerIdResponse),
+            lambda response: response.error_code not in NOT_APPLIED,
+            connection.timeout_s,
+        )
     raise_for_error(response.error_code)

@@ -165,9 +165,9 @@ def renew_token(connection: Connection, token_id: str, period_ms: int = MAX_LIFE
     return response.expiry_timestamp_ms
 
 
-def expire_token(connection: Connection, token_id: str, period_ms: int = AT_ONCE) -> None:
-    """Expire a token after a period, or at once. Raises NotFound."""
-    request = ExpireDelegationTokenRequest(_token_secret(connection, token_id), period_ms)
+def expire_token(connection: Connection, token_id: str) -> None:
+    """Expire a token at once. Raises NotFound."""
+    request = ExpireDelegationTokenRequest(_token_secret(connection, token_id), AT_ONCE)
     with BrokerPool(connection) as brokers:
         _checked(brokers.any.ask(request, ExpireDelegationTokenResponse).error_code)
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
 
 from moldau.client.admin.log_dirs import LogDirDescription, log_directories
 from moldau.client.admin.quorum import NO_CONTROLLER, quorum
@@ -43,7 +42,7 @@ Dial = Callable[[str, int, float], str]
 
 def find_cause(connection: Connection) -> Exception | None:
     """The cause as an exception to raise, or None if nothing is found."""
-    quick = replace(connection, timeout_s=min(connection.timeout_s, PROBE_TIMEOUT_S))
+    quick = connection.with_timeout_at_most(PROBE_TIMEOUT_S)
     try:
         quick.check()
     except MoldauError as error:
@@ -80,7 +79,7 @@ def find_lasting_cause(connection: Connection) -> AdvertisedUnreachable | LogDir
     These are a full disk, and a cluster that responds while none of its brokers is reachable at its advertised address.
     A broker that is restarting is not such a cause.
     """
-    quick = replace(connection, timeout_s=min(connection.timeout_s, PROBE_TIMEOUT_S))
+    quick = connection.with_timeout_at_most(PROBE_TIMEOUT_S)
     try:
         with BrokerPool(quick) as brokers:
             nodes = brokers.nodes()

@@ -9,7 +9,6 @@ from __future__ import annotations
 import logging
 import shlex
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import NamedTuple
 
 from moldau.client.admin.metadata import topic_metadata
@@ -93,7 +92,7 @@ def missing_permissions(connection: Connection, rights: Sequence[RequiredAcl]) -
     """What the cluster denies of `rights`. Connections without an identity are not checked."""
     if not has_identity(connection):
         return []
-    connection = replace(connection, timeout_s=min(connection.timeout_s, CHECK_TIMEOUT_S))
+    connection = connection.with_timeout_at_most(CHECK_TIMEOUT_S)
     try:
         with BrokerPool(connection) as brokers:
             found = [
@@ -107,7 +106,7 @@ def missing_permissions(connection: Connection, rights: Sequence[RequiredAcl]) -
 
 
 def _missing_on_topic(connection: Connection, brokers: BrokerPool, right: RequiredAcl) -> RequiredAcl | None:
-    (topic,) = topic_metadata(brokers, right.name).topics
+    (topic,) = topic_metadata(brokers, [right.name]).topics
     if topic.error_code not in (ErrorCode.NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, CODES[TOPIC]):
         return None
     is_hidden = topic.error_code == CODES[TOPIC]

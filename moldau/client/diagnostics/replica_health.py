@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from moldau.client.admin.configs import TOPIC_RESOURCE, describe_broker_configs, describe_configs
 from moldau.client.config import Connection
@@ -62,4 +62,4 @@ def unclean_election_hint(topic: str | None = None, partition: int | None = None
 
 def _brokers(connection: Connection) -> BrokerPool:
     """A frozen broker must not hold a health check up for the whole timeout."""
-    return BrokerPool(replace(connection, timeout_s=min(connection.timeout_s, PROBE_TIMEOUT_S)))
+    return BrokerPool(connection.with_timeout_at_most(PROBE_TIMEOUT_S))

@@ -7,7 +7,6 @@ cannot read the broker's log, so the tenant's usage is looked up instead.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
 
 from moldau.client.admin.tenancy import own_tenant
 from moldau.client.admin.tenants import TenantDescription, describe_tenant
@@ -50,7 +49,7 @@ def limit_note(connection: Connection, error_text: str) -> str:
     suspects = list(dict.fromkeys(limit for part, limits in _SUSPECTS.items() if part in words for limit in limits))
     if not suspects or limit_in(error_text) is not None:
         return ""
-    quick, name = replace(connection, timeout_s=min(connection.timeout_s, _LOOKUP_S)), connection.tenant
+    quick, name = connection.with_timeout_at_most(_LOOKUP_S), connection.tenant
     try:
         with BrokerPool(quick) as brokers:
             name = own_tenant(brokers)

@@ -10,11 +10,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from moldau.client.admin.metadata import all_topics
-from moldau.client.admin.offsets import list_offsets
+from moldau.client.admin.offsets import list_offsets, partition_offsets
 from moldau.client.config import Connection
 from moldau.client.consumer.record_counts import RangeScan, RecordCount, RecordCounter
 from moldau.client.groups.lag_time import record_times
 from moldau.client.model import EARLIEST, LATEST, GroupDescription, PartitionKey, TopicDescription
+from moldau.client.net.authentication import can_log_in
 from moldau.client.net.broker_pool import BrokerPool
 
 Position = tuple[PartitionKey, int]
@@ -130,7 +131,7 @@ class LagReader:
     ) -> dict[str, GroupLag]:
         """The lag of each group, by name. Records are counted in those of `topics` that the user may read."""
         keys = {key for group in groups.values() for key in (*group.committed, *group.owners)}
-        ends = _offsets(brokers, leaders, keys, LATEST)
+        ends = partition_offsets(brokers, leaders, keys, LATEST)
         behind = sorted(
             (
                 (ends[key] - offset, key, offset)
@@ -140,7 +141,7 @@ class LagReader:
             ),
             reverse=True,
         )
-        starts = _offsets(brokers, leaders, {key for _, key, _ in behind}, EARLIEST)
+        starts = partition_offsets(brokers, leaders, {key for _, key, _ in behind}, EARLIEST)
         # If retention deleted unread records, the next record is at the log start offset.
         waiting = [(key, max(offset, starts.get(key, 0))) for _, key, offset in behind]
         self._scans = self._counter.scan(brokers, topics, waiting, ends)
@@ -202,16 +203,17 @@ def unread_records(
 ) -> dict[PartitionKey, RecordCount]:
     """The records after one group's committed offsets, in the partitions that have an end offset.
 
-    Raises Unreachable, LoginFailed, KafkaError, ConfigError.
+    With a login that only librdkafka supports, they are upper bounds. Raises Unreachable, LoginFailed, KafkaError,
+    ConfigError.
     """
     counts = {key: RecordCount(0) for key in committed if key in ends}
     behind = {key: offset for key, offset in committed.items() if offset < ends.get(key, 0)}
-    if not behind:
-        return counts
+    if not behind or not can_log_in(connection.settings):
+        return counts | {key: RecordCount(ends[key] - offset, is_exact=False) for key, offset in behind.items()}
     with BrokerPool(connection) as brokers:
         topics = all_topics(brokers).values()
         leaders = {(topic.name, part.id): part.leader for topic in topics for part in topic.partitions}
-        starts = _offsets(brokers, {key: node for key, node in leaders.items() if node >= 0}, behind, EARLIEST)
+        starts = partition_offsets(brokers, {key: node for key, node in leaders.items() if node >= 0}, behind, EARLIEST)
         waiting = [(key, max(offset, starts.get(key, 0))) for key, offset in behind.items()]
         scans = RecordCounter(waits=False).scan(brokers, topics, waiting, ends)
     return counts | {key: scan.count(ends[key]) for (key, _), scan in scans.items()}
@@ -226,10 +228,3 @@ def _next_offsets(group: GroupDescription) -> Mapping[PartitionKey, int]:
     if not group.name.startswith(SINK_GROUP_PREFIX):
         return group.committed
     return {**dict.fromkeys(group.owners, 0), **group.committed}
-
-
-def _offsets(
-    brokers: BrokerPool, leaders: Mapping[PartitionKey, int], keys: Iterable[PartitionKey], time_ms: int
-) -> dict[PartitionKey, int]:
-    found = list_offsets(brokers, leaders, dict.fromkeys(keys, time_ms))
-    return {key: each.offset for key, each in found.items()}

@@ -9,7 +9,7 @@ from __future__ import annotations
 import csv
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 
 from moldau.client.consumer.start_offset import milliseconds
@@ -45,6 +45,10 @@ class OffsetChange:
     partition: int
     current: int | None
     new: int
+
+    @property
+    def key(self) -> PartitionKey:
+        return self.topic, self.partition
 
     @property
     def change(self) -> int | None:
@@ -102,6 +106,13 @@ def read_plan(lines: Iterable[str], committed: Mapping[PartitionKey, int]) -> li
         key = (row[0].strip(), int(row[1]))
         steps[key] = OffsetChange(*key, committed.get(key), int(row[2]))
     return [steps[key] for key in sorted(steps)]
+
+
+def clamped(
+    steps: Iterable[OffsetChange], starts: Mapping[PartitionKey, int], ends: Mapping[PartitionKey, int]
+) -> list[OffsetChange]:
+    """The steps, each with its new offset inside its partition's range."""
+    return [replace(step, new=min(max(starts[step.key], step.new), ends[step.key])) for step in steps]
 
 
 def parse_topics(texts: Iterable[str]) -> dict[str, frozenset[int]]:

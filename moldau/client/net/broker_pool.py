@@ -59,7 +59,7 @@ class BrokerPool:
         problems: list[Unreachable] = []
         for server in servers:
             try:
-                link = self._link(split_address(server), share_s)
+                link = self.at(split_address(server), share_s)
                 if len(servers) > 1 or self._connection.fallback_servers:
                     link.probe(share_s)  # a frozen process or a proxy without a broker also accepts connections
                 return link
@@ -78,7 +78,7 @@ class BrokerPool:
         if node_id not in nodes:
             raise Unreachable(f"broker {node_id} is not in the cluster")
         try:
-            return self._link(nodes[node_id], self._connection.timeout_s)
+            return self.at(nodes[node_id])
         except NotListening as error:
             raise Unreachable(str(error)) from None  # the cluster responds: the address may be wrong
 
@@ -89,7 +89,8 @@ class BrokerPool:
             self._connection.learn_brokers(self._metadata)
         return self._metadata
 
-    def _link(self, address: tuple[str, int], connect_s: float) -> BrokerConnection:
+    def at(self, address: tuple[str, int], connect_s: float | None = None) -> BrokerConnection:
+        """The connection to an address, also that of a fenced broker. Raises Unreachable."""
         known = self._links.get(address)
         if known is not None and known.is_broken:
             known.close()

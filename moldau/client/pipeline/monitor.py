@@ -42,7 +42,7 @@ class PipelineSampler:
         timeout_s: float = TIMEOUT_S,
         now: Callable[[], float] = time.monotonic,
     ) -> None:
-        self._connect = ConnectPoller(ConnectClient.for_user(connect_url, settings, timeout_s)) if connect_url else None
+        self._connect = ConnectPoller(ConnectClient(connect_url, settings, timeout_s)) if connect_url else None
         self._programs = [PartPoller(each, ProgramReport, settings, timeout_s, status_dir) for each in programs]
         self._projections = [
             PartPoller(each, ProjectionReport, settings, timeout_s, status_dir) for each in projections
@@ -99,7 +99,7 @@ class PipelineMonitor:
         status_dir: str | None = None,
         timeout_s: float = TIMEOUT_S,
     ) -> None:
-        self._connection = replace(connection, timeout_s=min(connection.timeout_s, timeout_s))
+        self._connection = connection.with_timeout_at_most(timeout_s)
         self._sampler = PipelineSampler(
             connection.settings,
             connect_url,

@@ -7,11 +7,11 @@ lag.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from moldau.client.admin.metadata import ClusterState
-from moldau.client.admin.offsets import list_offsets
+from moldau.client.admin.offsets import partition_offsets
 from moldau.client.consumer.record_counts import RangeScan, ReadOffset, RecordCount, RecordCounter
 from moldau.client.model import EARLIEST, LATEST, PartitionKey
 from moldau.client.net.broker_pool import BrokerPool
@@ -32,11 +32,6 @@ class LogExtents(NamedTuple):
         offset = max(offset, self.starts.get(key, 0))
         return (self.scans.get((key, offset)) or RangeScan(key, offset, offset)).count(self.ends[key])
 
-    def lag(self, key: PartitionKey, offset: int) -> int | None:
-        """The number of `unread`."""
-        count = self.unread(key, offset)
-        return None if count is None else count.records
-
 
 class ExtentReader:
     """Remembers what it has fetched, so that a consumer that stands still costs few further fetches."""
@@ -46,15 +41,8 @@ class ExtentReader:
 
     def read(self, brokers: BrokerPool, state: ClusterState, offsets: Collection[ReadOffset]) -> LogExtents:
         """The extents of all partitions, for consumers at `offsets`. Raises KafkaError, LoginFailed."""
-        ends = _offsets(brokers, state, state.leaders, LATEST)
+        ends = partition_offsets(brokers, state.leaders, state.leaders, LATEST)
         behind = [(key, offset) for key, offset in offsets if offset < ends.get(key, 0)]
-        starts = _offsets(brokers, state, {key for key, _ in behind}, EARLIEST)
+        starts = partition_offsets(brokers, state.leaders, {key for key, _ in behind}, EARLIEST)
         waiting = {(key, max(offset, starts.get(key, 0))) for key, offset in behind}
         return LogExtents(starts, ends, self._counter.scan(brokers, state.topics, waiting, ends), is_read=True)
-
-
-def _offsets(
-    brokers: BrokerPool, state: ClusterState, keys: Iterable[PartitionKey], time_ms: int
-) -> dict[PartitionKey, int]:
-    found = list_offsets(brokers, state.leaders, dict.fromkeys(keys, time_ms))
-    return {key: each.offset for key, each in found.items()}

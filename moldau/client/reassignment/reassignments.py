@@ -131,11 +131,11 @@ def list_reassignments(connection: Connection) -> list[PartitionReassignment]:
     ]
 
 
-def partition_sizes(connection: Connection, brokers_asked: Iterable[int] | None = None) -> dict[PartitionKey, int]:
+def partition_sizes(connection: Connection) -> dict[PartitionKey, int]:
     """Bytes of each partition, by its largest replica."""
     sizes: dict[PartitionKey, int] = {}
     with BrokerPool(connection) as brokers:
-        for key, size in replica_sizes(brokers, brokers_asked):
+        for key, size in replica_sizes(brokers):
             sizes[key] = max(sizes.get(key, 0), size)
     return sizes
 

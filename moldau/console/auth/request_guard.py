@@ -5,15 +5,10 @@ A page of another site can neither read nor write here, even with DNS rebinding.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, MutableMapping
-from typing import Any
 from urllib.parse import urlsplit
 
-Scope = MutableMapping[str, Any]
-Message = MutableMapping[str, Any]
-Receive = Callable[[], Awaitable[Message]]
-Send = Callable[[Message], Awaitable[None]]
-App = Callable[[Scope, Receive, Send], Awaitable[None]]
+from starlette.responses import PlainTextResponse
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 _LOCAL = frozenset({"localhost", "127.0.0.1", "::1"})
 
@@ -36,7 +31,7 @@ _NO_STORE = (b"cache-control", b"no-store")
 class RequestGuard:
     """`public` is the HOST[:PORT] that browsers use, if it is not a loopback address."""
 
-    def __init__(self, app: App, public: str = "") -> None:
+    def __init__(self, app: ASGIApp, public: str = "") -> None:
         self._app = app
         self._public = public.lower()
         self._hosts = _LOCAL | {_name(public)} - {""}
@@ -46,10 +41,8 @@ class RequestGuard:
             await self._app(scope, receive, send)
             return
         headers = {name.decode("latin-1"): value.decode("latin-1") for name, value in scope["headers"]}
-        refusal = self.rejection_reason(scope["method"], headers)
-        if refusal:
-            await _reject(send, refusal)
-            return
+        reason = self.rejection_reason(scope["method"], headers)
+        app = PlainTextResponse(f"{reason}\n", 403) if reason else self._app
 
         async def send_guarded(message: Message) -> None:
             if message["type"] == "http.response.start":
@@ -59,7 +52,7 @@ class RequestGuard:
                 message["headers"] = [*given, *HEADERS]
             await send(message)
 
-        await self._app(scope, receive, send_guarded)
+        await app(scope, receive, send_guarded)
 
     def rejection_reason(self, method: str, headers: dict[str, str]) -> str:
         """The reason for rejecting a request; empty if it is allowed."""
@@ -80,13 +73,3 @@ def _name(host: str) -> str:
         return urlsplit(f"//{host}").hostname or ""
     except ValueError:
         return ""
-
-
-async def _reject(send: Send, why: str) -> None:
-    start = {
-        "type": "http.response.start",
-        "status": 403,
-        "headers": [(b"content-type", b"text/plain; charset=utf-8"), _NO_STORE, *HEADERS],
-    }
-    await send(start)
-    await send({"type": "http.response.body", "body": f"{why}\n".encode()})

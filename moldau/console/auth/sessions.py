@@ -98,12 +98,12 @@ class ClusterLogin:
         try:
             yield brokers
         except BaseException:
-            brokers.__exit__(None, None, None)
+            brokers.close()
             raise
         if len(self._idle) < LINKS_KEPT and not self.ended.is_set():
             self._idle.append((time.monotonic(), brokers))
         else:
-            brokers.__exit__(None, None, None)
+            brokers.close()
 
     def admin(self) -> Admin:
         """An admin client for changes to topics."""
@@ -118,7 +118,7 @@ class ClusterLogin:
                     return brokers
                 except (Unreachable, OSError):
                     pass
-            brokers.__exit__(None, None, None)
+            brokers.close()
         return None
 
     @contextmanager
@@ -137,7 +137,7 @@ class ClusterLogin:
         while self.on_close:
             self.on_close.pop()()
         while self._idle:
-            self._idle.pop()[1].__exit__(None, None, None)
+            self._idle.pop()[1].close()
 
 
 class BrowserSession:

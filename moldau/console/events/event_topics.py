@@ -89,14 +89,10 @@ def with_log(login: ClusterLogin, topic: str, use: Callable[[EventLog], Awaitabl
     """Open an existing event topic and await `use`. Raises StoreError, Unreachable."""
 
     async def work() -> T:
-        log = TopicLog(login.connection, topic, partitions=0)
         try:
             async with asyncio.timeout(SECONDS_MAX):
-                await log.open()
-                return await use(log)
+                return await TopicLog(login.connection, topic, partitions=0).run(use)
         except TimeoutError:
             raise Unreachable(f"The events of {topic} could not be read in {SECONDS_MAX:.0f} s. Try again.") from None
-        finally:
-            await log.close()
 
     return asyncio.run(work())

@@ -6,10 +6,11 @@ Planning changes nothing. The plan is not recomputed for the commit, because "la
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
 
 from moldau.client.admin.metadata import cluster_state
-from moldau.client.admin.offsets import list_offsets
+from moldau.client.admin.offsets import partition_offsets
 from moldau.client.errors import NotFound, require_offsets
 from moldau.client.groups.group_admin import commit, one_group
 from moldau.client.groups.offset_reset import (
@@ -17,6 +18,7 @@ from moldau.client.groups.offset_reset import (
     OffsetChange,
     ResetStrategy,
     ResetTarget,
+    clamped,
     parse_target,
     parse_topics,
     plan,
@@ -24,7 +26,7 @@ from moldau.client.groups.offset_reset import (
 )
 from moldau.client.model import EARLIEST, LATEST
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.console.errors import PageError
+from moldau.console.errors import PageError, input_errors
 
 Key = tuple[str, int]
 
@@ -53,13 +55,10 @@ def target_of(kind: str, value: str, now_ms: int) -> ResetTarget:
         text = kind
     elif kind != "offset":
         raise PageError(f"{kind[:40]!r} is not a reset strategy.")
-    try:
-        target = parse_target(text, now_ms)
-    except ValueError:
-        raise PageError(f"{value[:60]!r} cannot be used: {_EXAMPLES[kind]}") from None
-    if target.kind is not _KINDS[kind]:
-        raise PageError(f"{value[:60]!r} cannot be used: {_EXAMPLES[kind]}")
-    return target
+    with suppress(ValueError):
+        if (target := parse_target(text, now_ms)).kind is _KINDS[kind]:
+            return target
+    raise PageError(f"{value[:60]!r} cannot be used: {_EXAMPLES[kind]}")
 
 
 _KINDS = {
@@ -110,16 +109,14 @@ def plan_reset(
         committed = one_group(brokers, group).committed
     except NotFound:
         committed = {}
-    try:
+    with input_errors():
         if kind == EACH:
             given = read_plan(value.splitlines(), committed)
-            keys = [(step.topic, step.partition) for step in given]
+            keys = [step.key for step in given]
         else:
             given = []
             wanted = parse_topics(topics)
             keys = _keys(wanted, partitions) if wanted else sorted(committed)
-    except ValueError as error:
-        raise PageError(f"{error}.") from None
     unknown = [key for key in keys if key[1] not in partitions.get(key[0], ())]
     if unknown:
         raise PageError(f"Partition {unknown[0][0]}-{unknown[0][1]} does not exist, or you may not see it.", 404)
@@ -128,29 +125,18 @@ def plan_reset(
     leaderless = [key for key in keys if key not in state.leaders]
     if leaderless:
         raise PageError(f"{leaderless[0][0]}-{leaderless[0][1]} has no leader now: its offsets are not known.", 503)
-    bounds = _bounds(brokers, state.leaders, keys)
-    if kind == EACH:
-        return [
-            OffsetChange(step.topic, step.partition, step.current, min(max(held.start, step.new), held.end))
-            for step in given
-            if (held := bounds[step.topic, step.partition])
-        ]
-    target = target_of(kind, value, now_ms)
-    if target.kind is ResetStrategy.TIME:
-        at = list_offsets(brokers, state.leaders, dict.fromkeys(keys, target.number))
-        require_offsets(keys, at)
-        bounds = {key: OffsetBounds(held.start, held.end, at[key].offset) for key, held in bounds.items()}
-    try:
-        return plan(target, committed, bounds)
-    except ValueError as error:
-        raise PageError(f"{error}.") from None
-
-
-def _bounds(brokers: BrokerPool, leaders: Mapping[Key, int], keys: Sequence[Key]) -> dict[Key, OffsetBounds]:
-    starts = list_offsets(brokers, leaders, dict.fromkeys(keys, EARLIEST))
-    ends = list_offsets(brokers, leaders, dict.fromkeys(keys, LATEST))
+    starts, ends = (partition_offsets(brokers, state.leaders, keys, where) for where in (EARLIEST, LATEST))
     require_offsets(keys, starts, ends)
-    return {key: OffsetBounds(starts[key].offset, ends[key].offset) for key in keys}
+    if kind == EACH:
+        return clamped(given, starts, ends)
+    target = target_of(kind, value, now_ms)
+    at_time = {}
+    if target.kind is ResetStrategy.TIME:
+        at_time = partition_offsets(brokers, state.leaders, keys, target.number)
+        require_offsets(keys, at_time)
+    bounds = {key: OffsetBounds(starts[key], ends[key], at_time.get(key, -1)) for key in keys}
+    with input_errors():
+        return plan(target, committed, bounds)
 
 
 def _keys(wanted: Mapping[str, frozenset[int]], partitions: Mapping[str, Sequence[int]]) -> list[Key]:
@@ -167,11 +153,9 @@ def plan_text(steps: Sequence[OffsetChange]) -> str:
 
 def apply(brokers: BrokerPool, group: str, text: str) -> int:
     """Commit a plan and return the number of offsets. Raises PageError, KafkaError."""
-    try:
+    with input_errors():
         steps = read_plan(text.splitlines(), {})
-    except ValueError as error:
-        raise PageError(f"{error}.") from None
     if not steps:
         raise PageError("The plan is empty: nothing was changed.")
-    commit(brokers, group, {(step.topic, step.partition): step.new for step in steps})
+    commit(brokers, group, {step.key: step.new for step in steps})
     return len(steps)

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from moldau.client.admin.log_dirs import LogDirDescription, broker_directories
 from moldau.client.admin.metadata import ClusterState, cluster_state
-from moldau.client.admin.offsets import list_offsets
+from moldau.client.admin.offsets import partition_offsets
 from moldau.client.admin.quorum import QuorumInfo, quorum_state
 from moldau.client.consumer.record_counts import MeterKey, RecordMeter
 from moldau.client.errors import Unreachable, UnsupportedApi
@@ -116,8 +116,8 @@ class ClusterMonitor:
 
     def _rates(self, brokers: BrokerPool, state: ClusterState, now_s: float) -> list[TopicRate]:
         """The rates of the topics that received records since the last poll, the busiest first."""
-        ends = list_offsets(brokers, state.leaders, dict.fromkeys(state.leaders, LATEST))
-        written = self._meter.advance(brokers, state.topics, {("", key): end.offset for key, end in ends.items()})
+        ends = partition_offsets(brokers, state.leaders, state.leaders, LATEST)
+        written = self._meter.advance(brokers, state.topics, {("", key): end for key, end in ends.items()})
         added = Counter[str]()
         for name, total in written.items():
             added[name[1][0]] += total - self._written.get(name, 0)
@@ -177,9 +177,3 @@ def is_allowed_on_cluster(login: ClusterLogin, operation: AclOperation) -> bool:
     """Whether the login may perform a cluster operation; True if unknown. It sends no request."""
     known: ClusterSnapshot | None = login.known(KEY)
     return known is None or is_authorized(known.state.operations, operation)
-
-
-def observe(login: ClusterLogin) -> None:
-    """Poll in the background, so that trends exist when a page is opened."""
-    if monitor_of(login).is_due():
-        latest_snapshot(login)

@@ -6,7 +6,7 @@ Groups and disks are judged by their trend, not by one value: a shrinking lag is
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import IntEnum
 
@@ -18,11 +18,9 @@ from moldau.client.diagnostics.connectivity import FULL_BYTES
 from moldau.client.groups.lag import GroupLag
 from moldau.console.monitoring.cluster_monitor import ClusterSnapshot, disk_name
 from moldau.console.monitoring.trends import TrendDirection, Trends
-from moldau.core.base.errors import ErrorCode
+from moldau.core.base.errors import ErrorCode, some_of
 
-SHOWN = 5
 BEHIND_S = 60.0  # a group is reported if its next record is older than this and it is not catching up
-SILENT_MS = 5000  # a controller fetches the metadata several times in this time
 DISK_LOW = 0.1  # of the disk
 DISK_SOON_S = 86_400.0
 DISK_TREND_S = 1800.0  # a window long enough that a replica copy of a few minutes is not a trend
@@ -64,15 +62,15 @@ def findings(seen: ClusterSnapshot, lags: Trends, disks: Trends) -> list[HealthF
 
 def partition_findings(state: ClusterState) -> Iterator[HealthFinding]:
     """Brokers that are down, offline and under-replicated partitions, and a missing controller."""
-    offline: list[tuple[str, str]] = []
-    last: list[tuple[str, str]] = []
-    behind: list[tuple[str, str]] = []
+    offline: dict[str, str] = {}  # the topic of each partition
+    last: dict[str, str] = {}
+    behind: dict[str, str] = {}
     for topic, part in state.partitions():
         name = f"{topic}-{part.id}"
         if part.leader not in state.alive:
-            offline.append((name, topic))
+            offline[name] = topic
         elif len(part.isr) < len(part.replicas):
-            (last if len(part.isr) == 1 else behind).append((name, topic))
+            (last if len(part.isr) == 1 else behind)[name] = topic
     missing = sorted(state.missing)
     who = f"broker{'' if len(missing) == 1 else 's'} {', '.join(map(str, missing))}"
     if missing:
@@ -81,38 +79,27 @@ def partition_findings(state: ClusterState) -> Iterator[HealthFinding]:
         yield HealthFinding(Severity.PROBLEM, text, step, ("brokers",))
     if offline:
         step = f"They come back with {who}." if missing else "Check the log directories of their brokers."
-        yield HealthFinding(
-            Severity.PROBLEM,
-            f"{_count(offline, 'offline partition')}: {_some(offline)}",
-            step,
-            *_topic(offline),
-        )
+        text = f"{_count(offline, 'offline partition')}: {some_of(list(offline))}"
+        yield HealthFinding(Severity.PROBLEM, text, step, *_topic(offline))
+    catching_up = "If it persists, check the disks and network of their brokers."
+    if missing:
+        catching_up = f"They catch up once {who} is back."
     if last:
-        text = f"{_count(last, 'partition')} with only one in-sync replica: {_some(last)}"
-        step = "Do not stop its broker now: records would be unavailable or lost. " + _catching_up(
-            who if missing else ""
-        )
+        text = f"{_count(last, 'partition')} with only one in-sync replica: {some_of(list(last))}"
+        step = f"Do not stop its broker now: records would be unavailable or lost. {catching_up}"
         yield HealthFinding(Severity.PROBLEM, text, step, *_topic(last))
     if behind:
-        text = f"{_count(behind, 'under-replicated partition')}: {_some(behind)}"
-        yield HealthFinding(Severity.WARNING, text, _catching_up(who if missing else ""), *_topic(behind))
+        text = f"{_count(behind, 'under-replicated partition')}: {some_of(list(behind))}"
+        yield HealthFinding(Severity.WARNING, text, catching_up, *_topic(behind))
     if state.controller not in state.alive:
         step = "Start the controllers again: topics, settings and users cannot be changed without them."
         yield HealthFinding(Severity.PROBLEM, "The cluster has no active controller", step, ("brokers",))
 
 
-def _catching_up(who: str) -> str:
-    return (
-        f"They catch up once {who} is back." if who else "If it persists, check the disks and network of their brokers."
-    )
-
-
 def quorum_findings(quorum: QuorumInfo | None) -> Iterator[HealthFinding]:
     """Controllers that have not fetched from the leader recently."""
-    voters = [each for each in quorum.replicas if each.role != "observer"] if quorum else []
-    silent = [each.id for each in voters if not 0 <= each.silent_ms <= SILENT_MS]
-    if silent:
-        left = len(voters) - len(silent) - (len(voters) // 2 + 1)
+    if quorum and (silent := quorum.silent_voters):
+        left = len(quorum.voters) - len(silent) - (len(quorum.voters) // 2 + 1)
         ids = ", ".join(map(str, silent))
         step = "If one more fails, metadata cannot be changed." if left == 0 else "Start it again."
         yield HealthFinding(Severity.WARNING, f"No contact to controller {ids}", step, ("brokers",))
@@ -122,26 +109,25 @@ def disk_findings(directories: Iterable[LogDirDescription], trends: Trends) -> I
     """Disks that have failed, are full, or will be full soon."""
     for each in directories:
         where = f"{each.path} of broker {each.broker}"
+        page = ("brokers",), {"id": str(each.broker)}
         room = "Free disk space, delete topics or shorten their retention."
         if each.error:
             step = "Replace the disk, or take the directory out of log.dirs, and start the broker again."
             text = f"Log directory {where} has failed: {ErrorCode(each.error).name}"
-            yield HealthFinding(Severity.PROBLEM, text, step, ("brokers",), {"id": str(each.broker)})
+            yield HealthFinding(Severity.PROBLEM, text, step, *page)
             continue
         if each.usable_bytes < 0:
             continue  # not reported by the broker
         change = trends.of(disk_name(each)).change(over_s=DISK_TREND_S, least_s=DISK_TREND_S / 3)
         full_s = each.usable_bytes / -change if change is not None and change < -1 else math.inf
         if each.usable_bytes < FULL_BYTES:
-            yield HealthFinding(
-                Severity.PROBLEM, f"The disk of {where} is full", room, ("brokers",), {"id": str(each.broker)}
-            )
+            yield HealthFinding(Severity.PROBLEM, f"The disk of {where} is full", room, *page)
         elif full_s < DISK_SOON_S and each.usable_bytes < 0.5 * each.total_bytes:
             text = f"The disk of {where} will be full in {_hours(full_s)} at the current rate"
-            yield HealthFinding(Severity.PROBLEM, text, room, ("brokers",), {"id": str(each.broker)})
+            yield HealthFinding(Severity.PROBLEM, text, room, *page)
         elif each.usable_bytes < DISK_LOW * each.total_bytes:
             text = f"The disk of {where} has {100 * each.usable_bytes // each.total_bytes} % left"
-            yield HealthFinding(Severity.WARNING, text, room, ("brokers",), {"id": str(each.broker)})
+            yield HealthFinding(Severity.WARNING, text, room, *page)
 
 
 def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int) -> Iterator[HealthFinding]:
@@ -166,7 +152,7 @@ def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int) -> I
                 yield HealthFinding(Severity.WARNING, text, step, *page)
         if not members:
             if lag.records and not lag.lost:
-                unused.append((name, name))
+                unused.append(name)
             continue
         series = trends.of(name)
         if seconds < BEHIND_S or series.direction(0) is TrendDirection.FALLING:
@@ -184,7 +170,7 @@ def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int) -> I
             step = "It does not catch up: see which partitions are behind, and what their members do."
             yield HealthFinding(Severity.WARNING, f"Group {name} is {_hours(seconds)} behind", step, *page)
     if unused:
-        text = f"{_count(unused, 'group')} with unread records and no members: {_some(unused)}"
+        text = f"{_count(unused, 'group')} with unread records and no members: {some_of(unused)}"
         yield HealthFinding(
             Severity.NOTE,
             text,
@@ -206,40 +192,25 @@ def service_findings(away: Mapping[str, str]) -> Iterator[HealthFinding]:
 def connector_findings(connectors: Iterable[ConnectorStatus]) -> Iterator[HealthFinding]:
     """Connectors with tasks that have failed, or that wait for the end of an outage."""
     for each in connectors:
+        page = ("connectors", "show"), {"connector": each.name}
         if each.failed:
             failed = sum(task.state == "FAILED" for task in each.tasks)
             what = f"{failed} of {len(each.tasks)} tasks" if failed else "it"
             text = f"Connector {each.name}: {what} failed"
-            yield HealthFinding(
-                Severity.PROBLEM,
-                text,
-                "Read the error on its page, then restart it.",
-                ("connectors", "show"),
-                {"connector": each.name},
-            )
+            yield HealthFinding(Severity.PROBLEM, text, "Read the error on its page, then restart it.", *page)
         elif each.waiting:
-            yield HealthFinding(
-                Severity.WARNING,
-                f"Connector {each.name} waits for a server that is unavailable",
-                "Its page has the reason. It continues by itself, and skips no record.",
-                ("connectors", "show"),
-                {"connector": each.name},
-            )
+            text = f"Connector {each.name} waits for a server that is unavailable"
+            step = "Its page has the reason. It continues by itself, and skips no record."
+            yield HealthFinding(Severity.WARNING, text, step, *page)
 
 
-def _count(items: Sequence[object], what: str) -> str:
+def _count(items: Collection[str], what: str) -> str:
     return f"{len(items)} {what}{'' if len(items) == 1 else 's'}"
 
 
-def _some(items: Sequence[tuple[str, str]]) -> str:
-    """The first few names, and how many more."""
-    more = len(items) - SHOWN
-    return ", ".join(name for name, _ in items[:SHOWN]) + (f" and {more} more" if more > 0 else "")
-
-
-def _topic(items: Sequence[tuple[str, str]]) -> tuple[tuple[str, ...], dict[str, str]]:
+def _topic(partitions: Mapping[str, str]) -> tuple[tuple[str, ...], dict[str, str]]:
     """A link to the topic if there is only one, otherwise to the list of topics."""
-    topics = {topic for _, topic in items}
+    topics = set(partitions.values())
     return (("topics", *topics), {}) if len(topics) == 1 else (("topics",), {"internal": "1"})
 
 

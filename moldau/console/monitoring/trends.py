@@ -117,14 +117,12 @@ class Trends:
 
     def add(self, now_s: float, values: Mapping[str, tuple[float, ...]]) -> None:
         """Add one sample per name. Series whose name is missing from `values` are dropped."""
-        for name in self._series.keys() - values.keys():
-            del self._series[name]
         kept = values
         if len(values) > self._names_max:
             largest = sorted(values, key=lambda name: values[name][0], reverse=True)[: self._names_max]
             kept = {name: values[name] for name in largest}
-            for name in self._series.keys() - kept.keys():
-                del self._series[name]
+        for name in self._series.keys() - kept.keys():
+            del self._series[name]
         for name, numbers in kept.items():
             if name not in self._series:
                 self._series[name] = TimeSeries(self._columns)

@@ -11,12 +11,13 @@ from moldau.client.admin.configs import alter_broker_configs, describe_broker_co
 from moldau.client.errors import NotFound
 from moldau.client.model import ConfigDescription
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.console.errors import PageError
+from moldau.console.errors import PageError, parse_id
 from moldau.console.monitoring.cluster_monitor import ClusterSnapshot, latest_snapshot
-from moldau.console.page import ConsolePage, PageContext, get, post
+from moldau.console.page import ConsolePage, PageContext
 from moldau.console.rendering.tables import paginate
 from moldau.security.acl import AclOperation
 
+PAGE = ConsolePage("/brokers", "Brokers")
 COLUMNS = ("id", "address", "rack", "leads", "replicas", "behind", "bytes")
 
 
@@ -47,6 +48,7 @@ def rows_of(found: ClusterSnapshot) -> list[dict[str, Any]]:
     ]
 
 
+@PAGE.get("/brokers")
 def show(context: PageContext) -> Response:
     """The list, the disks and the controllers."""
     found, age_s, problem = latest_snapshot(context.login)
@@ -60,9 +62,10 @@ def show(context: PageContext) -> Response:
     )
 
 
+@PAGE.get("/brokers/show")
 def show_one(context: PageContext) -> Response:
     """A broker's directories and settings."""
-    node = _node(context.query.get("id", ""))
+    node = parse_id(context.query.get("id", ""), "broker id")
     found, age_s, problem = latest_snapshot(context.login)
     rows = {row["id"]: row for row in rows_of(found)}
     if node not in rows:
@@ -92,15 +95,10 @@ def _settings(brokers: BrokerPool, node: int) -> list[ConfigDescription]:
     return describe_broker_configs(brokers, node)
 
 
-def _node(text: str) -> int:
-    if not (text.isascii() and text.isdigit() and len(text) < 10):
-        raise PageError(f"{text[:40]!r} is not a broker id.")
-    return int(text)
-
-
+@PAGE.post("/brokers/settings")
 def change(context: PageContext) -> Response:
     """Set a dynamic broker config, or remove it."""
-    node, name = _node(context.form.get("id", "")), context.form.get("name", "").strip()
+    node, name = parse_id(context.form.get("id", ""), "broker id"), context.form.get("name", "").strip()
     everywhere = context.form.get("everywhere") == "1"
     if not name:
         raise PageError("Enter the name of a setting.")
@@ -113,10 +111,3 @@ def change(context: PageContext) -> Response:
             alter_broker_configs(brokers, target, {name: context.form.get("value", "")})
     where = context.url("brokers", "show", id=node)
     return context.done(f"{name} was changed on {'all brokers' if everywhere else f'broker {node}'}.", where)
-
-
-PAGE = ConsolePage(
-    "/brokers",
-    "Brokers",
-    [get("/brokers", show), get("/brokers/show", show_one), post("/brokers/settings", change)],
-)

@@ -16,31 +16,28 @@ from starlette.responses import Response
 from moldau.client.connect_rest import ConnectClient, ConnectorStatus, ConnectRejected, connector_topics, sink_group
 from moldau.client.consumer.record_counts import total_count
 from moldau.client.errors import NotFound
-from moldau.client.model import is_authorized
-from moldau.console.errors import PageError
+from moldau.console.errors import PageError, input_errors, parse_id
 from moldau.console.forms.connector_form import config_of, fields, redacted_config
 from moldau.console.monitoring.cluster_monitor import latest_snapshot
 from moldau.console.monitoring.topic_counts import count_records
-from moldau.console.page import ConsolePage, PageContext, get, post
+from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.topics.listing import load_topics
 from moldau.console.rendering.tables import paginate
 from moldau.console.services import cached_connectors, connect, visible_connectors
 from moldau.security.acl import AclOperation
 
+PAGE = ConsolePage("/connectors", "Connectors")
 HIDDEN_TEXT = "the text is hidden, because it may hold data that you may not see. The worker's log has it."
 _CLASS = re.compile(r"[A-Za-z_][\w.$]*")
 COLUMNS = ("name", "kind", "state", "tasks", "failed")
 
 
-def _may(context: PageContext, operation: AclOperation) -> bool:
-    return is_authorized(latest_snapshot(context.login).value.state.operations, operation)
-
-
 def _require(context: PageContext, operation: AclOperation) -> None:
-    if not _may(context, operation):
+    if not context.may(operation):
         raise PageError(f"You need {operation.name} on the cluster for this.", 403)
 
 
+@PAGE.get("/connectors")
 def show(context: PageContext) -> Response:
     if not context.options.connect:
         return context.page(
@@ -74,10 +71,11 @@ def show(context: PageContext) -> Response:
         page=paginate(rows, context.query, "-failed", COLUMNS),
         q=q,
         where=client.url,
-        may_alter=_may(context, AclOperation.ALTER),
+        may_alter=context.may(AclOperation.ALTER),
     )
 
 
+@PAGE.get("/connectors/show")
 def show_one(context: PageContext) -> Response:
     """One connector: its tasks with their errors, its config and its offsets."""
     client, name = connect(context), context.query.get("connector", "")
@@ -94,7 +92,7 @@ def show_one(context: PageContext) -> Response:
         offsets = client.offsets(name)
     except ConnectRejected:
         offsets = []  # an older worker, or one that is just starting
-    may_see = _may(context, AclOperation.DESCRIBE_CONFIGS)
+    may_see = context.may(AclOperation.DESCRIBE_CONFIGS)
     if not may_see or context.options.masking.touches(connector_topics(found.config)):
         found = _without_error_messages(found)
     return context.page(
@@ -104,7 +102,7 @@ def show_one(context: PageContext) -> Response:
         offsets=offsets[:100] if may_see else [],
         reason=reason,
         lag=sink_lag(context, found) if found.kind == "sink" else None,
-        may_alter=_may(context, AclOperation.ALTER),
+        may_alter=context.may(AclOperation.ALTER),
     )
 
 
@@ -173,16 +171,15 @@ _ACTIONS: Mapping[str, tuple[str, Callable[[ConnectClient, str], None]]] = {
 }
 
 
+@PAGE.post("/connectors/act")
 def act(context: PageContext) -> Response:
     """Pause, resume, stop, restart or delete; or restart one task."""
     _require(context, AclOperation.ALTER)
     client, name, action = connect(context), context.form.get("connector", ""), context.form.get("action", "")
     where = context.url("connectors", "show", connector=name)
     if action == "task":
-        task = context.form.get("task", "")
-        if not (task.isascii() and task.isdigit() and len(task) < 10):
-            raise PageError(f"{task[:40]!r} is not a task id.")
-        client.restart_task(name, int(task))
+        task = parse_id(context.form.get("task", ""), "task id")
+        client.restart_task(name, task)
         return context.done(f"Task {task} of {name} was restarted.", where)
     if action not in _ACTIONS:
         raise PageError(f"{action[:40]!r} is not a connector action.")
@@ -191,6 +188,7 @@ def act(context: PageContext) -> Response:
     return context.done(f"{name} {text}.", context.url("connectors") if action == "delete" else where)
 
 
+@PAGE.get("/connectors/edit")
 def edit(context: PageContext) -> Response:
     """The form for an existing connector, or for a new one once its class is chosen."""
     _require(context, AclOperation.ALTER)
@@ -224,15 +222,14 @@ def _form(
     )
 
 
+@PAGE.post("/connectors/edit")
 def save(context: PageContext) -> Response:
     """Validate the config on the worker and save it, or show the form with the errors."""
     _require(context, AclOperation.ALTER)
     client, name = connect(context), context.form.get("connector", "")
     before = client.connector(name).config if name else {}
-    try:
+    with input_errors("Further settings: "):
         config = config_of(context.form, before)
-    except ValueError as error:
-        raise PageError(f"Further settings: {error}.") from None
     if name:
         config["name"] = name  # the worker finds the stored secrets by it
     if any(check.errors for check in client.validate(config)):
@@ -242,16 +239,3 @@ def save(context: PageContext) -> Response:
         raise PageError("The connector needs a name.")
     client.change(called, {**config, "name": called})
     return context.done(f"{called} was saved.", context.url("connectors", "show", connector=called))
-
-
-PAGE = ConsolePage(
-    "/connectors",
-    "Connectors",
-    [
-        get("/connectors", show),
-        get("/connectors/show", show_one),
-        get("/connectors/edit", edit),
-        post("/connectors/edit", save),
-        post("/connectors/act", act),
-    ],
-)

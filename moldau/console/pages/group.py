@@ -16,11 +16,12 @@ from moldau.client.pipeline.discovery import discover_programs
 from moldau.console.errors import PageError
 from moldau.console.forms.offset_reset import EACH, KINDS, apply, plan_reset, plan_text
 from moldau.console.monitoring.cluster_monitor import ClusterSnapshot, latest_snapshot, monitor_of
-from moldau.console.page import ConsolePage, PageContext, get, post
+from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.groups import group_row
 from moldau.console.rendering.tables import paginate
 from moldau.security.acl import AclOperation
 
+PAGE = ConsolePage("/groups")
 COLUMNS = ("topic", "partition", "committed", "end", "records", "seconds", "member")
 
 
@@ -36,6 +37,7 @@ def _find(context: PageContext) -> tuple[GroupLag, ClusterSnapshot, float, str]:
     return found.groups[name], found, age_s, problem
 
 
+@PAGE.get("/groups/show")
 def show(context: PageContext) -> Response:
     """Everything about one group."""
     lag, found, age_s, problem = _find(context)
@@ -76,6 +78,7 @@ def _program_groups(context: PageContext, found: ClusterSnapshot) -> set[str]:
     return configured | discover_programs(groups, [topic.name for topic in found.state.topics]).keys()
 
 
+@PAGE.get("/groups/chart")
 def show_chart(context: PageContext) -> Response:
     """The lag of the last day, for the chart."""
     points = list(monitor_of(context.login).groups.of(context.query.get("group", "")).points())
@@ -90,6 +93,7 @@ def show_chart(context: PageContext) -> Response:
     )
 
 
+@PAGE.get("/groups/reset")
 def show_reset(context: PageContext) -> Response:
     """The reset form, with a preview of the changes. Nothing is committed."""
     name, kind, value = (context.query.get(each, "") for each in ("group", "to", "value"))
@@ -124,6 +128,7 @@ def show_reset(context: PageContext) -> Response:
     )
 
 
+@PAGE.post("/groups/reset")
 def reset(context: PageContext) -> Response:
     """Commit the plan that was shown."""
     name = context.form.get("group", "")
@@ -135,6 +140,7 @@ def reset(context: PageContext) -> Response:
     )
 
 
+@PAGE.post("/groups/delete")
 def delete(context: PageContext) -> Response:
     """Delete the group and its committed offsets."""
     name = context.form.get("group", "")
@@ -143,6 +149,7 @@ def delete(context: PageContext) -> Response:
     return context.done(f"Group {name} was deleted.", context.url("groups"))
 
 
+@PAGE.post("/groups/forget")
 def delete_topic_offsets(context: PageContext) -> Response:
     """Delete the committed offsets of a topic that the group no longer consumes."""
     name, topic = context.form.get("group", ""), context.form.get("topic", "")
@@ -153,17 +160,3 @@ def delete_topic_offsets(context: PageContext) -> Response:
         delete_offsets(brokers, name, keys)
     text = f"{len(keys)} committed offsets of group {name} in {topic} were deleted."
     return context.done(text, context.url("groups", "show", group=name))
-
-
-PAGE = ConsolePage(
-    "/groups",
-    "",
-    [
-        get("/groups/show", show),
-        get("/groups/chart", show_chart),
-        get("/groups/reset", show_reset),
-        post("/groups/reset", reset),
-        post("/groups/delete", delete),
-        post("/groups/forget", delete_topic_offsets),
-    ],
-)

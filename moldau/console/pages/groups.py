@@ -8,10 +8,11 @@ from starlette.responses import Response
 
 from moldau.client.groups.lag import GroupLag
 from moldau.console.monitoring.cluster_monitor import ClusterMonitor, ClusterSnapshot, latest_snapshot, monitor_of
-from moldau.console.page import ConsolePage, PageContext, get
+from moldau.console.page import ConsolePage, PageContext
 from moldau.console.rendering.sparkline import polyline
 from moldau.console.rendering.tables import paginate
 
+PAGE = ConsolePage("/groups", "Consumer groups")
 COLUMNS = ("name", "state", "members", "records", "seconds")
 TREND_S = 3600.0
 
@@ -21,13 +22,8 @@ def group_row(watch: ClusterMonitor, found: ClusterSnapshot, lag: GroupLag) -> d
     series, now_s = watch.groups.of(lag.group.name), found.at_ms / 1000
     change = series.change()
     points = [(time, value) for time, value, _ in series.points(now_s - TREND_S)]
-    return {
-        "name": lag.group.name,
-        "state": lag.group.state,
+    return _sortable_row(found, lag) | {
         "kind": lag.group.kind,
-        "members": len(lag.group.members),
-        "records": lag.records,
-        "seconds": lag.seconds(found.at_ms),
         "is_exact": lag.is_exact,
         "offline": lag.offline,
         "lost": lag.lost,
@@ -38,6 +34,17 @@ def group_row(watch: ClusterMonitor, found: ClusterSnapshot, lag: GroupLag) -> d
     }
 
 
+def _sortable_row(found: ClusterSnapshot, lag: GroupLag) -> dict[str, Any]:
+    return {
+        "name": lag.group.name,
+        "state": lag.group.state,
+        "members": len(lag.group.members),
+        "records": lag.records,
+        "seconds": lag.seconds(found.at_ms),
+    }
+
+
+@PAGE.get("/groups")
 def show(context: PageContext) -> Response:
     """The list, filtered and sorted; the largest lag first."""
     found, age_s, problem = latest_snapshot(context.login)
@@ -49,29 +56,15 @@ def show(context: PageContext) -> Response:
     ]
     watch = monitor_of(context.login)
     # Sparklines are the most expensive part, so they are drawn only for the visible rows.
-    light = [
-        {
-            "lag": lag,
-            "name": lag.group.name,
-            "state": lag.group.state,
-            "members": len(lag.group.members),
-            "records": lag.records,
-            "seconds": lag.seconds(found.at_ms),
-        }
-        for lag in lags
-    ]
-    page = paginate(light, context.query, "-records", COLUMNS)
+    page = paginate([_sortable_row(found, lag) for lag in lags], context.query, "-records", COLUMNS)
     return context.page(
         "groups.html",
         age_s=age_s,
         problem=problem,
         page=page,
-        rows=[group_row(watch, found, row["lag"]) for row in page.rows],
+        rows=[group_row(watch, found, found.groups[row["name"]]) for row in page.rows],
         q=q,
         state=state,
         states=sorted({lag.group.state for lag in found.groups.values()}),
         silent=found.silent,
     )
-
-
-PAGE = ConsolePage("/groups", "Consumer groups", [get("/groups", show)])

@@ -4,19 +4,21 @@ from __future__ import annotations
 
 from starlette.responses import JSONResponse, Response
 
-from moldau.console.monitoring.cluster_monitor import latest_snapshot, monitor_of, observe
+from moldau.console.monitoring.cluster_monitor import latest_snapshot, monitor_of
 from moldau.console.monitoring.findings import HealthFinding, Severity, connector_findings, findings, service_findings
-from moldau.console.page import ConsolePage, PageContext, get
+from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.groups import group_row
 from moldau.console.pages.schemas import subjects
 from moldau.console.services import cached_connectors
 from moldau.core.base.errors import MoldauError
 from moldau.serialization.registry_client import RegistryUnreachable
 
+PAGE = ConsolePage("/overview", "Overview")
 BEHIND_SHOWN = 8
 TOPICS_SHOWN = 8
 
 
+@PAGE.get("/overview")
 def show(context: PageContext) -> Response:
     """Findings with their next steps; the groups that are furthest behind; the busiest topics."""
     found, age_s, problem = latest_snapshot(context.login)
@@ -64,12 +66,10 @@ def _registry_problem(context: PageContext) -> str:
         return ""  # it is reachable, but this user is not authorized
 
 
+@PAGE.get("/overview/chart")
 def show_chart(context: PageContext) -> Response:
     """Records produced per second, over the last day."""
     points = list(monitor_of(context.login).rate.points())
     return JSONResponse(
         {"times": [round(time) for time, _ in points], "values": [[round(rate, 2) for _, rate in points]]}
     )
-
-
-PAGE = ConsolePage("/overview", "Overview", [get("/overview", show), get("/overview/chart", show_chart)], observe)

@@ -6,19 +6,21 @@ from starlette.responses import Response
 
 from moldau.client.pipeline.model import NodeKind, node_id
 from moldau.console.events.subscription_summaries import parked_by_group, stores_with_subscriptions
-from moldau.console.monitoring.cluster_monitor import latest_snapshot, observe
+from moldau.console.monitoring.cluster_monitor import latest_snapshot
 from moldau.console.monitoring.findings import Severity
 from moldau.console.monitoring.pipeline import pipeline_graph
-from moldau.console.page import ConsolePage, PageContext, get
+from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.overview import all_findings
 from moldau.console.pipeline_map.labels import compact
 from moldau.console.pipeline_map.selection import MapFilter, with_internal_topics
 from moldau.console.pipeline_map.view import NodeCard, PipelineMap
 
+PAGE = ConsolePage("/map", "Pipeline map")
 ERRORS_SHOWN = 20
 LOOSE_TOPICS_SHOWN = 60
 
 
+@PAGE.get("/map")
 def show(context: PageContext) -> Response:
     query = context.query
     wanted = MapFilter(
@@ -62,6 +64,3 @@ def show(context: PageContext) -> Response:
         loose_topics_shown=LOOSE_TOPICS_SHOWN,
         compact=compact,
     )
-
-
-PAGE = ConsolePage("/map", "Pipeline map", [get("/map", show)], observe)

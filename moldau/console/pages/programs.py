@@ -17,9 +17,10 @@ from moldau.client.pipeline.reports import EXPECTED_DROPS, ProgramReport, Topolo
 from moldau.console.errors import PageError
 from moldau.console.monitoring.pipeline import PipelineView, pipeline_view
 from moldau.console.monitoring.program_tables import read_table
-from moldau.console.page import ConsolePage, PageContext, get
+from moldau.console.page import ConsolePage, PageContext
 from moldau.console.rendering.tables import paginate
 
+PAGE = ConsolePage("/programs", "Programs")
 COLUMNS = ("name", "kind", "state", "rate", "lag", "errors")
 PARTITION_COLUMNS = ("topic", "partition", "committed", "end", "lag", "member")
 
@@ -38,6 +39,7 @@ class DropReason(NamedTuple):
     examples: list[PipelineError]
 
 
+@PAGE.get("/programs")
 def show_list(context: PageContext) -> Response:
     view, age_s, problem = pipeline_view(context)
     wanted = context.query.get("q", "").strip()
@@ -50,6 +52,7 @@ def show_list(context: PageContext) -> Response:
     return context.page("programs.html", age_s=age_s, problem=problem, q=wanted, page=page)
 
 
+@PAGE.get("/programs/show")
 def show_program(context: PageContext) -> Response:
     """Topology, dropped records, instances and partitions. Without a URL, what the cluster knows."""
     view, age_s, problem = pipeline_view(context)
@@ -79,6 +82,7 @@ def show_program(context: PageContext) -> Response:
     )
 
 
+@PAGE.get("/programs/table")
 def show_table(context: PageContext) -> Response:
     """The rows of one table, from the program itself."""
     view = pipeline_view(context).value
@@ -98,6 +102,7 @@ def show_table(context: PageContext) -> Response:
     return context.page("program_table.html", node=node, plan=plan, table=table, found=rows)
 
 
+@PAGE.get("/projections/show")
 def show_projection(context: PageContext) -> Response:
     view, age_s, problem = pipeline_view(context)
     node = _find(context, view, NodeKind.PROJECTION)
@@ -179,15 +184,3 @@ def _partitions(
                 **_lag(None if topic.name in lookups else extents.unread(key, committed.get(key, 0))),
                 "member": owners[key].label if key in owners else None,
             }
-
-
-PAGE = ConsolePage(
-    "/programs",
-    "Programs",
-    [
-        get("/programs", show_list),
-        get("/programs/show", show_program),
-        get("/programs/table", show_table),
-        get("/projections/show", show_projection),
-    ],
-)

@@ -15,15 +15,17 @@ from moldau.client.reassignment.reassignments import (
     reassign,
     target_replicas,
 )
-from moldau.console.errors import PageError
+from moldau.console.errors import PageError, input_errors
 from moldau.console.monitoring.cluster_monitor import ClusterSnapshot, latest_snapshot
-from moldau.console.page import ConsolePage, PageContext, get, post
+from moldau.console.page import ConsolePage, PageContext
 from moldau.security.acl import AclOperation
 
+PAGE = ConsolePage("/brokers")
 FACTOR_MAX = 100
 SHOWN = 500
 
 
+@PAGE.get("/brokers/moves")
 def show(context: PageContext) -> Response:
     """The reassignments in progress, and a plan if the query requests one. Nothing is changed."""
     found, _, _ = latest_snapshot(context.login)
@@ -74,12 +76,11 @@ def _planned(
     return moves, copied_bytes(moves, partition_sizes(connection)) if moves else 0
 
 
+@PAGE.post("/brokers/moves")
 def begin(context: PageContext) -> Response:
     """Start the plan that was shown."""
-    try:
+    with input_errors("The plan cannot be read: "):
         targets = decode_plan(context.form.get("plan", ""))
-    except ValueError as error:
-        raise PageError(f"The plan cannot be read: {error}.") from None
     reassign(context.login.connection, targets)
     return context.done(
         f"The reassignment of {len(targets)} partition{'' if len(targets) == 1 else 's'} has started.",
@@ -87,16 +88,10 @@ def begin(context: PageContext) -> Response:
     )
 
 
+@PAGE.post("/brokers/moves/cancel")
 def cancel(context: PageContext) -> Response:
     moving = list_reassignments(context.login.connection)
     if moving:
         reassign(context.login.connection, {(each.topic, each.partition): None for each in moving})
     text = f"{len(moving)} reassignment{'' if len(moving) == 1 else 's'} cancelled."
     return context.done(text, context.url("brokers", "moves"))
-
-
-PAGE = ConsolePage(
-    "/brokers",
-    "",
-    [get("/brokers/moves", show), post("/brokers/moves", begin), post("/brokers/moves/cancel", cancel)],
-)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from starlette.responses import Response
@@ -10,8 +10,8 @@ from starlette.responses import Response
 from moldau.client.config import Connection
 from moldau.client.model import TopicDescription
 from moldau.console.auth.cache import CachedValue
-from moldau.console.errors import PageError
-from moldau.console.page import ConsolePage, PageContext, get, post
+from moldau.console.errors import PageError, parse_id
+from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.topics.listing import load_topics
 from moldau.console.records.subject_names import topic_of
 from moldau.console.rendering.diffs import differences, pretty
@@ -21,6 +21,7 @@ from moldau.core.base.errors import MoldauError
 from moldau.serialization.compatibility import INCOMPATIBLE, explain_rejection
 from moldau.serialization.registry_client import RegisteredSchema, RegistryClient, RegistryRejected, SchemaReference
 
+PAGE = ConsolePage("/schemas", "Schemas")
 USES_MAX = 50
 KINDS = ("AVRO", "JSON", "PROTOBUF")
 LEVELS = (
@@ -49,6 +50,7 @@ def subjects(context: PageContext) -> CachedValue[_SubjectListing]:
     return context.login.cached("subjects", load)
 
 
+@PAGE.get("/schemas")
 def show(context: PageContext) -> Response:
     if not context.registry:
         return context.page(
@@ -89,6 +91,7 @@ def _topic_link(subject: str, topics: Mapping[str, TopicDescription]) -> dict[st
     return {"topic": topics.get(named.topic) if named else None, "part": "key" if is_key else "value"}
 
 
+@PAGE.get("/schemas/show")
 def show_one(context: PageContext) -> Response:
     """One version of a subject, or its diff with another."""
     with registry(context) as client:
@@ -98,10 +101,10 @@ def show_one(context: PageContext) -> Response:
 def _subject(context: PageContext, client: RegistryClient, subject: str, **more: Any) -> Response:
     """`more` overrides template values."""
     versions = client.versions(subject)
-    version = _version(context.query.get("version", ""), versions)
-    other = context.query.get("with", "")
+    chosen, other = context.query.get("version", ""), context.query.get("with", "")
+    version = parse_id(chosen, "version") if chosen else versions[-1]
     schema = client.version(subject, version)
-    before = client.version(subject, _version(other, versions)) if other else None
+    before = client.version(subject, parse_id(other, "version")) if other else None
     values = {
         "subject": subject,
         "versions": versions[::-1],
@@ -120,14 +123,6 @@ def _subject(context: PageContext, client: RegistryClient, subject: str, **more:
         **_topic_link(subject, _topics(context)),
     }
     return context.page("schema.html", **{**values, **more})
-
-
-def _version(text: str, versions: Sequence[int]) -> int:
-    if not text:
-        return versions[-1]
-    if not (text.isascii() and text.isdigit() and len(text) < 10):
-        raise PageError(f"{text[:40]!r} is not a version.")
-    return int(text)
 
 
 def _used_by(client: RegistryClient, subject: str, version: int) -> list[tuple[str, int]]:
@@ -153,6 +148,7 @@ def _given(context: PageContext) -> tuple[str, str, str, list[SchemaReference]]:
     return subject, text, kind, references
 
 
+@PAGE.post("/schemas")
 def register(context: PageContext) -> Response:
     """Check or register a schema, depending on the button."""
     subject, text, kind, references = _given(context)
@@ -182,6 +178,7 @@ def _is_known(client: RegistryClient, subject: str) -> bool:
         return False
 
 
+@PAGE.post("/schemas/level")
 def set_level(context: PageContext) -> Response:
     """Set the compatibility level of a subject, or the global one."""
     subject, level = context.form.get("subject", ""), context.form.get("level", "")
@@ -193,11 +190,12 @@ def set_level(context: PageContext) -> Response:
     return context.done(f"The compatibility level is {level or 'the global one'}.", where)
 
 
+@PAGE.post("/schemas/delete")
 def delete(context: PageContext) -> Response:
     """Delete a version, or all of a subject. Records that were written with it can still be read."""
     subject, version = context.form.get("subject", ""), context.form.get("version", "")
     with registry(context) as client:
-        client.delete(subject, _version(version, ()) if version else None)
+        client.delete(subject, parse_id(version, "version") if version else None)
         left = _is_known(client, subject)
     where = context.url("schemas", "show", subject=subject) if left else context.url("schemas")
     return context.done(f"{f'Version {version} of ' if version else ''}{subject} was deleted.", where)
@@ -206,16 +204,3 @@ def delete(context: PageContext) -> Response:
 def references_text(schema: RegisteredSchema) -> str:
     """References as the text of a form field."""
     return "\n".join(f"{each.name} {each.subject} {each.version}" for each in schema.references)
-
-
-PAGE = ConsolePage(
-    "/schemas",
-    "Schemas",
-    [
-        get("/schemas", show),
-        get("/schemas/show", show_one),
-        post("/schemas", register),
-        post("/schemas/level", set_level),
-        post("/schemas/delete", delete),
-    ],
-)

@@ -57,7 +57,7 @@ class TenantDirectory:
 
     def lacks_topic(self, stored_name: str) -> bool:
         """False also if the registry may not describe the topic."""
-        (topic,) = self._reconnecting(lambda: topic_metadata(self._pool(), stored_name)).topics
+        (topic,) = self._reconnecting(lambda: topic_metadata(self._pool(), [stored_name])).topics
         return topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
     def topic_with_id(self, topic_id: bytes) -> str | None:

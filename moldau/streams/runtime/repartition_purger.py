@@ -9,8 +9,11 @@ import logging
 from collections.abc import Callable, Mapping
 from threading import Event, Thread
 
-from moldau.client.admin.offsets import delete_records
+from confluent_kafka import KafkaException
+
+from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
+from moldau.client.errors import error_text
 from moldau.core.base.errors import MoldauError
 
 logger = logging.getLogger("moldau.streams")
@@ -42,10 +45,10 @@ class RepartitionPurger:
         self._thread.join(_LAST_S)
 
     def purge(self) -> None:
-        """Delete the records before the committed offsets. Raises MoldauError."""
+        """Delete the records before the committed offsets. Raises MoldauError, KafkaException."""
         new = {place: offset for place, offset in self._committed().items() if offset > self._done.get(place, 0)}
         if new:
-            delete_records(self._connection, new)
+            Admin(self._connection).delete_records(new)
             self._done.update(new)
 
     def _run(self) -> None:
@@ -55,7 +58,7 @@ class RepartitionPurger:
             closing = self._closing.wait(self._interval_s)
             try:
                 self.purge()
-            except MoldauError as error:
-                if str(error) != said:
-                    said = str(error)
+            except (MoldauError, KafkaException) as error:
+                if error_text(error) != said:
+                    said = error_text(error)
                     logger.warning("cannot purge consumed records from the repartition topics: %s", said)

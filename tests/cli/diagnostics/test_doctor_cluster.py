@@ -14,7 +14,6 @@ import pytest
 from moldau.cli.diagnostics import doctor_cluster
 from moldau.cli.diagnostics.doctor_cluster import (
     AdvertisedAddress,
-    abbreviated,
     addresses,
     cluster,
     is_local,
@@ -27,6 +26,7 @@ from moldau.cli.diagnostics.doctor_findings import CheckStatus
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.quorum import QuorumNodeInfo, nodes
 from moldau.client.config import Connection
+from moldau.core.base.errors import some_of
 from moldau.core.base.files import OsFiles
 from moldau.testing.full_disk import FullDisk
 from tests.support.brokers.in_process import InProcessBroker
@@ -170,7 +170,7 @@ def test_leaderless_and_under_replicated_partitions_are_reported() -> None:
 
 
 def test_long_lists_are_cut() -> None:
-    assert abbreviated([f"t-{index}" for index in range(9)]) == "t-0, t-1, t-2, t-3, t-4 and 4 more"
+    assert some_of([f"t-{index}" for index in range(9)]) == "t-0, t-1, t-2, t-3, t-4 and 4 more"
 
 
 @pytest.mark.parametrize(

@@ -12,11 +12,11 @@ import pytest
 
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
-from moldau.client.admin.offsets import delete_records
 from moldau.eventstore.logs.log import EncodedEvent
 from moldau.eventstore.logs.topic_log import TopicLog
 from tests.support.apps.event_store_connections import connection_to
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.wire.topic_admin import delete_records
 
 SHOP = """
 import msgspec

@@ -8,7 +8,7 @@ import pytest
 
 from moldau.cli.main import run
 from moldau.client.admin.metadata import cluster_state, describe_topic
-from moldau.client.admin.offsets import delete_records, topic_offsets
+from moldau.client.admin.offsets import topic_offsets
 from moldau.client.config import Connection
 from moldau.client.consumer.record_counts import BYTES_VARIABLE, RangeScan, RecordCount, RecordCounter, RecordMeter
 from moldau.client.groups.group_admin import all_groups, commit
@@ -19,6 +19,7 @@ from moldau.core.base.errors import ConfigError
 from moldau.core.protocol.batch import Record, build_batch
 from moldau.core.protocol.messages.fetch import PartitionData
 from tests.support.clients.transactional_topic import TransactionalTopic
+from tests.support.wire.topic_admin import delete_records
 
 
 @pytest.fixture

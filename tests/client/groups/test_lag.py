@@ -7,13 +7,13 @@ import time
 from confluent_kafka import Producer
 
 from moldau.client.admin.metadata import cluster_state
-from moldau.client.admin.offsets import delete_records
 from moldau.client.config import Connection
+from moldau.client.consumer.record_counts import RecordCount
 from moldau.client.groups.group_admin import all_groups, commit
-from moldau.client.groups.lag import GroupLag, LagReader, PartitionLag
+from moldau.client.groups.lag import GroupLag, LagReader, PartitionLag, unread_records
 from moldau.client.model import GroupDescription, MemberDescription
 from moldau.client.net.broker_pool import BrokerPool
-from tests.support.wire.topic_admin import make_topic
+from tests.support.wire.topic_admin import delete_records, make_topic
 
 NOW_MS = int(time.time() * 1000)
 AGE_S = 600
@@ -63,3 +63,9 @@ def test_a_sink_without_commits_lags_from_the_oldest_record(brokers: BrokerPool,
     found = LagReader().read(brokers, cluster_state(brokers).leaders, groups, NOW_MS)
     assert [(lag.records, lag.unknown) for lag in found.values()] == [(3, 0), (0, 2)]
     assert round(found["connect-s"].seconds(NOW_MS) or 0, -1) == AGE_S
+
+
+def test_a_login_that_only_librdkafka_supports_gets_the_offsets_as_upper_bounds(shared_connection: Connection) -> None:
+    key_store = shared_connection.with_settings({"security.protocol": "ssl", "ssl.keystore.location": "client.p12"})
+    counts = unread_records(key_store, {("t", 0): 3, ("t", 1): 5}, {("t", 0): 10, ("t", 1): 5})
+    assert counts == {("t", 0): RecordCount(7, is_exact=False), ("t", 1): RecordCount(0)}

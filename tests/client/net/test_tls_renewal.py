@@ -115,7 +115,7 @@ def test_https_clients_trust_the_clusters_ca_and_its_successor(service: str, tmp
     follow_settings_file(str(login))
     settings = Connection.build("host:1", "", login.read_text()).settings
     (registry,) = SerializerSettings.parse({"schema.registry.url": service}, settings, {}).clients()
-    connect, program = ConnectClient.for_user(service, settings), PartClient(service, settings, 30)
+    connect, program = ConnectClient(service, settings), PartClient(service, settings, 30)
 
     def ask_all() -> None:
         with registry:  # closes its connection

@@ -1,29 +1,34 @@
-"""Pages look at clusters in the background; one that fails does not keep the others from it."""
+"""Clusters are polled in the background; one that fails does not keep the others from it."""
 
 from __future__ import annotations
+
+from threading import Event
+
+import pytest
 
 from moldau.client.config import Connection
 from moldau.console.auth.clusters import ConsoleCluster
 from moldau.console.auth.sessions import ClusterLogin
-from moldau.console.monitoring.poller import BackgroundPoller
-from moldau.console.page import ConsolePage
+from moldau.console.monitoring import poller
 from moldau.console.site import ConsoleOptions, Site
 
 
-def test_the_poller_polls_every_login_in_use_despite_errors() -> None:
-    seen: list[str] = []
+def test_every_login_in_use_is_polled_despite_errors_until_the_stop(monkeypatch: pytest.MonkeyPatch) -> None:
+    polled: list[str] = []
+    stopped = Event()
 
     def fail(login: ClusterLogin) -> None:
+        polled.append(login.target.name)
+        if len(polled) == 3:
+            stopped.set()
         raise OSError(login.target.name)
 
-    pages = [ConsolePage("/a", "A", [], fail), ConsolePage("/b", "B", [], lambda login: seen.append(login.target.name))]
-    target = ConsoleCluster("here", Connection.build("localhost:1", ""))
-    site = Site([target], ConsoleOptions())
-    observing = BackgroundPoller(site, pages)
-    observing.poll()
-    site.sessions.anonymous_login(target)
-    observing.poll()
-    observing.stop()
-    observing.poll()
+    monkeypatch.setattr(poller, "latest_snapshot", fail)
+    monkeypatch.setattr(poller, "EVERY_S", 0.0)
+    targets = [ConsoleCluster(name, Connection.build("localhost:1", "")) for name in ("a", "b", "unused")]
+    site = Site(targets, ConsoleOptions())
+    for target in targets[:2]:
+        site.sessions.anonymous_login(target)
+    poller.poll_until(stopped, site.sessions)
     site.close()
-    assert seen == ["here"]
+    assert polled == ["a", "b", "a"]

@@ -15,7 +15,6 @@ from typing import Any
 
 import pytest
 
-from moldau.client.admin.offsets import delete_records
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
 from moldau.client.events.async_topic import AsyncTopic, FetchedStreams
@@ -41,6 +40,7 @@ from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.earlier_releases import source_of
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.wire.topic_admin import delete_records
 
 EVENT = EncodedEvent("t", b"{}")
 

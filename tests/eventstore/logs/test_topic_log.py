@@ -7,7 +7,6 @@ from collections.abc import Iterator
 
 import pytest
 
-from moldau.client.admin.offsets import delete_records
 from moldau.client.errors import Unreachable
 from moldau.eventstore import Conflict, Store, StoreError
 from moldau.eventstore.logs.log import EncodedEvent
@@ -15,7 +14,7 @@ from moldau.eventstore.logs.topic_log import TopicLog
 from tests.support.apps.accounts import ACCOUNTS, EVENTS, Deposit, Deposited, Opened
 from tests.support.apps.event_store_connections import connection_to
 from tests.support.brokers.in_process import InProcessBroker
-from tests.support.wire.topic_admin import make_topic
+from tests.support.wire.topic_admin import delete_records, make_topic
 
 EVENT = [EncodedEvent("t", b"{}")]
 

@@ -15,7 +15,6 @@ import msgspec
 import pytest
 
 from moldau.client.admin.admin_client import Admin
-from moldau.client.admin.offsets import delete_records
 from moldau.client.errors import Unreachable
 from moldau.eventstore import Decider, MemoryLog, Snapshots, Store, StoreError
 from moldau.eventstore.logs.log import EncodedEvent, EventLog, StreamPage, StreamQuery
@@ -23,6 +22,7 @@ from moldau.eventstore.logs.topic_log import TopicLog
 from moldau.eventstore.states.snapshot_log import Snapshot, SnapshotLog
 from tests.support.apps.accounts import EVENTS, Account, Deposited
 from tests.support.apps.event_store_connections import Logs, Run
+from tests.support.wire.topic_admin import delete_records
 
 
 class Amounts:

@@ -13,7 +13,6 @@ import msgspec
 import pytest
 
 from moldau.client.admin.admin_client import Admin
-from moldau.client.admin.offsets import delete_records
 from moldau.core.base.errors import MoldauError
 from moldau.eventstore import EventsDeleted, MemoryLog, Personal, Recorded, Store, StoreError, Subscription, Unreachable
 from moldau.eventstore.logs.log import EncodedEvent
@@ -26,6 +25,7 @@ from tests.support.apps.event_store_connections import connection_to
 from tests.support.apps.subscription_shop import EVENTS, Changed, Noted, running, until
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
+from tests.support.wire.topic_admin import delete_records
 
 BROKERS = [pytest.param("broker", marks=pytest.mark.slow), pytest.param("kafka", marks=pytest.mark.peer)]
 

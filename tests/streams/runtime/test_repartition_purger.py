@@ -47,7 +47,7 @@ def test_a_repeated_failure_is_logged_once(caplog: pytest.LogCaptureFixture, mon
         tries.release()
         raise Unreachable("no broker answers")
 
-    monkeypatch.setattr(repartition_purger, "delete_records", away)
+    monkeypatch.setattr(repartition_purger, "Admin", away)
     thread = RepartitionPurger(Connection.build("localhost:1", ""), lambda: {("moving", 0): 1}, 1)
     with caplog.at_level(logging.WARNING):
         thread.start()

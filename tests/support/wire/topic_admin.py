@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from confluent_kafka import KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.client.model import PartitionKey
 
 PATIENCE_S = 30.0
 TOPICS_AT_ONCE = 200
@@ -79,3 +83,7 @@ def _ends(bootstrap: str, places: Sequence[TopicPartition]) -> list[int]:
 def admin_client(bootstrap: str) -> AdminClient:
     """A client for one call: one that lives on would talk, and complain, while a test has its broker down."""
     return AdminClient({"bootstrap.servers": bootstrap, "log_level": 0})
+
+
+def delete_records(connection: Connection, before: Mapping[PartitionKey, int]) -> None:
+    Admin(connection).delete_records(before)

@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from starlette.responses import Response
 
-from moldau.client.admin.acls import acls, authorizer_settings, create_acls, delete_acls
-from moldau.client.model import is_authorized
+from moldau.client.admin.acls import acl_row, acls, authorizer_settings, create_acls, delete_acls
 from moldau.console.errors import PageError
-from moldau.console.monitoring.cluster_monitor import latest_snapshot
-from moldau.console.page import ConsolePage, PageContext, get, post
+from moldau.console.page import ConsolePage, PageContext
 from moldau.console.rendering.tables import paginate
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.security.acl import (
@@ -35,10 +31,12 @@ from moldau.security.acl_text import (
     word,
 )
 
+PAGE = ConsolePage("/acls", "ACLs", needs=AclOperation.DESCRIBE)
 COLUMNS = ("principal", "resource", "name", "operation", "permission", "host")
 LOCAL = "127.0.0.1"
 
 
+@PAGE.get("/acls")
 def show(context: PageContext) -> Response:
     """The list of ACLs, and the result of an access check if the query requests one."""
     try:
@@ -54,7 +52,7 @@ def show(context: PageContext) -> Response:
             example="authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         )
     q = context.query.get("q", "").lower()
-    rows = [_row(each) for each in found if q in format_acl(each).lower()]
+    rows = [acl_row(acl) | {"sentence": format_acl(acl)} for acl in found if q in format_acl(acl).lower()]
     answer, wrong = None, ""
     if context.query.get("principal"):
         try:
@@ -74,7 +72,7 @@ def show(context: PageContext) -> Response:
         wrong=wrong,
         asked=context.query,
         told=context.login.cached("acl rules", authorizer_settings).value,
-        may_alter=is_authorized(latest_snapshot(context.login).value.state.operations, AclOperation.ALTER),
+        may_alter=context.may(AclOperation.ALTER),
     )
 
 
@@ -90,19 +88,7 @@ def check_access(context: PageContext, found: list[AclBinding]) -> Authorization
     return told.authorizer(found).explain(who, asked.get("host", "").strip() or LOCAL, operation, kind, name)
 
 
-def _row(each: AclBinding) -> dict[str, Any]:
-    return {
-        "principal": each.principal,
-        "permission": word(AclPermissionType(each.permission)),
-        "operation": word(AclOperation(each.operation)),
-        "resource": word(AclResourceType(each.resource)),
-        "prefixed": each.pattern == PatternType.PREFIXED,
-        "name": each.name,
-        "host": each.host,
-        "sentence": format_acl(each),
-    }
-
-
+@PAGE.post("/acls")
 def create(context: PageContext) -> Response:
     """Create one ACL per selected operation, or the ACLs of the consumer or producer preset."""
     form = context.form
@@ -133,6 +119,7 @@ def create(context: PageContext) -> Response:
     return context.done(f"Created: {'; '.join(map(format_acl, wanted))}", context.url("acls"))
 
 
+@PAGE.post("/acls/delete")
 def delete(context: PageContext) -> Response:
     wanted = parse(context.form.get("entry", ""))
     if not wanted:
@@ -140,11 +127,3 @@ def delete(context: PageContext) -> Response:
     count = delete_acls(context.login.connection, [AclFilter(*each) for each in wanted])
     text = f"Deleted: {'; '.join(map(format_acl, wanted))}" if count else "The ACL was already deleted."
     return context.done(text, context.url("acls"))
-
-
-PAGE = ConsolePage(
-    "/acls",
-    "ACLs",
-    [get("/acls", show), post("/acls", create), post("/acls/delete", delete)],
-    needs=AclOperation.DESCRIBE,
-)

@@ -10,9 +10,10 @@ from moldau.client.errors import UnsupportedApi
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.console.errors import PageError
 from moldau.console.monitoring.audit_log import SETTING, AuditPage, audit_topic, newest
-from moldau.console.page import Audience, ConsolePage, PageContext, get
+from moldau.console.page import Audience, ConsolePage, PageContext
 from moldau.core.base.errors import KafkaError
 
+PAGE = ConsolePage("/audit", "Audit log", audience=Audience.OPERATORS)
 COUNT = 500
 KINDS = ("authentication", "authorization", "administration", "limit")
 
@@ -25,6 +26,7 @@ def _topic(brokers: BrokerPool) -> str | None:
         return None
 
 
+@PAGE.get("/audit")
 def show(context: PageContext) -> Response:
     """The newest events, filtered; `before` leads to older ones."""
     if context.login.tenant:
@@ -60,6 +62,3 @@ def show(context: PageContext) -> Response:
         q=q,
         before=before,
     )
-
-
-PAGE = ConsolePage("/audit", "Audit log", [get("/audit", show)], audience=Audience.OPERATORS)

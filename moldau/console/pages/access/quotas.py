@@ -7,13 +7,12 @@ import math
 from starlette.responses import Response
 
 from moldau.client.admin.quotas import alter_quotas, quotas
-from moldau.client.model import is_authorized
 from moldau.console.errors import PageError
-from moldau.console.monitoring.cluster_monitor import latest_snapshot
-from moldau.console.page import ConsolePage, PageContext, get, post
+from moldau.console.page import ConsolePage, PageContext
 from moldau.console.rendering.tables import paginate
 from moldau.security.acl import AclOperation
 
+PAGE = ConsolePage("/quotas", "Quotas", needs=AclOperation.DESCRIBE_CONFIGS)
 KINDS = ("user", "client-id", "ip")
 KEYS = {
     "producer_byte_rate": "Producer byte rate (bytes/s)",
@@ -26,6 +25,7 @@ DEFAULT = "<default>"
 COLUMNS = ("user", "client-id", "ip", "key", "value")
 
 
+@PAGE.get("/quotas")
 def show(context: PageContext) -> Response:
     """The list, with a form for new ones."""
     found, age_s, problem = context.login.cached("quotas", quotas)
@@ -45,7 +45,7 @@ def show(context: PageContext) -> Response:
         kinds=KINDS,
         keys=KEYS,
         default=DEFAULT,
-        may_alter=is_authorized(latest_snapshot(context.login).value.state.operations, AclOperation.ALTER_CONFIGS),
+        may_alter=context.may(AclOperation.ALTER_CONFIGS),
     )
 
 
@@ -57,6 +57,7 @@ def _entity(context: PageContext) -> dict[str, str | None]:
     return entity
 
 
+@PAGE.post("/quotas")
 def change(context: PageContext) -> Response:
     key, text = context.form.get("key", ""), context.form.get("value", "").strip()
     try:
@@ -69,14 +70,7 @@ def change(context: PageContext) -> Response:
     return context.done("The quota was saved.", context.url("quotas"))
 
 
+@PAGE.post("/quotas/delete")
 def delete(context: PageContext) -> Response:
     alter_quotas(context.login.connection, _entity(context), {context.form.get("key", ""): None})
     return context.done("The quota was deleted.", context.url("quotas"))
-
-
-PAGE = ConsolePage(
-    "/quotas",
-    "Quotas",
-    [get("/quotas", show), post("/quotas", change), post("/quotas/delete", delete)],
-    needs=AclOperation.DESCRIBE_CONFIGS,
-)

@@ -11,12 +11,14 @@ from starlette.responses import Response
 from moldau.client.admin.tenants import TenantDescription, TenantsUnsupported, describe_tenant, list_tenants
 from moldau.client.config import Connection
 from moldau.console.errors import PageError
-from moldau.console.page import Audience, ConsolePage, PageContext, get
+from moldau.console.page import Audience, ConsolePage, PageContext
 from moldau.console.rendering.tables import paginate
 from moldau.security.acl import AclOperation
 from moldau.security.tenants.settings import LIMITS
 from moldau.security.tenants.tenant import NAME_SEPARATOR
 
+PAGE = ConsolePage("/tenants", "Tenants", needs=AclOperation.DESCRIBE_CONFIGS, audience=Audience.OPERATORS)
+OWN_PAGE = ConsolePage("/limits", "Limits", needs=AclOperation.DESCRIBE_CONFIGS, audience=Audience.TENANTS)
 NEAR = 0.8  # of a limit, as in the alert rules
 TITLES = {
     "max.partitions": "Partitions",
@@ -92,6 +94,7 @@ def _fraction(usage: LimitUsage) -> float:
     return usage.fraction or 0.0
 
 
+@PAGE.get("/tenants")
 def show(context: PageContext) -> Response:
     """Every tenant with its state and the limit that it is closest to."""
     if context.login.tenant:
@@ -112,6 +115,7 @@ def show(context: PageContext) -> Response:
     )
 
 
+@PAGE.get("/tenants/{tenant}")
 def show_one(context: PageContext) -> Response:
     if context.login.tenant:
         return show_own(context)
@@ -129,6 +133,7 @@ def show_one(context: PageContext) -> Response:
     return _details(context, found, sorted(readers), age_s, problem)
 
 
+@OWN_PAGE.get("/limits")
 def show_own(context: PageContext) -> Response:
     name = context.login.tenant
     if not name:
@@ -151,15 +156,3 @@ def _details(
         readers=readers,
         near=NEAR,
     )
-
-
-PAGE = ConsolePage(
-    "/tenants",
-    "Tenants",
-    [get("/tenants", show), get("/tenants/{tenant}", show_one)],
-    needs=AclOperation.DESCRIBE_CONFIGS,
-    audience=Audience.OPERATORS,
-)
-OWN_PAGE = ConsolePage(
-    "/limits", "Limits", [get("/limits", show_own)], needs=AclOperation.DESCRIBE_CONFIGS, audience=Audience.TENANTS
-)

@@ -7,18 +7,18 @@ import secrets
 from starlette.responses import Response
 
 from moldau.client.admin.users import delete_user, set_password, users
-from moldau.client.model import is_authorized
 from moldau.console.errors import PageError
-from moldau.console.monitoring.cluster_monitor import latest_snapshot
-from moldau.console.page import ConsolePage, PageContext, get, post
+from moldau.console.page import ConsolePage, PageContext
 from moldau.console.rendering.tables import paginate
 from moldau.security.acl import AclOperation
 from moldau.security.sasl.scram import ScramMechanism
 
+PAGE = ConsolePage("/users", "Users", needs=AclOperation.DESCRIBE)
 MECHANISMS = {each.sasl_name: each for each in reversed(ScramMechanism)}
 GENERATED_BYTES = 18
 
 
+@PAGE.get("/users")
 def show(context: PageContext) -> Response:
     """The list, with a form for new ones."""
     found, age_s, problem = context.login.cached("users", users)
@@ -31,10 +31,11 @@ def show(context: PageContext) -> Response:
         page=paginate(rows, context.query, "name", ("name",)),
         q=q,
         mechanisms=list(MECHANISMS),
-        may_alter=is_authorized(latest_snapshot(context.login).value.state.operations, AclOperation.ALTER),
+        may_alter=context.may(AclOperation.ALTER),
     )
 
 
+@PAGE.post("/users")
 def change(context: PageContext) -> Response:
     """Create a user or change a password. An empty password is generated and shown once."""
     name, password = context.form.get("name", "").strip(), context.form.get("password", "")
@@ -51,17 +52,10 @@ def change(context: PageContext) -> Response:
     return context.done(text, context.url("users"))
 
 
+@PAGE.post("/users/delete")
 def delete(context: PageContext) -> Response:
     """Delete all SCRAM credentials of a user."""
     name = context.form.get("name", "")
     (user,) = users(context.login.connection, [name])
     delete_user(context.login.connection, name, [MECHANISMS[each] for each in user.mechanisms])
     return context.done(f"{name} cannot log in by SCRAM any more.", context.url("users"))
-
-
-PAGE = ConsolePage(
-    "/users",
-    "Users",
-    [get("/users", show), post("/users", change), post("/users/delete", delete)],
-    needs=AclOperation.DESCRIBE,
-)

@@ -5,13 +5,15 @@ from __future__ import annotations
 from starlette.responses import Response
 
 from moldau.console.events.event_topics import TopicKind, owner_of, topic_kinds
-from moldau.console.page import ConsolePage, PageContext, get
+from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.topics.listing import counted_records, load_topics
 from moldau.console.rendering.tables import paginate
 
+PAGE = ConsolePage("/event-stores", "Event stores")
 COLUMNS = ("name", "partitions", "records")
 
 
+@PAGE.get("/event-stores")
 def show(context: PageContext) -> Response:
     """The topics that a store creates beside its own are listed in its row."""
     found, age_s, problem = context.login.cached_with_brokers("topics", load_topics)
@@ -42,6 +44,3 @@ def show(context: PageContext) -> Response:
     return context.page(
         "event_stores.html", page=page, counts=counts, q=wanted, unchecked=unchecked, age_s=age_s, problem=problem
     )
-
-
-PAGE = ConsolePage("/event-stores", "Event stores", [get("/event-stores", show)])

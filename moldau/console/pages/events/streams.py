@@ -10,7 +10,7 @@ from moldau.console.errors import PageError
 from moldau.console.events import timelines
 from moldau.console.events.event_display import EventDisplay
 from moldau.console.events.event_topics import TopicKind, topic_kinds, with_log
-from moldau.console.page import ConsolePage, PageContext, get
+from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.topics.topic import find, topic_page
 from moldau.console.records.record_query import int_field
 from moldau.core.base.options import LONG_MAX
@@ -18,6 +18,7 @@ from moldau.core.protocol.event_records import RECEIPT_PREFIX
 from moldau.eventstore.logs.log import StoredEvent
 from moldau.eventstore.logs.recent_streams import SCAN_OFFSETS, recent_streams
 
+PAGE = ConsolePage("/event-stores")
 STREAMS_SHOWN = 100
 RELATED_SHOWN = 200
 
@@ -41,6 +42,7 @@ def _display(context: PageContext, topic: TopicDescription) -> EventDisplay:
     return EventDisplay(topic.name, mask)
 
 
+@PAGE.get("/topics/{topic}/streams")
 def show_streams(context: PageContext) -> Response:
     topic, _ = event_topic(context)
     display, prefix = _display(context, topic), context.query.get("prefix", "")
@@ -51,6 +53,7 @@ def show_streams(context: PageContext) -> Response:
     )
 
 
+@PAGE.get("/topics/{topic}/timeline")
 def show_stream(context: PageContext) -> Response:
     """The name is in the query, where slashes and dots survive proxies."""
     topic, kind = event_topic(context)
@@ -76,6 +79,7 @@ def show_stream(context: PageContext) -> Response:
     )
 
 
+@PAGE.get("/topics/{topic}/correlation")
 def show_correlation(context: PageContext) -> Response:
     """Correlation ids have no index, so the records around the time `at` are searched."""
     topic, _ = event_topic(context)
@@ -110,14 +114,3 @@ def show_correlation(context: PageContext) -> Response:
 def _optional(context: PageContext, name: str) -> int | None:
     value = int_field(context.query, name, -1, LONG_MAX)
     return None if value < 0 else value
-
-
-PAGE = ConsolePage(
-    "/event-stores",
-    "",
-    [
-        get("/topics/{topic}/streams", show_streams),
-        get("/topics/{topic}/timeline", show_stream),
-        get("/topics/{topic}/correlation", show_correlation),
-    ],
-)

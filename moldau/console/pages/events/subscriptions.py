@@ -14,7 +14,7 @@ from moldau.console.errors import PageError, describe_error
 from moldau.console.events.event_display import EventDisplay
 from moldau.console.events.subscription_summaries import summaries
 from moldau.console.monitoring.pipeline import pipeline_view
-from moldau.console.page import ConsolePage, PageContext, get, post
+from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.events.streams import event_topic
 from moldau.console.pages.topics.listing import load_topics
 from moldau.console.pages.topics.topic import topic_page
@@ -24,6 +24,7 @@ from moldau.core.base.errors import KafkaError
 from moldau.eventstore.subscriptions.overview import parked_events, request_parked
 from moldau.eventstore.subscriptions.parking import PARKED_SUFFIX, Parked, Request
 
+PAGE = ConsolePage("/event-stores")
 COLUMNS = ("name", "kind", "lag", "parked")
 MASKED = "The message is hidden: it may quote an event that has masked fields."
 
@@ -43,6 +44,7 @@ def _subscription_lag(offsets: int | None, group: PipelineNode | None, *, is_who
     return {"lag": offsets, "is_exact": not offsets or is_confirmed}
 
 
+@PAGE.get("/topics/{topic}/subscriptions")
 def show(context: PageContext) -> Response:
     topic, _ = event_topic(context)
     view, age_s, problem = pipeline_view(context)
@@ -80,6 +82,7 @@ def show(context: PageContext) -> Response:
     )
 
 
+@PAGE.get("/topics/{topic}/parked")
 def show_parked(context: PageContext) -> Response:
     topic, _ = event_topic(context)
     name = context.query.get("subscription", "")
@@ -108,6 +111,7 @@ def show_parked(context: PageContext) -> Response:
     )
 
 
+@PAGE.post("/topics/{topic}/parked")
 def request(context: PageContext) -> Response:
     """Ask the subscription to replay or discard one parked event, or all."""
     topic, _ = event_topic(context)
@@ -140,14 +144,3 @@ def _may_write(context: PageContext, topic: TopicDescription) -> bool:
         context.login.forget()  # it may be newer than the cached list
     parking = context.login.cached_with_brokers("topics", load_topics).value.topics.get(name)
     return parking is not None and "WRITE" in parking.may
-
-
-PAGE = ConsolePage(
-    "/event-stores",
-    "",
-    [
-        get("/topics/{topic}/subscriptions", show),
-        get("/topics/{topic}/parked", show_parked),
-        post("/topics/{topic}/parked", request),
-    ],
-)

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from starlette.responses import Response
 
-from moldau.client.admin.offsets import delete_records, topic_offsets
+from moldau.client.admin.offsets import topic_offsets
 from moldau.client.consumer.record_counts import total_count
 from moldau.client.errors import require_offsets
 from moldau.client.model import LATEST, TopicDescription
 from moldau.console.errors import PageError, describe_error
-from moldau.console.page import ConsolePage, PageContext, post
+from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.topics.listing import counted_records, load_topics
 from moldau.console.pages.topics.trim import event_warning
 
+PAGE = ConsolePage("/topics")
 RECORDS, TOPICS = "records", "topics"
 
 
@@ -26,6 +27,7 @@ def _selected_topics(context: PageContext) -> list[TopicDescription]:
     return found
 
 
+@PAGE.post("/chosen-topics")
 def review(context: PageContext) -> Response:
     """What would be deleted. Nothing is deleted yet."""
     found = context.login.cached_with_brokers("topics", load_topics).value
@@ -44,22 +46,23 @@ def _what(context: PageContext) -> str:
     return RECORDS if context.form.get("what") == RECORDS else TOPICS
 
 
+@PAGE.post("/chosen-topics/delete")
 def delete(context: PageContext) -> Response:
     """Delete them one by one. A failure for one topic does not stop the others."""
     chosen, what, refused = _selected_topics(context), _what(context), []
-    admin = context.login.admin() if what == TOPICS else None
+    admin = context.login.admin()
     for topic in chosen:
         try:
             if warning := event_warning(context, topic):
                 refused.append(f"{topic.name} was kept. {warning} Delete it on its own page, which asks for its name.")
                 continue
-            if admin is not None:
+            if what == TOPICS:
                 admin.delete_topic(topic.name)
                 continue
             with context.login.brokers() as brokers:
                 ends = topic_offsets(brokers, [topic], LATEST)
             require_offsets(topic.keys, ends)
-            delete_records(context.login.connection, ends)
+            admin.delete_records(ends)
         except Exception as error:
             known = describe_error(error)
             if known is None or known[0] == 401:
@@ -73,6 +76,3 @@ def delete(context: PageContext) -> Response:
         f"{of}{count} topic{'' if count == 1 else 's'} {'was' if count == 1 and not of else 'were'} deleted.",
         context.url("topics"),
     )
-
-
-PAGE = ConsolePage("/topics", "", [post("/chosen-topics", review), post("/chosen-topics/delete", delete)])

@@ -7,13 +7,15 @@ from dataclasses import replace
 from starlette.responses import Response
 
 from moldau.console.monitoring.cluster_monitor import latest_snapshot
-from moldau.console.page import ConsolePage, PageContext, get
+from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.topics.topic import find, topic_page
 from moldau.console.rendering.tables import paginate
 
+PAGE = ConsolePage("/topics")
 COLUMNS = ("name", "members", "records", "seconds")
 
 
+@PAGE.get("/topics/{topic}/consumers")
 def show(context: PageContext) -> Response:
     """Each group with its lag in this topic alone."""
     topic, _, _, _ = find(context)
@@ -39,6 +41,3 @@ def show(context: PageContext) -> Response:
     return topic_page(
         context, "topic_consumers.html", "consumers", topic=topic, page=page, age_s=age_s, problem=problem
     )
-
-
-PAGE = ConsolePage("/topics", "", [get("/topics/{topic}/consumers", show)])

@@ -13,15 +13,16 @@ from moldau.client.admin.offsets import topic_offsets
 from moldau.client.consumer.record_counts import RecordCount, total_count
 from moldau.client.model import EARLIEST, LATEST, PartitionKey, TopicDescription
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.console.errors import PageError
+from moldau.console.errors import PageError, input_errors
 from moldau.console.monitoring.cluster_monitor import latest_snapshot
 from moldau.console.monitoring.internal_topics import all_internal_topics
 from moldau.console.monitoring.topic_counts import count_records
-from moldau.console.page import ConsolePage, PageContext, get, post
+from moldau.console.page import ConsolePage, PageContext
 from moldau.console.rendering.tables import paginate
 from moldau.core.base.errors import KafkaError, MoldauError
 from moldau.core.base.properties import parse_properties
 
+PAGE = ConsolePage("/topics", "Topics")
 _UNITS = {"d": 86_400_000, "h": 3_600_000, "min": 60_000, "s": 1000, "": 1, "ms": 1}
 COLUMNS = ("name", "partitions", "replicas", "records", "bytes")
 
@@ -79,6 +80,7 @@ def internal_names(context: PageContext, listing: TopicListing) -> set[str]:
     return all_internal_topics(listing.topics.values(), groups)
 
 
+@PAGE.get("/topics")
 def show(context: PageContext) -> Response:
     """The list, filtered and sorted."""
     found, age_s, problem = context.login.cached_with_brokers("topics", load_topics)
@@ -123,6 +125,7 @@ def unhealthy_partitions(topic: TopicDescription) -> int:
     return sum(part.leader < 0 or len(part.isr) < len(part.replicas) for part in topic.partitions)
 
 
+@PAGE.post("/topics")
 def create(context: PageContext) -> Response:
     name = context.form.get("name", "").strip()
     if not name:
@@ -135,10 +138,8 @@ def create(context: PageContext) -> Response:
 def _configs(form: Mapping[str, str]) -> dict[str, str]:
     """The config overrides of a new topic. Raises PageError."""
     configs = {"cleanup.policy": form.get("cleanup", ""), "retention.ms": _retention(form.get("retention", "").strip())}
-    try:
+    with input_errors("Further settings: "):
         configs.update(parse_properties(form.get("more", "")))
-    except ValueError as error:
-        raise PageError(f"Further settings: {error}.") from None
     return {name: value for name, value in configs.items() if value}
 
 
@@ -160,6 +161,3 @@ def _count(context: PageContext, field: str) -> int:
     if not (text.isascii() and text.isdigit() and 0 < int(text) <= 100_000):
         raise PageError(f"{field}: {text[:40]!r} is not a number from 1 to 100000")
     return int(text)
-
-
-PAGE = ConsolePage("/topics", "Topics", [get("/topics", show), post("/topics", create)])

@@ -15,7 +15,7 @@ from starlette.concurrency import run_in_threadpool
 from starlette.responses import RedirectResponse, Response, StreamingResponse
 
 from moldau.console.errors import PageError, describe_error
-from moldau.console.page import ConsolePage, PageContext, get
+from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.topics.topic import find, topic_page
 from moldau.console.records import record_search
 from moldau.console.records.display import DisplayContent, DisplayRecord, as_object
@@ -27,6 +27,7 @@ from moldau.console.rendering.filters import plain
 from moldau.console.rendering.record_rows import row_of
 from moldau.serialization.schemas import exact_json
 
+PAGE = ConsolePage("/topics")
 EXPORT_MAX = 100_000
 EXPORT_S = 300.0
 CSV_COLUMNS = ("partition", "offset", "timestamp", "key", "value", "headers", "key_base64", "value_base64")
@@ -35,6 +36,7 @@ FORMULA = ("=", "+", "-", "@", "\t", "\r")  # spreadsheets treat these prefixes 
 UNSAFE = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\ud800-\udfff]")
 
 
+@PAGE.get("/topics/{topic}")
 def show(context: PageContext) -> Response:
     """The page without records: the browser loads them from the stream. `and` adds a condition to the filter."""
     topic, _, _, _ = find(context)
@@ -63,6 +65,7 @@ def show(context: PageContext) -> Response:
     )
 
 
+@PAGE.get("/topics/{topic}/stream")
 def stream(context: PageContext) -> Response:
     """Server-sent events of a search or live tail, until it ends or the browser disconnects."""
     asked = parse_search(context.params["topic"], context.query)
@@ -118,6 +121,7 @@ async def _in_thread(items: Iterator[str], *first: str) -> AsyncIterator[str]:
         close()
 
 
+@PAGE.get("/topics/{topic}/export")
 def export(context: PageContext) -> Response:
     """The records that a search finds, as a file."""
     topic, form = context.params["topic"], context.query.get("format", "ndjson")
@@ -197,14 +201,3 @@ def as_cell(text: str) -> str:
     """Escape text so that spreadsheets do not run it as a formula, nor terminals as a control sequence."""
     text = UNSAFE.sub(lambda found: plain(found[0]), text)
     return f"'{text}" if text.startswith(FORMULA) else text
-
-
-PAGE = ConsolePage(
-    "/topics",
-    "",
-    [
-        get("/topics/{topic}", show),
-        get("/topics/{topic}/stream", stream),
-        get("/topics/{topic}/export", export),
-    ],
-)

@@ -13,7 +13,7 @@ from moldau.console.errors import PageError, describe_error
 from moldau.console.forms import produce_form
 from moldau.console.forms.produce_form import RecordField
 from moldau.console.forms.schema_encoding import encode, example
-from moldau.console.page import ConsolePage, PageContext, get, post
+from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.schemas import subjects
 from moldau.console.pages.topics.record import MASKED
 from moldau.console.pages.topics.topic import find, topic_page
@@ -29,10 +29,12 @@ from moldau.serialization.schemas import exact_json
 from moldau.serialization.schemas.errors import SchemaError
 from moldau.serialization.wire_format import frame, header_name, without_origin
 
+PAGE = ConsolePage("/topics")
 SUGGESTED_MAX = 500
 EXAMPLE = "This is an example made from the schema. Edit it before you produce it."
 
 
+@PAGE.get("/topics/{topic}/produce")
 def show(context: PageContext) -> Response:
     """The form, filled with the record that the query selects, or with an example of the topic's schemas."""
     topic, _, _, _ = find(context)
@@ -45,6 +47,7 @@ def show(context: PageContext) -> Response:
     return _form(context, topic, key, value, "")
 
 
+@PAGE.get("/schemas/example")
 def show_example(context: PageContext) -> Response:
     """An example of the schema that the query names, or why there is none, for the form's script."""
     text, note = _example(context, context.query.get("schema", ""))
@@ -133,6 +136,7 @@ def _bytes(content: DisplayContent) -> bytes | None:
     return None if content.kind == "null" else content.raw
 
 
+@PAGE.post("/topics/{topic}/produce")
 def produce(context: PageContext) -> Response:
     """Produce the form's record. After an error, the form is shown again with its input."""
     topic, _, _, _ = find(context)
@@ -186,6 +190,7 @@ def _headers(text: str, key: RecordField, value: RecordField) -> produce_form.He
     return headers
 
 
+@PAGE.post("/topics/{topic}/resend")
 def resend(context: PageContext) -> Response:
     """Produce a record's exact bytes to the same topic or another."""
     record = _given(context, context.params["topic"])
@@ -205,15 +210,3 @@ def _done(context: PageContext, topic: str, sent: produce_form.ProducedAt, **for
         f"The record was written to {topic}, partition {sent.partition}, offset {sent.offset}.",
         context.url("topics", topic, "record", partition=str(sent.partition), offset=str(sent.offset), **formats),
     )
-
-
-PAGE = ConsolePage(
-    "/topics",
-    "",
-    [
-        get("/topics/{topic}/produce", show),
-        get("/schemas/example", show_example),
-        post("/topics/{topic}/produce", produce),
-        post("/topics/{topic}/resend", resend),
-    ],
-)

@@ -8,7 +8,7 @@ from typing import Any
 from starlette.responses import Response
 
 from moldau.console.errors import PageError
-from moldau.console.page import ConsolePage, PageContext, get
+from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.topics.topic import find, topic_page
 from moldau.console.records.dead_letters import origin_of
 from moldau.console.records.display import DisplayContent, DisplayRecord, pretty
@@ -18,10 +18,12 @@ from moldau.console.records.record_view import format_titles, parse_view
 from moldau.console.records.schema_links import versions_of
 from moldau.console.rendering import json_markup
 
+PAGE = ConsolePage("/topics")
 MASKED = "Some of this record is masked: it cannot be sent again from here."
 _PRINTABLE = bytes(code if 0x20 <= code < 0x7F else ord(".") for code in range(256))
 
 
+@PAGE.get("/topics/{topic}/record")
 def show(context: PageContext) -> Response:
     topic, _, _, _ = find(context)
     partition, offset = requested_place(context)
@@ -84,6 +86,7 @@ def _headers(record: DisplayRecord) -> list[tuple[str, DisplayContent, str, str]
     ]
 
 
+@PAGE.get("/topics/{topic}/download")
 def download(context: PageContext) -> Response:
     """The bytes of one key or value, whatever its format; of a masked one, the text that the page shows."""
     topic, part = context.params["topic"], context.query.get("part", "value")
@@ -99,6 +102,3 @@ def download(context: PageContext) -> Response:
         media_type="application/octet-stream",
         headers={"content-disposition": f'attachment; filename="{topic}-{partition}-{offset}.{part}"'},
     )
-
-
-PAGE = ConsolePage("/topics", "", [get("/topics/{topic}/record", show), get("/topics/{topic}/download", download)])

@@ -10,11 +10,12 @@ from moldau.client.errors import NotFound
 from moldau.client.model import TopicDescription
 from moldau.console.events.event_topics import is_event_topic
 from moldau.console.monitoring.topic_counts import count_records
-from moldau.console.page import ConsolePage, PageContext, get
+from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.topics.listing import TopicListing, counted_records, load_topics, unhealthy_partitions
 from moldau.console.rendering.tables import paginate
 from moldau.core.base.errors import MoldauError
 
+PAGE = ConsolePage("/topics")
 COLUMNS = ("id", "leader", "start", "end", "records")
 
 
@@ -80,6 +81,7 @@ def _has_events(context: PageContext, topic: TopicDescription) -> bool:
         return False
 
 
+@PAGE.get("/topics/{topic}/partitions")
 def show_partitions(context: PageContext) -> Response:
     """Leaders, replicas and offsets."""
     topic, found, age_s, problem = find(context)
@@ -94,6 +96,3 @@ def show_partitions(context: PageContext) -> Response:
     return topic_page(
         context, "topic_partitions.html", "partitions", topic=topic, page=page, age_s=age_s, problem=problem
     )
-
-
-PAGE = ConsolePage("/topics", "", [get("/topics/{topic}/partitions", show_partitions)])

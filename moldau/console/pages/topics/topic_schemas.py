@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from starlette.responses import Response
 
-from moldau.console.page import ConsolePage, PageContext, get
+from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.schemas import subjects
 from moldau.console.pages.topics.topic import find, topic_page
 from moldau.console.records.record_query import bulk_reader, search
@@ -16,10 +16,12 @@ from moldau.console.records.subject_names import topic_of
 from moldau.console.services import registry
 from moldau.serialization.registry_client import RegistryRejected
 
+PAGE = ConsolePage("/topics")
 RECORDS = 50  # that are examined
 SUBJECTS_MAX = 50  # each needs a request
 
 
+@PAGE.get("/topics/{topic}/schemas")
 def show(context: PageContext) -> Response:
     topic, _, _, _ = find(context)
     listing, age_s, problem = subjects(context)
@@ -61,6 +63,3 @@ def _used_versions(context: PageContext, topic: str) -> dict[str, list[int]]:
         for subject, version in uses:
             found.setdefault(subject, []).append(version)
     return found
-
-
-PAGE = ConsolePage("/topics", "", [get("/topics/{topic}/schemas", show)])

@@ -9,13 +9,15 @@ from moldau.client.admin.metadata import all_topics
 from moldau.client.model import ConfigDescription
 from moldau.console.errors import PageError
 from moldau.console.events.event_topics import is_event_topic
-from moldau.console.page import ConsolePage, PageContext, get, post
+from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.topics.topic import find, topic_page
 from moldau.console.records.record_query import int_field
 
+PAGE = ConsolePage("/topics")
 PREFIX = "set."
 
 
+@PAGE.get("/topics/{topic}/settings")
 def show(context: PageContext) -> Response:
     """All settings; those that were set on the topic come first."""
     topic, _, _, _ = find(context)
@@ -33,13 +35,15 @@ def _settings(context: PageContext, name: str) -> list[ConfigDescription]:
         return describe_topic_configs(brokers, name)
 
 
+@PAGE.post("/topics/{topic}/settings/review")
 def review(context: PageContext) -> Response:
     """Validate the form's changes and show them for confirmation."""
     topic, _, _, _ = find(context)
-    setting, removing = _changes(context, _settings(context, topic.name))
+    current = _settings(context, topic.name)
+    setting, removing = _changes(context, current)
     if not setting and not removing:
         raise PageError("Nothing was changed: give a setting another value, or empty it for the default.")
-    before = {each.name: each for each in _settings(context, topic.name)}
+    before = {each.name: each for each in current}
     context.login.admin().alter_topic(topic.name, setting, removing, validate_only=True)
     return topic_page(
         context,
@@ -51,6 +55,7 @@ def review(context: PageContext) -> Response:
     )
 
 
+@PAGE.post("/topics/{topic}/settings")
 def change(context: PageContext) -> Response:
     """Apply the reviewed changes."""
     name = context.params["topic"]
@@ -78,6 +83,7 @@ def _changes(context: PageContext, found: list[ConfigDescription]) -> tuple[dict
     return setting, removing
 
 
+@PAGE.post("/topics/{topic}/partitions")
 def increase_partitions(context: PageContext) -> Response:
     name, total = context.params["topic"], int_field(context.form, "total", 0, 100_000)
     with context.login.brokers() as brokers:
@@ -90,6 +96,7 @@ def increase_partitions(context: PageContext) -> Response:
     return context.done(f"{name} has {total} partitions now.", context.url("topics", name, "partitions"))
 
 
+@PAGE.post("/topics/{topic}/delete")
 def delete(context: PageContext) -> Response:
     """Delete a topic. The user must type its name."""
     name = context.params["topic"]
@@ -97,16 +104,3 @@ def delete(context: PageContext) -> Response:
         raise PageError(f"Nothing was deleted: type the topic's name, {name}, to delete it.")
     context.login.admin().delete_topic(name)
     return context.done(f"Topic {name} was deleted.", context.url("topics"))
-
-
-PAGE = ConsolePage(
-    "/topics",
-    "",
-    [
-        get("/topics/{topic}/settings", show),
-        post("/topics/{topic}/settings/review", review),
-        post("/topics/{topic}/settings", change),
-        post("/topics/{topic}/partitions", increase_partitions),
-        post("/topics/{topic}/delete", delete),
-    ],
-)

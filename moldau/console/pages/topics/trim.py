@@ -2,31 +2,35 @@
 
 from __future__ import annotations
 
+from confluent_kafka import KafkaException
 from starlette.responses import Response
 
 from moldau.client.admin.configs import describe_topic_configs
-from moldau.client.admin.offsets import delete_records, topic_offsets
+from moldau.client.admin.offsets import topic_offsets
 from moldau.client.consumer.record_counts import total_count
 from moldau.client.errors import require_offsets
 from moldau.client.model import EARLIEST, LATEST, PartitionKey, TopicDescription
 from moldau.console.errors import PageError
 from moldau.console.events.event_topics import is_event_topic
 from moldau.console.monitoring.topic_counts import count_records
-from moldau.console.page import ConsolePage, PageContext, post
+from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.topics.topic import find, topic_page
 from moldau.console.records.record_query import int_field
-from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.base.errors import ErrorCode
 
+PAGE = ConsolePage("/topics")
 APPEND_CONDITION = "moldau.append.condition"
 EVENTS = "This is an event topic: its records are the only history of its streams."
 MAYBE_EVENTS = "You may not read this topic's settings, so it may be an event topic."
 
 
+@PAGE.post("/topics/{topic}/trim")
 def trim(context: PageContext) -> Response:
     """Delete the records before an offset, or all current records."""
     topic, _, _, _ = find(context)
     chosen = _chosen(context, topic)
-    starts, ends = _offsets(context, topic, EARLIEST), _offsets(context, topic, LATEST)
+    with context.login.brokers() as brokers:
+        starts, ends = topic_offsets(brokers, [topic], EARLIEST), topic_offsets(brokers, [topic], LATEST)
     require_offsets(chosen, starts, ends)
     before = int_field(context.form, "before", 1 << 62, 1 << 62)
     wanted = {key: min(before, ends[key]) for key in chosen if min(before, ends[key]) > starts[key]}
@@ -47,9 +51,9 @@ def trim(context: PageContext) -> Response:
             status=400,
         )
     try:
-        delete_records(context.login.connection, wanted)
-    except KafkaError as error:
-        if error.code != ErrorCode.POLICY_VIOLATION:
+        context.login.admin().delete_records(wanted)
+    except KafkaException as error:
+        if error.args[0].code() != ErrorCode.POLICY_VIOLATION:
             raise
         raise PageError(
             "Nothing was deleted: records of a compacted topic can be deleted only while its cleanup.policy has delete."
@@ -75,11 +79,3 @@ def _chosen(context: PageContext, topic: TopicDescription) -> list[PartitionKey]
     if key not in topic.keys:
         raise PageError(f"Topic {topic.name} has no partition {key[1]}.", 404)
     return [key]
-
-
-def _offsets(context: PageContext, topic: TopicDescription, where: int) -> dict[PartitionKey, int]:
-    with context.login.brokers() as brokers:
-        return topic_offsets(brokers, [topic], where)
-
-
-PAGE = ConsolePage("/topics", "", [post("/topics/{topic}/trim", trim)])
