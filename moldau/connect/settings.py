@@ -12,7 +12,8 @@ None, ignores case in choices, and all problems are reported at once, as Connect
 from __future__ import annotations
 
 import difflib
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar, overload
 
@@ -32,6 +33,24 @@ class BadSettings(ConfigError):
     def __init__(self, problems: Mapping[str, str]) -> None:
         super().__init__("; ".join(f"{name}: {why}" for name, why in problems.items()))
         self.problems = dict(problems)
+
+
+@contextmanager
+def checking(setting: str) -> Iterator[None]:
+    """Raise a ValueError of the block as BadSettings for this setting."""
+    try:
+        yield
+    except ValueError as error:
+        raise BadSettings({setting: str(error)}) from None
+
+
+@contextmanager
+def collecting(problems: dict[str, str]) -> Iterator[None]:
+    """Add the block's BadSettings to `problems` instead of raising it, so that all are reported at once."""
+    try:
+        yield
+    except BadSettings as bad:
+        problems |= bad.problems
 
 
 @dataclass(frozen=True)

@@ -12,7 +12,7 @@ from moldau.connect.cdc.masks import is_mask_setting, mask_rule
 from moldau.connect.cdc.names import Patterns, Selection, TableId, topic_name
 from moldau.connect.connector import SourceConnector
 from moldau.connect.records import TOPIC_NAME, Partition
-from moldau.connect.settings import BadSettings, Secret, Setting, under
+from moldau.connect.settings import BadSettings, Secret, Setting, checking, collecting, under
 
 T = TypeVar("T")
 
@@ -185,10 +185,8 @@ class CaptureSource(SourceConnector):
         self._given = settings
         self._problems: dict[str, str] = {}
         declared = self._declared(settings)
-        try:
+        with collecting(self._problems):
             super().__init__(name, declared)
-        except BadSettings as bad:
-            self._problems |= bad.problems
         if self._problems:
             raise BadSettings(self._problems)
 
@@ -229,10 +227,8 @@ class CaptureSource(SourceConnector):
         self.placeholder_bytes = self._parsed("unavailable.value.placeholder", self._placeholder_bytes, b"")
         self.masks = []
         for name in filter(is_mask_setting, self._given):
-            try:
+            with collecting(self._problems), checking(name):
                 self.masks.append(mask_rule(name, self._given[name], self.placeholder_bytes))
-            except ValueError as error:
-                self._problems[name] = str(error)
         self._selects = under(self._given, f"{_OVERRIDES}.")
         for table in set(self.snapshot_overrides) ^ self._selects.keys():
             self._problems[f"{_OVERRIDES}.{table}"] = f"a table needs both this setting and its name in {_OVERRIDES}"
@@ -251,11 +247,9 @@ class CaptureSource(SourceConnector):
         return bytes.fromhex(text[4:]) if text.startswith("hex:") else text.encode()
 
     def _parsed(self, name: str, parse: Callable[[], T], otherwise: T) -> T:
-        try:
+        with collecting(self._problems), checking(name):
             return parse()
-        except ValueError as error:
-            self._problems[name] = str(error)
-            return otherwise
+        return otherwise
 
     def patterns(self, name: str) -> Patterns:
         """The regular expressions of a setting. For use in `check`."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import lru_cache
 from itertools import chain, repeat
 from typing import Any, NamedTuple
 
@@ -49,7 +50,7 @@ class JsonConverter(Converter):
         self._numeric = self.decimals == "NUMERIC"
         self._known_max = self.cache
         self._written: dict[Any, tuple[Schema, bytes]] = {}
-        self._read: dict[bytes, tuple[Schema | None, Callable[[msgspec.Raw], Any]]] = {}
+        self._reader = lru_cache(self.cache)(self._new_reader)
         self._rows = _RowReader()
         self._fillers: dict[int, tuple[Schema, Filler | None]] = {}
 
@@ -152,20 +153,13 @@ class JsonConverter(Converter):
     def decode_rows(self, contents: Sequence[bytes | None]) -> Rows | None:
         return None if self._with_schemas else self._rows.read(contents, self._needs_exact(contents))
 
-    def _reader(self, written: bytes) -> tuple[Schema | None, Callable[[msgspec.Raw], Any]]:
-        known = self._read.get(written)
-        if known is None:
-            content = msgspec.json.decode(written)
-            schema = None if content is None else schema_from_json(content)
-            known = (schema, self._decode_plain if schema is None else self._payload_reader(schema))
-            if len(self._read) >= self._known_max:
-                self._read.clear()
-            self._read[written] = known
-        return known
-
-    def _payload_reader(self, schema: Schema) -> Callable[[msgspec.Raw], Any]:
+    def _new_reader(self, written: bytes) -> tuple[Schema | None, Callable[[msgspec.Raw], Any]]:
+        content = msgspec.json.decode(written)
+        if content is None:
+            return None, self._decode_plain
+        schema = schema_from_json(content)
         read, fill = payload_reader(schema), default_filler(schema, optionals=self.replaces_nulls)
-        return read if fill is None else lambda payload: fill(read(payload))
+        return schema, read if fill is None else lambda payload: fill(read(payload))
 
 
 class _RowDecoders(NamedTuple):

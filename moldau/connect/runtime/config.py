@@ -19,7 +19,7 @@ from moldau.connect.converters import Converter
 from moldau.connect.runtime.plugins import find
 from moldau.connect.runtime.source import topic_creation
 from moldau.connect.runtime.worker_settings import WorkerSettings
-from moldau.connect.settings import BadSettings, Setting, declared, parse_settings, under
+from moldau.connect.settings import BadSettings, Setting, checking, collecting, declared, parse_settings, under
 from moldau.connect.transforms import registry
 from moldau.connect.transforms.chain import Chain
 from moldau.core.base import config_providers
@@ -208,35 +208,27 @@ def _validated(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorCon
     own = {name: value for name, value in resolved.items() if name not in taken and not name.startswith(prefixes)}
     problems: dict[str, str] = {}
     settings = None
-    try:
+    with collecting(problems):
         settings = group(parse_settings(known, common, "a connector"))
-    except BadSettings as bad:
-        problems |= bad.problems
     try:
         stop_unstarted(kind(resolved["name"], own))
     except BadSettings as bad:
         problems |= {name: _explain_unsupported(name, why) for name, why in bad.problems.items()}
     of_chain = {name: value for name, value in resolved.items() if f"{name}.".startswith(registry.PREFIXES)}
-    try:
+    with collecting(problems):
         registry.build_steps(of_chain)
-    except BadSettings as bad:
-        problems |= bad.problems
     if isinstance(settings, SourceSettings):
         settings.topic_creation = under(resolved, "topic.creation.")
-        try:
+        with collecting(problems):
             topic_creation.check(settings.topic_creation)
-        except BadSettings as bad:
-            problems |= bad.problems
         problems |= _check_node(settings.node, kind)
     problems |= _check_support(resolved, is_source)
     made: dict[str, Converter] = {}
     for side in ("key", "value"):
-        try:
+        with collecting(problems):
             made[side] = worker.converter(
                 side, resolved.get(f"{side}.converter"), under(resolved, f"{side}.converter.")
             )
-        except BadSettings as bad:
-            problems |= bad.problems
     if settings is not None:
         problems |= _check_combination(settings, worker)
     if problems or settings is None:
@@ -260,10 +252,8 @@ def _validated(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorCon
 
 def _client_settings(overrides: Mapping[str, str], start: str) -> dict[str, str]:
     """Translate Java producer or consumer settings to librdkafka's, and validate them."""
-    try:
+    with checking(f"{start}*"):
         found = {_RENAMED.get(name, name): value for name, value in from_java(overrides).items()}
-    except ValueError as error:
-        raise BadSettings({f"{start}*": str(error)}) from None
     if found:
         from confluent_kafka import KafkaException, Producer
 

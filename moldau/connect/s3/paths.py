@@ -13,7 +13,7 @@ from urllib.parse import quote
 from moldau.connect.records import SinkRecord, TopicPartition
 from moldau.connect.reminders import Reminders
 from moldau.connect.s3.settings import S3Settings
-from moldau.connect.settings import BadSettings
+from moldau.connect.settings import BadSettings, checking
 from moldau.connect.time_zones import parse_zone
 from moldau.connect.transforms.java.date_format import means_week_year
 
@@ -77,10 +77,8 @@ class Paths:
         self._kind = settings.partitioner.removesuffix("Partitioner")
         self._delimiter = settings.directory_delimiter
         self._fields = [(name, escaped(name)) for name in settings.partition_fields]
-        try:
+        with checking("timezone"):
             self._zone = parse_zone(settings.timezone_name)
-        except ValueError as error:
-            raise BadSettings({"timezone": str(error)}) from None
         if self._kind == "Field" and not self._fields:
             raise BadSettings({"partition.field.name": "FieldPartitioner requires it"})
         self._is_timed = self._kind not in ("Default", "Field")

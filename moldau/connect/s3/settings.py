@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from urllib.parse import urlsplit
 
 from moldau.connect.connector import Connector
-from moldau.connect.settings import BadSettings, Secret, Setting
+from moldau.connect.settings import BadSettings, Secret, Setting, collecting
 
 _FORMATS = ("JsonFormat", "ParquetFormat", "AvroFormat", "ByteArrayFormat")
 _PARTITIONERS = [f"{each}Partitioner" for each in ("Default", "Field", "TimeBased", "Hourly", "Daily")]
@@ -181,10 +181,8 @@ class S3Settings(Connector):
                 own[key] = _PACKAGE.sub("", value.strip()).removesuffix("TimestampExtractor")
             else:
                 own[key] = value
-        try:
+        with collecting(problems):
             super().__init__(name, own)
-        except BadSettings as bad:
-            problems |= bad.problems
         if problems:
             raise BadSettings(problems)
 

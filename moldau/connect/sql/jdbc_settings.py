@@ -9,7 +9,7 @@ from datetime import tzinfo
 from functools import cached_property
 
 from moldau.connect.connector import Connector
-from moldau.connect.settings import BadSettings, Secret, Setting, declared
+from moldau.connect.settings import Secret, Setting, checking, declared
 from moldau.connect.sql.address import Address, parse_address
 from moldau.connect.sql.database import Database
 from moldau.connect.sql.drivers import connect
@@ -55,10 +55,8 @@ class JdbcSettings(Connector):
 
     @cached_property
     def zone(self) -> tzinfo:
-        try:
+        with checking("db.timezone"):
             return parse_zone(self.timezone_name)
-        except ValueError as error:
-            raise BadSettings({"db.timezone": str(error)}) from None
 
     def address(self) -> Address:
         """Raises ValueError."""

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple, TypeVar
 
-from moldau.connect.settings import BadSettings, Secret, Setting, declared
+from moldau.connect.settings import BadSettings, Secret, Setting, checking, declared
 from moldau.connect.transforms.base import Predicate, Transform
 from moldau.connect.transforms.chain import Step
 from moldau.connect.transforms.missing_fields import DEFAULT_RECORDS, MissingFields
@@ -192,10 +192,8 @@ def _step(name: str, own: Mapping[str, str], predicates: Mapping[str, Predicate 
 
 
 def _parsed(setting: Setting[T], own: Mapping[str, str]) -> Any:
-    try:
+    with checking(setting.name):
         return setting.parse(own[setting.name]) if setting.name in own else setting.default
-    except ValueError as error:
-        raise BadSettings({setting.name: str(error)}) from None
 
 
 def _predicate(own: Mapping[str, str]) -> Predicate:

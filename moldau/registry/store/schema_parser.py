@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import threading
-from collections import OrderedDict
 from collections.abc import Sequence
+from functools import lru_cache
 
 from moldau.registry import subjects
 from moldau.registry.errors import invalid_schema
@@ -17,21 +16,18 @@ CACHE_MAX = 1000
 DEPTH_MAX = 100  # of transitive references
 REFERENCES_MAX = 1000
 
-_Key = tuple[str, str, tuple[ReferencedText, ...], bool]
-
 
 class SchemaParser:
     """Thread-safe."""
 
     def __init__(self, state: RegistryState) -> None:
         self._state = state
-        self._cache: OrderedDict[_Key, ParsedSchema] = OrderedDict()
-        self._lock = threading.Lock()
+        self._parse = lru_cache(CACHE_MAX)(parse)
 
     def for_state(self, state: RegistryState) -> SchemaParser:
         """A parser for another state. It shares the cache, whose keys are whole texts: one bound for all tenants."""
         parser = SchemaParser(state)
-        parser._cache, parser._lock = self._cache, self._lock
+        parser._parse = self._parse
         return parser
 
     def parse(
@@ -40,23 +36,13 @@ class SchemaParser:
         """References are resolved in the context of `subject`. `strict` is that of `parse`. Raises RegistryError."""
         if kind not in SCHEMA_TYPES:
             raise invalid_schema(f"{kind!r} is not a schema type; use AVRO, JSON or PROTOBUF")
-        key = kind, text, tuple(self._resolved(subject, references)), strict
-        with self._lock:
-            kept = self._cache.get(key)
-            if kept is not None:
-                self._cache.move_to_end(key)
-                return kept
+        resolved = tuple(self._resolved(subject, references))
         try:
-            schema = parse(*key[:3], strict=strict)
+            return self._parse(kind, text, resolved, strict=strict)
         except SchemaError as error:
             raise invalid_schema(error) from None
         except RecursionError:
             raise invalid_schema("it is nested too deeply") from None
-        with self._lock:
-            self._cache[key] = schema
-            if len(self._cache) > CACHE_MAX:
-                self._cache.popitem(last=False)
-        return schema
 
     def of(self, version: SchemaVersion) -> ParsedSchema:
         return self.parse(version.subject, version.kind, version.text, version.references, strict=False)

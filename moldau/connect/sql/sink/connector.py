@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
 
-from moldau.connect.settings import BadSettings, Setting
+from moldau.connect.settings import BadSettings, Setting, checking, collecting
 from moldau.connect.sql.database import Database
 from moldau.connect.sql.jdbc_settings import JdbcSettings
 from moldau.connect.sql.sink.base import BaseSqlSink
@@ -72,10 +72,8 @@ class SqlSink(JdbcSettings, BaseSqlSink):
 
     def check(self) -> None:
         problems: dict[str, str] = {}
-        try:
+        with collecting(problems), checking("connection.url"):
             self.address()
-        except ValueError as error:
-            problems["connection.url"] = str(error)
         try:
             options = self._sink_options()
         except ValueError as error:

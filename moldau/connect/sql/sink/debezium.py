@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable, Sequence
 from functools import lru_cache
 
-from moldau.connect.settings import BadSettings, Secret, Setting
+from moldau.connect.settings import BadSettings, Secret, Setting, checking, collecting
 from moldau.connect.sql.address import parse_address
 from moldau.connect.sql.database import Database
 from moldau.connect.sql.drivers import connect
@@ -108,10 +108,8 @@ class DebeziumSqlSink(BaseSqlSink):
             problems["field.exclude.list"] = "it cannot be combined with field.include.list"
         if self._dialect is not None and not self._dialect.startswith(_DIALECTS):
             problems["hibernate.dialect"] = "a dialect class of your own is not supported"
-        try:
+        with collecting(problems), checking(self._given_name("use.time.zone")):
             problems |= self._option_problems(self._sink_options())
-        except ValueError as error:
-            problems[self._given_name("use.time.zone")] = str(error)
         if problems:
             raise BadSettings(problems)
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 
 from moldau.connect.patterns import Pattern
-from moldau.connect.settings import BadSettings
+from moldau.connect.settings import BadSettings, checking
 
 _CLASSES = {
     "Lower": "a-z",
@@ -65,21 +66,14 @@ class Rewriter:
     def __init__(self, pattern: tuple[str, str], replacement: tuple[str, str], timeout_ms: int) -> None:
         """The pairs are a setting's name and its value. Raises BadSettings."""
         self._pattern = compile_pattern(*pattern, timeout_ms)
-        try:
+        with checking(replacement[0]):
             self._template = "".join(map(self._translated, _REFERENCE.finditer(replacement[1])))
-        except ValueError as error:
-            raise BadSettings({replacement[0]: str(error)}) from None
-        self._known: dict[str, str | None] = {}
+        self.rewrite = lru_cache(_CACHE_SIZE)(self._rewritten)
 
-    def rewrite(self, name: str) -> str | None:
+    def _rewritten(self, name: str) -> str | None:
         """None if the pattern does not match. Raises PatternTimeout."""
-        if name not in self._known:
-            if len(self._known) >= _CACHE_SIZE:
-                self._known.clear()
-            # Java replaces the first match, which may be shorter than the complete one.
-            matches = self._pattern.fullmatch(name)
-            self._known[name] = self._pattern.sub(self._template, name, count=1) if matches else None
-        return self._known[name]
+        # Java replaces the first match, which may be shorter than the complete one.
+        return self._pattern.sub(self._template, name, count=1) if self._pattern.fullmatch(name) else None
 
     def _translated(self, token: re.Match[str]) -> str:
         if text := token["escaped"] or token["text"]:

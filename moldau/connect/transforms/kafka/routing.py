@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from moldau.connect.patterns import timeout_setting
 from moldau.connect.records import SameKeyRecords
-from moldau.connect.settings import BadSettings, Setting
+from moldau.connect.settings import Setting, checking
 from moldau.connect.transforms.base import Record, Transform, TransformFailed
 from moldau.connect.transforms.java.date_format import DateFormat
 from moldau.connect.transforms.java.regex import Rewriter
@@ -51,10 +51,8 @@ class TimestampRouter(Transform):
 
     def prepare(self) -> None:
         self._topic_format = self.topic_format
-        try:
+        with checking("timestamp.format"):
             self._format = DateFormat(self.timestamp_format).format
-        except ValueError as error:
-            raise BadSettings({"timestamp.format": str(error)}) from None
 
     def apply(self, record: Record) -> Record:
         if record.timestamp is None:

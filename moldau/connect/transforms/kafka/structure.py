@@ -10,7 +10,7 @@ from msgspec import structs
 
 from moldau.connect.converters.inference import infer_schema
 from moldau.connect.records import Schema
-from moldau.connect.settings import BadSettings, Setting
+from moldau.connect.settings import BadSettings, Setting, checking
 from moldau.connect.transforms.base import NamedField, Record, TransformFailed
 from moldau.connect.transforms.data import (
     DataTransform,
@@ -51,10 +51,8 @@ class ExtractField(ReadsStructs, DataTransform):
     )
 
     def prepare(self) -> None:
-        try:
+        with checking("field"):
             self._path = field_path(self.field) if self.syntax == "V2" else [self.field]
-        except ValueError as error:
-            raise BadSettings({"field": str(error)}) from None
         self.named_fields = [NamedField(".".join(self._path), is_nested=len(self._path) > 1)]
 
     def without_schema(self, data: Any) -> Any:

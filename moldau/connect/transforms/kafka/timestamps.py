@@ -6,7 +6,7 @@ from datetime import date, time
 from typing import Any
 
 from moldau.connect.records import Schema, SchemaType
-from moldau.connect.settings import BadSettings, Setting
+from moldau.connect.settings import BadSettings, Setting, checking
 from moldau.connect.transforms.base import NamedField, TransformFailed
 from moldau.connect.transforms.data import DataTransform, ReadsStructs, fields_of, parsed, struct_like
 from moldau.connect.transforms.java.date_format import DAY_MS, DateFormat
@@ -34,10 +34,8 @@ class TimestampConverter(ReadsStructs, DataTransform):
     def prepare(self) -> None:
         if self.target == "string" and not self.pattern:
             raise BadSettings({"format": "target.type=string needs it"})
-        try:
+        with checking("format"):
             self._format = DateFormat(self.pattern)
-        except ValueError as error:
-            raise BadSettings({"format": str(error)}) from None
         self._name, self._target, self._per_second = self.field, _TARGETS[self.target], _PER_SECOND[self.precision]
         self.changed_fields = [self._name] if self._name else []
         self.named_fields = [NamedField(self._name)] if self._name else []

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from datetime import UTC, date, datetime
+from functools import lru_cache
 from typing import Any
 
 import msgspec
@@ -56,7 +57,7 @@ class Documents:
         self._dots = settings.dot_replacement
         self._time_fields = ("@timestamp", *settings.time_fields)
         self._precise_times = PreciseTimes()
-        self._names: dict[str, str] = {}  # by topic
+        self._cached_name = lru_cache(10_000)(self._name)  # a router can make a topic name of each record
         self.id_ends: Mapping[str, str] = {}  # by topic
 
     def use_topic_ids(self, topic_ids: Mapping[str, str]) -> None:
@@ -141,11 +142,7 @@ class Documents:
         return msgspec.json.encode({action.kind: fields})
 
     def _index(self, record: SinkRecord, value: Mapping[str, Any]) -> str:
-        name = self._names.get(record.topic)
-        if name is None:
-            if len(self._names) > 10_000:  # a router can make a topic name of each record
-                self._names.clear()
-            name = self._names[record.topic] = self._name(record.topic)
+        name = self._cached_name(record.topic)
         if self._is_dated:
             return name.replace("${timestamp}", self._settings.format_time(_time(record, value)).lower())
         return name

@@ -6,7 +6,7 @@ import base64
 import re
 
 from moldau.client.net.http_client import BaseUrl, basic_authorization
-from moldau.connect.settings import BadSettings, Secret, Setting
+from moldau.connect.settings import BadSettings, Secret, Setting, checking
 from moldau.connect.transforms.java.date_format import DateFormat
 from moldau.connect.web.endpoint import parse_url
 from moldau.connect.web.settings import ConnectionSettings, header_value, secret_text
@@ -100,10 +100,8 @@ class ElasticsearchSettings(ConnectionSettings):
         self.name_format = (
             f"{self.stream_type}-{self.dataset}-{self.namespace}" if is_named else self.index or "${topic}"
         )
-        try:
+        with checking("index.timestamp.format"):
             self.format_time = DateFormat(self.time_format).format
-        except ValueError as error:
-            raise BadSettings({"index.timestamp.format": str(error)}) from None
         header_value("connection.api.key", secret_text(self.api_key))
         forbidden = 'a name cannot have spaces or \\ / * ? " < > | , # :'
         rules = [
