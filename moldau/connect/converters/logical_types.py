@@ -7,6 +7,7 @@ either, they are strings with a name of Moldau's: other readers get exact text, 
 from __future__ import annotations
 
 import math
+import struct
 from datetime import UTC, datetime, time
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal, Inexact
 from typing import Any, NamedTuple
@@ -20,6 +21,7 @@ PRECISION = "connect.decimal.precision"  # the parameter with a decimal's number
 
 _EXACT = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN, traps=[Inexact])
 _FLOAT = FORMATS["float"]
+_FLOAT32 = struct.Struct("<f")
 _DIGITS_MAX = 200_000  # more than PostgreSQL has; the digits of 1e999999999 would fill the memory
 
 
@@ -72,6 +74,18 @@ def from_primitive(schema: Schema) -> Schema:
     return schema
 
 
+def with_metadata(schema: Schema, name: Any, doc: Any, version: Any, parameters: Any) -> Schema:
+    """Add what a registered schema says about its Connect type. Values of a wrong type are ignored."""
+    described = structs.replace(
+        schema,
+        name=name if isinstance(name, str) else schema.name,
+        doc=doc if isinstance(doc, str) else schema.doc,
+        version=version if isinstance(version, int) else schema.version,
+        parameters={**schema.parameters, **(parameters if isinstance(parameters, dict) else {})},
+    )
+    return from_primitive(described)
+
+
 def to_text(value: Any) -> Any:
     """The text of a decimal, time or timestamp. Other values, such as PostgreSQL's "infinity", are unchanged."""
     if isinstance(value, Decimal):
@@ -89,6 +103,22 @@ def shortest_float(value: float) -> float:
         return value
     found: float = _FLOAT.to_json(_FLOAT.encode(value))
     return found
+
+
+def mysql_float(value: float) -> float:
+    """The same 32-bit float with the six digits that MySQL prints, or more if needed: 0.1 for 0.10000000149."""
+    stored = _FLOAT32.pack(value)
+    for digits in (6, 7, 8):
+        short = float(f"{value:.{digits}g}")
+        if abs(short) < 3.4028235677e38 and _FLOAT32.pack(short) == stored:
+            return short
+    return float(f"{value:.9g}")
+
+
+def clock_text(micros: int) -> str:
+    """A time as [-]HH:MM:SS.ffffff. Like MySQL's TIME, it may be negative or longer than a day."""
+    seconds, fraction = divmod(abs(micros), 1_000_000)
+    return f"{'-' * (micros < 0)}{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}.{fraction:06}"
 
 
 def scale_of(value: Decimal) -> int:

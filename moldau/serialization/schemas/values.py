@@ -22,7 +22,7 @@ from __future__ import annotations
 import math
 import struct
 from collections.abc import Callable
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
 from typing import Any, Final, NamedTuple
 
@@ -32,6 +32,8 @@ TypedReader = Callable[[bytes, int], Any]  # (data, where the payload starts) ->
 
 EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 LOCAL_EPOCH: Final = datetime(1970, 1, 1)
+EPOCH_DAY: Final = EPOCH.toordinal()
+CYCLE_DAYS: Final = 146_097  # the calendar repeats after 400 years
 _EXACT: Final = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN)
 
 
@@ -72,6 +74,14 @@ def datetime_of(nanos: int, epoch: datetime = EPOCH) -> datetime:
     exact = NanoDatetime.combine(moment.date(), moment.timetz())
     exact.nanosecond = rest
     return exact
+
+
+def iso_date(days: int) -> str:
+    """Days since 1970 as an ISO date. A year outside of 0 to 9999 has a sign."""
+    cycles, rest = divmod(days, CYCLE_DAYS)
+    day = date.fromordinal(EPOCH_DAY + rest)
+    year = day.year + 400 * cycles
+    return f"{year:{'04' if 0 <= year <= 9999 else '+05'}}-{day.month:02}-{day.day:02}"
 
 
 def timedelta_of(nanos: int) -> timedelta:

@@ -82,12 +82,6 @@ def date_of(days: int) -> date:
     return date.fromordinal(days + _EPOCH_DAY)
 
 
-def clock_text(micros: int) -> str:
-    """[-]HH:MM:SS.ffffff"""
-    seconds, fraction = divmod(abs(micros), 1_000_000)
-    return f"{'-' * (micros < 0)}{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}.{fraction:06}"
-
-
 def text_parser(column: Column) -> Callable[[Any], Any] | None:
     """The function that gives a value for what a query returned; None if that is the value."""
     return int if column.type in INTEGERS else _PARSERS.get(column.type)

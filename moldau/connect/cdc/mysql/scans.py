@@ -8,8 +8,9 @@ from typing import Any
 
 from moldau.connect.cdc.incremental import Key
 from moldau.connect.cdc.mysql import columns
-from moldau.connect.cdc.mysql.columns import DAY_US, Column, Table, clock_text, date_of, text_parser
+from moldau.connect.cdc.mysql.columns import DAY_US, Column, Table, date_of, text_parser
 from moldau.connect.cdc.mysql.connection import Connection, quoted
+from moldau.connect.converters.logical_types import clock_text
 from moldau.core.base.errors import ConfigError
 
 _NUMBERED = (*columns.INTEGERS, "year", "bit", "enum", "set")

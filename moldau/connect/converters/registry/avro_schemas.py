@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Any
 
 from msgspec import structs
@@ -10,7 +9,13 @@ from msgspec import structs
 from moldau.connect.converters.base import UnsupportedSchema
 from moldau.connect.converters.json_envelope import with_json_default
 from moldau.connect.converters.json_payloads import to_payload
-from moldau.connect.converters.logical_types import PRECISION, from_primitive, scaled, to_primitive, unscaled
+from moldau.connect.converters.logical_types import (
+    PRECISION,
+    scaled,
+    to_primitive,
+    unscaled,
+    with_metadata,
+)
 from moldau.connect.converters.registry.names import field_names, type_name
 from moldau.connect.converters.registry.value_mapper import has_string_keys
 from moldau.connect.records import Schema, SchemaType
@@ -245,7 +250,8 @@ class AvroSchemaReader:
             case AvroMap():
                 return Schema("map", keys=Schema("string"), items=self.read(type_.values))
             case AvroEnum():
-                parameters = {_ENUM: type_.name.full, **_symbols(type_.symbols)}
+                symbols = {f"{_ENUM}.{symbol}": symbol for symbol in type_.symbols}
+                parameters = {_ENUM: type_.name.full, **symbols}
                 return Schema("string", name=type_.name.full, parameters=parameters, doc=type_.doc)
             case AvroFixed():
                 return Schema("bytes", name=type_.name.full, parameters={_FIXED_SIZE: str(type_.size)}, doc=type_.doc)
@@ -270,25 +276,12 @@ class AvroSchemaReader:
         return _with_default(schema, field.default)
 
 
-def _symbols(symbols: Iterable[str]) -> dict[str, str]:
-    return {f"{_ENUM}.{symbol}": symbol for symbol in symbols}
-
-
 def _described(schema: Schema, type_: AvroType) -> Schema:
     """The schema with Connect's own properties. A logical type of Avro already says all."""
     if type_.logical is not None and schema.type not in _PRIMITIVES:
         return schema
-    name, doc, version, parameters = (
-        type_.properties.get(f"connect.{each}") for each in ("name", "doc", "version", "parameters")
-    )
-    described = structs.replace(
-        schema,
-        name=name if isinstance(name, str) else schema.name,
-        doc=doc if isinstance(doc, str) else schema.doc,
-        version=version if isinstance(version, int) else None,
-        parameters={**schema.parameters, **(parameters if isinstance(parameters, dict) else {})},
-    )
-    return from_primitive(described)
+    metadata = (type_.properties.get(f"connect.{key}") for key in ("name", "doc", "version", "parameters"))
+    return with_metadata(schema, *metadata)
 
 
 def _with_default(schema: Schema, default: Any) -> Schema:

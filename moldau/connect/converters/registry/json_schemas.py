@@ -8,7 +8,7 @@ from msgspec import structs
 
 from moldau.connect.converters.json_envelope import with_json_default
 from moldau.connect.converters.json_payloads import to_payload
-from moldau.connect.converters.logical_types import from_primitive, to_primitive
+from moldau.connect.converters.logical_types import to_primitive, with_metadata
 from moldau.connect.converters.registry.value_mapper import has_string_keys
 from moldau.connect.records import Schema, SchemaType
 from moldau.serialization.schemas.json_schema.documents import SchemaNode
@@ -210,15 +210,6 @@ def _union(branches: list[Schema | None], optional: bool) -> Schema | None:
 
 
 def _described(schema: Schema, content: dict[str, Any]) -> Schema:
-    title, doc, version, parameters = map(
-        content.get, ("title", "description", "connect.version", "connect.parameters")
-    )
-    described = structs.replace(
-        schema,
-        name=title if isinstance(title, str) and schema.name != UNION else schema.name,
-        doc=doc if isinstance(doc, str) else schema.doc,
-        version=version if isinstance(version, int) else schema.version,
-        parameters={**schema.parameters, **(parameters if isinstance(parameters, dict) else {})},
-    )
-    found = from_primitive(described)
+    name = None if schema.name == UNION else content.get("title")
+    found = with_metadata(schema, name, *map(content.get, ("description", "connect.version", "connect.parameters")))
     return found if found.type in ("struct", "map") else with_json_default(found, content.get("default"))

@@ -6,7 +6,6 @@ Types are SQLAlchemy's, chosen so that `kind_of` is right: every binary type is 
 from __future__ import annotations
 
 import re
-import struct
 from collections.abc import Sequence
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
@@ -16,7 +15,7 @@ import sqlalchemy as sa
 from sqlalchemy.dialects import mysql
 from sqlalchemy.types import TypeEngine
 
-from moldau.connect.converters.logical_types import PRECISION
+from moldau.connect.converters.logical_types import PRECISION, clock_text, mysql_float
 from moldau.connect.records import Schema, SchemaType
 from moldau.connect.sql.fields import column_schema
 from moldau.connect.sql.mysql.address import MySQLAddress
@@ -41,7 +40,6 @@ _INTEGER_SCHEMAS: dict[type, tuple[SchemaType, SchemaType]] = {
 }
 _BYTES = re.compile(r".*(binary|blob|point|linestring|polygon)|geom.*|vector")
 _DAY = timedelta(days=1)
-_FLOAT = struct.Struct("f")
 
 
 def declared_type(declared: str) -> TypeEngine[Any]:
@@ -94,7 +92,7 @@ def field(
     if schema.type == "boolean":
         return schema, [None if each is None else bool(each) for each in values]
     if schema.type == "float":
-        return schema, [each and _shortest(each) for each in values]
+        return schema, [each and mysql_float(each) for each in values]
     if schema.type == "int64" and max(filter(None, values), default=0) >= 2**63:
         values = [Decimal(each) if each and each >= 2**63 else each for each in values]
         return [_UNSIGNED_64 if isinstance(each, Decimal) else schema for each in values], values
@@ -126,16 +124,7 @@ def _zero_date(text: str, least: date, address: MySQLAddress) -> date | str | No
 def _time(length: timedelta) -> Any:
     if timedelta(0) <= length < _DAY:
         return (datetime.min + length).time()
-    minutes, seconds = divmod(abs(length) // timedelta(seconds=1), 60)
-    fraction = f".{abs(length).microseconds:06}" if length.microseconds else ""
-    return f"{'-' if length.days < 0 else ''}{minutes // 60:02}:{minutes % 60:02}:{seconds:02}{fraction}"
-
-
-def _shortest(value: float) -> float:
-    """The shortest number that is the same 32-bit float: 0.1 for 0.10000000149011612."""
-    exact = _FLOAT.pack(value)
-    shorter = (float(f"{value:.{digits}g}") for digits in (6, 7, 8, 9))
-    return next((each for each in shorter if _FLOAT.pack(each) == exact), value)
+    return clock_text(length // timedelta(microseconds=1)).removesuffix(".000000")
 
 
 def result_columns(connection: Any, subquery: str) -> list[tuple[str, TypeEngine[Any]]]:

@@ -29,7 +29,8 @@ from moldau.connect.sql.database import Column, Database, Rows, Selected, SqlTab
 from moldau.connect.sql.fields import field, is_read_as_text, parsed_times
 from moldau.connect.sql.postgresql import catalog, takeover
 from moldau.connect.sql.postgresql.literals import input_text, literal
-from moldau.connect.sql.postgresql.precision import BaseType, changed, require_unchanged
+from moldau.connect.sql.postgresql.precision import BaseType, require_unchanged
+from moldau.connect.sql.precision import changed_value
 from moldau.connect.sql.sink.statement_groups import without_repeats
 from moldau.connect.sql.values import ColumnKind, convert, kind_of
 
@@ -287,21 +288,7 @@ class PostgreSQL(Database):
             until -= timedelta(microseconds=10 ** (6 - precision))
         if getattr(column, "timezone", False):
             return until.replace(tzinfo=UTC)
-        if not offset:
-            return until
-        # The column may be written in UTC or in the connection's zone. It follows the later of the two clocks if it has
-        # a row that the earlier one cannot have written. Otherwise the earlier one is safe, and holds back no row.
-        earlier, later = sorted((timedelta(0), timedelta(seconds=offset)))
-        margin = timedelta(minutes=1)
-        between = time.between(
-            self.time_operand(latest + earlier + margin, column), self.time_operand(latest + later, column)
-        )
-        rows: Selected = sa.select(sa.literal_column("1")).select_from(self.clause(table.name)).where(between)
-        return until + (later if self.connection.scalar(sa.select(rows.exists())) else earlier)
-
-    def jdbc_time(self, table: SqlTable, time: Column, column: TypeEngine[Any], at: datetime) -> datetime:
-        del table, time
-        return at if getattr(column, "timezone", False) else at.replace(tzinfo=None)
+        return until + self.written_offset(table, time, column, latest, timedelta(seconds=offset))
 
     def is_before(self, column: Column, now: Any) -> sa.ColumnElement[bool]:
         latest: sa.ColumnElement[Any] = self.time_operand(now, sa.DateTime(timezone=now.tzinfo is not None))
@@ -331,7 +318,7 @@ class PostgreSQL(Database):
         """Have the server compare values with what their column would store. Raises ValueError."""
         if type_.name in ("interval", *_TIME_TYPES):
             for text in filter(_FINER_THAN_MICROSECONDS.search, texts):
-                raise changed(type_, text)
+                raise changed_value(type_.declared, text)
         if type_.name == "money":
             if type_.is_array:
                 texts = [item.strip(' "') for text in texts for item in re.split("[{},]", text)]
@@ -343,7 +330,7 @@ class PostgreSQL(Database):
         if texts:
             asked = f"SELECT v FROM unnest(%s::text[]) AS v WHERE {differs} LIMIT 1"
             for (text,) in self.driver.execute(asked, (texts,)):
-                raise changed(type_, text)
+                raise changed_value(type_.declared, text)
 
     def insert(self, table: SqlTable, columns: Sequence[str], rows: Rows) -> None:
         if not table.traits.row_by_row and len(rows) >= _COPY_ROWS:

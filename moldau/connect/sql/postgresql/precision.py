@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from decimal import Decimal
 from typing import Any, NamedTuple
 
-from moldau.connect.sql.precision import changed_value, fits_precision, fits_real, fits_scale, require_fit
+from moldau.connect.sql.precision import fits_precision, fits_real, fits_scale, require_fit
 
 _HEADER = 4  # PostgreSQL adds it to the modifiers of numeric and of texts
 _NAME_BYTES = 63
@@ -32,11 +32,6 @@ def require_unchanged(type_: BaseType, values: Sequence[Any]) -> None:
     fits = _test(type_)
     if fits is not None:
         require_fit(type_.declared, fits, values)
-
-
-def changed(type_: BaseType, value: Any) -> ValueError:
-    """The error for such a value."""
-    return changed_value(type_.declared, value)
 
 
 def _test(type_: BaseType) -> Callable[[Any], bool] | None:

@@ -18,7 +18,7 @@ import sqlalchemy as sa
 from sqlalchemy.dialects import mysql, postgresql
 from sqlalchemy.types import TypeEngine, UserDefinedType
 
-from moldau.connect.converters.logical_types import PRECISION, scaled
+from moldau.connect.converters.logical_types import PRECISION, clock_text, scaled
 from moldau.connect.records import Schema
 from moldau.connect.sql.values import ColumnKind, abbreviate_value, column_type, kind_of, text_of
 
@@ -229,7 +229,10 @@ def _temporal(name: str, meaning: str, unit_ns: int, value: Any) -> Any:
         return infinity
     micros = _micros(name, unit_ns, value)
     if meaning == "time":
-        return (_EPOCH + timedelta(0, 0, micros)).time() if 0 <= micros < _DAY_US else _long_time(micros)
+        if 0 <= micros < _DAY_US:
+            return (_EPOCH + timedelta(0, 0, micros)).time()
+        # PostgreSQL has 24:00:00, and MySQL has times of up to 838 hours with a sign.
+        return clock_text(micros).removesuffix(".000000")
     try:
         at = _EPOCH + timedelta(0, 0, micros)
     except OverflowError:
@@ -237,13 +240,6 @@ def _temporal(name: str, meaning: str, unit_ns: int, value: Any) -> Any:
         at = _EPOCH + timedelta(0, 0, rest)
         return _far(at.year + 400 * cycles, f"{at:-%m-%d}" if meaning == "date" else f"{at:-%m-%d %H:%M:%S.%f}")
     return at.date() if meaning == "date" else at.replace(tzinfo=UTC) if meaning == "instant" else at
-
-
-def _long_time(micros: int) -> str:
-    """PostgreSQL has 24:00:00, and MySQL has times of up to 838 hours with a sign."""
-    seconds, fraction = divmod(abs(micros), 1_000_000)
-    text = f"{'-' * (micros < 0)}{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}"
-    return f"{text}.{fraction:06}" if fraction else text
 
 
 def _far(year: int, rest: str) -> str:

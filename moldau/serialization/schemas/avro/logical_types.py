@@ -5,6 +5,7 @@ Every stored number has a text: years may have more than four digits ("+12345-01
 
 from __future__ import annotations
 
+import datetime
 import decimal
 import re
 import uuid
@@ -12,12 +13,12 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
 from moldau.serialization.schemas.avro.types import AvroFixed, AvroType
+from moldau.serialization.schemas.values import CYCLE_DAYS, EPOCH_DAY, iso_date
 
 _UNITS: Final = {"millis": 3, "micros": 6, "nanos": 9}
 _DATE: Final = re.compile(r"([+-]?\d{4,16})-(\d\d)-(\d\d)")
 _TIME: Final = re.compile(r"(-?)(\d{2,7}):(\d\d)(?::(\d\d)(?:\.(\d{1,9}))?)?")
 _ZONE: Final = re.compile(r"Z|([+-])(\d\d):?(\d\d)")
-_DAYS_IN_MONTH: Final = (31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
 # Decimals keep all their digits whatever the context of the process says.
 _EXACT: Final = decimal.Context(prec=decimal.MAX_PREC, Emax=decimal.MAX_EMAX, Emin=decimal.MIN_EMIN)
 _MAX_DIGITS: Final = 4000
@@ -36,7 +37,7 @@ def conversion(type_: AvroType) -> LogicalConversion | None:
         case None:
             return None
         case "date":
-            return LogicalConversion(_show_date, _store_date)
+            return LogicalConversion(iso_date, _store_date)
         case "uuid":
             return LogicalConversion(_show_uuid, _store_uuid) if isinstance(type_, AvroFixed) else None
         case "decimal":
@@ -56,19 +57,6 @@ def conversion(type_: AvroType) -> LogicalConversion | None:
             )
 
 
-def _show_date(days: int) -> str:
-    """A date in the proleptic Gregorian calendar. Years start in March here, so leap days come last."""
-    era, day = divmod(days + 719_468, 146_097)
-    year = (day - day // 1_460 + day // 36_524 - day // 146_096) // 365
-    day -= 365 * year + year // 4 - year // 100
-    month = (5 * day + 2) // 153
-    day -= (153 * month + 2) // 5 - 1
-    year += era * 400 + (month >= 10)
-    month += 3 if month < 10 else -9
-    shown = f"{year:04}" if 0 <= year <= 9999 else f"{year:+05}"
-    return f"{shown}-{month:02}-{day:02}"
-
-
 def _store_date(text: Any) -> int:
     if isinstance(text, int) and not isinstance(text, bool):
         return text
@@ -76,12 +64,11 @@ def _store_date(text: Any) -> int:
     if found is None:
         raise ValueError('a date like "2024-01-31"')
     year, month, day = map(int, found.groups())
-    leap = month == 2 and year % 4 == 0 and (year % 100 != 0 or year % 400 == 0)
-    if not 1 <= month <= 12 or not 1 <= day <= _DAYS_IN_MONTH[month - 1] + leap:
-        raise ValueError("a date of the calendar")
-    year -= month <= 2
-    of_year = (153 * (month - 3 if month > 2 else month + 9) + 2) // 5 + day - 1
-    return 365 * year + year // 4 - year // 100 + year // 400 + of_year - 719_468
+    cycles, year = divmod(year - 1, 400)  # Python's dates end in the year 9999
+    try:
+        return datetime.date(year + 1, month, day).toordinal() - EPOCH_DAY + cycles * CYCLE_DAYS
+    except ValueError:
+        raise ValueError("a date of the calendar") from None
 
 
 def _show_time(ticks: int, digits: int) -> str:
@@ -108,7 +95,7 @@ def _store_time(text: Any, digits: int) -> int:
 
 def _show_timestamp(ticks: int, digits: int, zone: str) -> str:
     days, rest = divmod(ticks, 86_400 * 10**digits)
-    return f"{_show_date(days)}T{_show_time(rest, digits)}{zone}"
+    return f"{iso_date(days)}T{_show_time(rest, digits)}{zone}"
 
 
 def _store_timestamp(text: Any, digits: int, zone: str) -> int:

@@ -12,9 +12,9 @@ from uuid import UUID
 from moldau.serialization.schemas import values
 from moldau.serialization.schemas.avro import codec
 from moldau.serialization.schemas.avro.types import AvroFixed, AvroType
+from moldau.serialization.schemas.values import EPOCH_DAY
 
 _NANOS: Final = {"millis": 1_000_000, "micros": 1000, "nanos": 1}
-_EPOCH_DAY: Final = date(1970, 1, 1).toordinal()
 _DAY_MICROS: Final = 86_400_000_000
 
 Conversion = Callable[[Any], Any]
@@ -33,7 +33,7 @@ def loader(type_: AvroType) -> Conversion:
     """Converts stored values of a type that has a family. It raises ValueError or OverflowError."""
     match family(type_):
         case "date":
-            return lambda days: date.fromordinal(days + _EPOCH_DAY)
+            return lambda days: date.fromordinal(days + EPOCH_DAY)
         case "uuid":
             return (lambda data: UUID(bytes=data)) if isinstance(type_, AvroFixed) else UUID
         case "decimal":
@@ -111,7 +111,7 @@ def _store_date(value: Any) -> int:
         return value
     if not isinstance(value, date) or isinstance(value, datetime):
         raise ValueError("a date")
-    return value.toordinal() - _EPOCH_DAY
+    return value.toordinal() - EPOCH_DAY
 
 
 def _store_uuid(as_bytes: bool, value: Any) -> bytes | str:

@@ -6,8 +6,8 @@ import base64
 import json
 from decimal import Decimal
 
-from moldau.connect.cdc.mysql.columns import clock_text
 from moldau.connect.cdc.mysql.values import cells
+from moldau.connect.converters.logical_types import clock_text
 
 _LARGE_OBJECT, _LARGE_ARRAY, _LITERAL, _DOUBLE, _STRING, _OPAQUE = 1, 3, 4, 11, 12, 15
 _INTEGERS = {kind: cells.fixed(code) for kind, code in zip(range(5, 11), "hHiIqQ", strict=True)}

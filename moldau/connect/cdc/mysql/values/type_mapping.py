@@ -12,9 +12,10 @@ from msgspec import structs
 
 from moldau.connect.cdc import schemas
 from moldau.connect.cdc.mysql import columns
-from moldau.connect.cdc.mysql.columns import DAY_US, Column, Moment, clock_text, date_of
+from moldau.connect.cdc.mysql.columns import DAY_US, Column, Moment, date_of
 from moldau.connect.cdc.mysql.settings import BinlogSettings
 from moldau.connect.cdc.names import TableId
+from moldau.connect.converters.logical_types import clock_text, mysql_float
 from moldau.connect.records import Schema
 
 Convert = Callable[[Any], Any]  # raises ValueError; None is a zero date
@@ -54,7 +55,7 @@ def _mapped(settings: BinlogSettings, table: TableId, column: Column, padded: bo
     if kind == "decimal":
         return schemas.decimal(settings.decimal_mode, column.length, column.scale)
     if kind == "float" and column.scale is None:
-        return schemas.FLOAT, _shortest
+        return schemas.FLOAT, mysql_float
     if kind == "bit":
         length = column.length or 1
         if length == 1:
@@ -99,16 +100,6 @@ def _long(value: int) -> int:
     return value
 
 
-def _shortest(value: float) -> float:
-    """The number with the fewest digits that is the same 32-bit float."""
-    stored = _FLOAT.pack(value)
-    for digits in (6, 7, 8):
-        short = float(f"{value:.{digits}g}")
-        if abs(short) < 3.4028235677e38 and _FLOAT.pack(short) == stored:
-            return short
-    return float(f"{value:.9g}")
-
-
 def _geometry(value: bytes) -> dict[str, Any]:
     return {"wkb": value[4:], "srid": int.from_bytes(value[:4], "little") or None, "extensions": None}
 
@@ -121,7 +112,7 @@ def _point(value: bytes) -> dict[str, Any]:
 
 
 def _vector(value: bytes) -> list[float]:
-    return [_shortest(each) for (each,) in _FLOAT.iter_unpack(value)]
+    return [mysql_float(each) for (each,) in _FLOAT.iter_unpack(value)]
 
 
 def _iso_clock(micros: int, digits: int | None = None) -> str:

@@ -18,6 +18,7 @@ from moldau.connect.cdc.postgresql.catalog import Type
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
 from moldau.connect.cdc.postgresql.values import geometry, literals, temporal
 from moldau.connect.records import Schema
+from moldau.serialization.schemas.values import iso_date
 
 Parser = Callable[[bytes], Any]  # raises ValueError or ArithmeticError for a value that the schema cannot hold
 
@@ -246,7 +247,7 @@ def _date(mode: str) -> ColumnType:
     if mode == "isostring":
         return ColumnType(
             schemas.ISO_DATE,
-            lambda text: _INFINITE_ISO_DATES.get(text) or f"{temporal.iso_date(temporal.days(text))}Z",
+            lambda text: _INFINITE_ISO_DATES.get(text) or f"{iso_date(temporal.days(text))}Z",
         )
     return ColumnType(schemas.DATE, lambda text: _INFINITE_DATES.get(text) or temporal.days(text), "number")
 

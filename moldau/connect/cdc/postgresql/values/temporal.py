@@ -6,12 +6,12 @@ import re
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 
+from moldau.serialization.schemas.values import CYCLE_DAYS, EPOCH_DAY, iso_date
+
 DAY_US = 86_400_000_000
 
 _EPOCH = datetime(1970, 1, 1)
-_EPOCH_DAY = _EPOCH.toordinal()
 _MICROSECOND = timedelta(microseconds=1)
-_CYCLE_DAYS = 146_097  # the calendar repeats after 400 years
 _TIME = re.compile(rb"(\d\d):(\d\d):(\d\d)(?:\.(\d+))?(?:([+-])(\d\d)(?::(\d\d))?(?::(\d\d))?)?")
 _INTERVAL = re.compile(rb"P(?:(-?\d+)Y)?(?:(-?\d+)M)?(?:(-?\d+)D)?(?:T(?:(-?\d+)H)?(?:(-?\d+)M)?(?:(-?[\d.]+)S)?)?")
 _MONTH_US = 2_629_800_000_000  # 365.25 days / 12
@@ -21,7 +21,7 @@ def days(text: bytes) -> int:
     """Since 1970, of a date or of the date in a timestamp. Raises ValueError."""
     year, month, day = map(int, text.partition(b" ")[0].split(b"-"))
     cycles, year = divmod((1 - year if text.endswith(b"BC") else year) - 1, 400)
-    return date(year + 1, month, day).toordinal() - _EPOCH_DAY + cycles * _CYCLE_DAYS
+    return date(year + 1, month, day).toordinal() - EPOCH_DAY + cycles * CYCLE_DAYS
 
 
 def time_micros(text: bytes) -> int:
@@ -43,13 +43,6 @@ def timestamp_micros(text: bytes) -> int:
         return days(text) * DAY_US + time_micros(text)
 
 
-def iso_date(day: int) -> str:
-    cycles, rest = divmod(day + _EPOCH_DAY - 1, _CYCLE_DAYS)
-    found = date.fromordinal(rest + 1)
-    year = found.year + 400 * cycles
-    return f"{year:{'04' if 0 <= year <= 9999 else '+05'}}-{found.month:02}-{found.day:02}"
-
-
 def iso_time(micros: int, least_digits: int = 0) -> str:
     text = (_EPOCH + micros % DAY_US * _MICROSECOND).time().isoformat("microseconds")
     return f"{text.rstrip('0').ljust(9 + least_digits, '0').rstrip('.')}Z"
@@ -63,7 +56,7 @@ def iso_timestamp(micros: int, least_digits: int = 0) -> str:
 
 
 def as_date(day: int) -> date | int:
-    return date.fromordinal(day + _EPOCH_DAY) if 0 < day + _EPOCH_DAY <= date.max.toordinal() else day
+    return date.fromordinal(day + EPOCH_DAY) if 0 < day + EPOCH_DAY <= date.max.toordinal() else day
 
 
 def as_time(millis: int) -> time | int:
