@@ -8,6 +8,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Generic, TypeVar
 
 import msgspec
 
@@ -15,6 +16,8 @@ from moldau.connect.batching import BatchingSink
 from moldau.connect.connector import BadRecords, Connector, SinkConnector, SourceConnector
 from moldau.connect.records import Position, Positions, SinkRecord, SourceRecord, TopicPartition
 from moldau.connect.settings import BadSettings, declared
+
+_C = TypeVar("_C", bound=Connector)
 
 
 class MemoryTopics:
@@ -124,27 +127,37 @@ class MemoryGroup:
         sink.begin_put(records)()
 
 
-class _Contract(ABC):
+class _Contract(ABC, Generic[_C]):
+    connector: type[_C]
+
     @abstractmethod
     def settings(self) -> Mapping[str, str]:
         """Return valid settings for the connector. All calls in a test must name the same source or target."""
 
-    def _refused(self, connector: type[Connector], settings: Mapping[str, str]) -> Mapping[str, str]:
+    def _make(self) -> _C:
+        return self.connector("contract", self.settings())
+
+    def _refused(self, settings: Mapping[str, str]) -> Mapping[str, str]:
         try:
-            connector("contract", settings)
+            self.connector("contract", settings)
         except BadSettings as error:
             return error.problems
         return {}
 
-    def _check_settings(self, connector: type[Connector]) -> None:
-        assert not [each.name for each in declared(connector).values() if not each.doc], "settings without a doc"
-        assert list(self._refused(connector, {**self.settings(), "no.such.setting": "1"})) == ["no.such.setting"]
-        for name in [each.name for each in declared(connector).values() if each.required]:
+    def test_stopping_what_was_never_started(self) -> None:
+        """Check that `stop` works without `start`."""
+        self._make().stop()
+
+    def test_settings_are_declared_and_checked(self) -> None:
+        """Check that each setting has a `doc`, and that unknown and missing settings are rejected."""
+        assert not [each.name for each in declared(self.connector).values() if not each.doc], "settings without a doc"
+        assert list(self._refused({**self.settings(), "no.such.setting": "1"})) == ["no.such.setting"]
+        for name in [each.name for each in declared(self.connector).values() if each.required]:
             without = {key: value for key, value in self.settings().items() if key != name}
-            assert name in self._refused(connector, without), f"{name} is required, but nothing says that it is missing"
+            assert name in self._refused(without), f"{name} is required, but nothing says that it is missing"
 
 
-class SourceContract(_Contract):
+class SourceContract(_Contract[SourceConnector]):
     """The tests that every source must pass, as a base class for your test class.
 
     Set `connector`, and implement `settings`, `grow` and `number`. The source must be empty when a test begins.
@@ -178,7 +191,6 @@ class SourceContract(_Contract):
         ```
     """
 
-    connector: type[SourceConnector]
     wait_s = 0.0
 
     @abstractmethod
@@ -197,15 +209,8 @@ class SourceContract(_Contract):
             record: A record that the source has read.
         """
 
-    def _make(self) -> SourceConnector:
-        return self.connector("contract", self.settings())
-
     def _numbers(self, topics: MemoryTopics) -> list[int]:
         return [self.number(record) for record in topics.records]
-
-    def test_settings_are_declared_and_checked(self) -> None:
-        """Check that each setting has a `doc`, and that unknown and missing settings are rejected."""
-        self._check_settings(self.connector)
 
     def test_everything_is_read_once(self) -> None:
         """Check that the source reads existing data once and in order."""
@@ -246,12 +251,8 @@ class SourceContract(_Contract):
             source.stop()
         assert numbers == list(range(30))
 
-    def test_stopping_what_was_never_started(self) -> None:
-        """Check that `stop` works without `start`."""
-        self._make().stop()
 
-
-class SinkContract(_Contract):
+class SinkContract(_Contract[SinkConnector]):
     """The tests that every sink must pass, as a base class for your test class.
 
     Set `connector`, and implement `settings` and `stored`. The target must be empty when a test begins.
@@ -261,7 +262,6 @@ class SinkContract(_Contract):
         exactly_once: Set it for a sink that stores offsets with its data. A crash must then cause no duplicates.
     """
 
-    connector: type[SinkConnector]
     exactly_once = False
 
     @abstractmethod
@@ -280,15 +280,8 @@ class SinkContract(_Contract):
             "contract", 0, number, str(number), {"id": number, "name": f"name {number}"}, timestamp=number
         )
 
-    def _make(self) -> SinkConnector:
-        return self.connector("contract", self.settings())
-
     def _group(self, number: int) -> MemoryGroup:
         return MemoryGroup(map(self.record, range(number)))
-
-    def test_settings_are_declared_and_checked(self) -> None:
-        """Check that each setting has a `doc`, and that unknown and missing settings are rejected."""
-        self._check_settings(self.connector)
 
     def test_everything_is_written_once(self) -> None:
         """Check that a run without failures writes each record once."""
@@ -324,10 +317,6 @@ class SinkContract(_Contract):
         finally:
             sink.stop()
         assert not self.stored()
-
-    def test_stopping_what_was_never_started(self) -> None:
-        """Check that `stop` works without `start`."""
-        self._make().stop()
 
 
 def _copy(positions: Positions) -> Positions:

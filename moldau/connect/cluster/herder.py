@@ -13,8 +13,8 @@ worker has confirmed.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from functools import lru_cache
 
 from moldau.client.config import Connection
@@ -174,8 +174,10 @@ class ClusterHerder:
     def _read(self) -> tuple[ConfigState, StatusState]:
         if problem := self.problem:
             raise StorageUnavailable(problem)
-        with _reading():
+        try:
             return self._context.configs.read_to_end(), self._context.statuses.read_to_end()
+        except MoldauError as error:
+            raise StorageUnavailable(f"the cluster's connectors cannot be read: {error}") from None
 
     def _view(self, stored: StoredConnector, state: ConfigState, statuses: StatusState) -> ConnectorView:
         leader = self._membership.leader
@@ -223,14 +225,6 @@ def _existing(state: ConfigState, name: str) -> StoredConnector:
     if stored is None:
         raise UnknownConnector(f"Connector {name} not found")
     return stored
-
-
-@contextmanager
-def _reading() -> Iterator[None]:
-    try:
-        yield
-    except MoldauError as error:
-        raise StorageUnavailable(f"the cluster's connectors cannot be read: {error}") from None
 
 
 @lru_cache(maxsize=4096)

@@ -38,7 +38,7 @@ class DaemonExecutor(ThreadPoolExecutor):  # asyncio accepts no other base class
 
     def _work(self) -> None:
         while (job := self._jobs.get()) is not None:
-            _run(*job)
+            run_into(*job)
             del job  # an idle thread must not keep its arguments alive
             self._idle.release()
 
@@ -50,7 +50,8 @@ class DaemonExecutor(ThreadPoolExecutor):  # asyncio accepts no other base class
             worker.join()
 
 
-def _run(future: Future[T], function: Callable[[], T]) -> None:
+def run_into(future: Future[T], function: Callable[[], T]) -> None:
+    """Call the function and give its outcome to the future, unless that was cancelled."""
     if future.set_running_or_notify_cancel():
         try:
             future.set_result(function())

@@ -16,6 +16,7 @@ from typing import Any, Protocol, TypeVar
 
 from sqlalchemy import Connection, Engine
 
+from moldau.eventstore.blocking.daemon_executor import run_into
 from moldau.eventstore.projections.view_connection import AsyncViewConnection
 
 T = TypeVar("T")
@@ -118,15 +119,7 @@ class ThreadBridge:
     def _submit(self, function: Callable[[], T]) -> Awaitable[T]:
         """Have the thread, which is inside `wait`, call a function."""
         done = Future[T]()
-
-        def request() -> None:
-            if done.set_running_or_notify_cancel():
-                try:
-                    done.set_result(function())
-                except BaseException as error:  # noqa: BLE001 - raised in the handler
-                    done.set_exception(error)
-
-        self._requests.put(request)
+        self._requests.put(partial(run_into, done, function))
         return asyncio.wrap_future(done)
 
     def close(self) -> None:

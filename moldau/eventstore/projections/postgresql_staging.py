@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import Any
 
 from sqlalchemy import Connection, Table, event, text
@@ -49,6 +50,7 @@ class PostgreSQLStaging:
 
     def __init__(self, connection: Connection, name: str, tables: Sequence[Table]) -> None:
         self._connection, self._schema, self._tables = connection, name, tables
+        self._run = partial(run_sql, connection)
         self._path, default = self._query("SELECT current_setting('search_path'), current_schema()")[0]
         schemas = {connection.schema_for_object(table) or default for table in tables} or {default}
         if len(schemas) > 1:
@@ -146,6 +148,3 @@ class PostgreSQLStaging:
 
     def _query(self, query: str, **values: Any) -> Sequence[Any]:
         return self._connection.execute(text(query), values).all()
-
-    def _run(self, statement: str) -> None:
-        run_sql(self._connection, statement)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import Any
 
 from sqlalchemy import Connection, Table, event
@@ -28,6 +29,7 @@ class SQLiteStaging:
 
     def __init__(self, connection: Connection, name: str, tables: Sequence[Table]) -> None:
         self._connection, self._prefix, self._tables = connection, f"{name}_", tables
+        self._run = partial(run_sql, connection)
         for table in tables:
             if connection.schema_for_object(table) not in (None, "main"):
                 raise StoreError(f"a new version cannot be built in an attached database: remove {table}'s schema")
@@ -113,6 +115,3 @@ class SQLiteStaging:
 
     def _rename(self, old: str, new: str) -> None:
         self._run(f"ALTER TABLE {quoted(old)} RENAME TO {quoted(new)}")
-
-    def _run(self, statement: str) -> None:
-        run_sql(self._connection, statement)

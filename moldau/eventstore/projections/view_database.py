@@ -49,6 +49,7 @@ class ViewDatabase:
         self.database = Database(database)
         self._version = Version(name, version, tables)
         self._row = PROJECTIONS.c.name == name
+        self._update = PROJECTIONS.update().where(self._row)
         self._topic = ""
         self._is_recorded = False
         self.opened = False  # at least once, so the URL is right
@@ -96,7 +97,7 @@ class ViewDatabase:
                 self._advance_build(connection, position, reached, events)
                 return
             at = PROJECTIONS.c.topic == self._topic_text, PROJECTIONS.c.position == self._position_text(position)
-            mine = PROJECTIONS.update().where(self._row, *at)
+            mine = self._update.where(*at)
             if connection.execute(mine.values(position=self._position_text(reached))).rowcount != 1:
                 raise CheckpointConflict(f"another process runs the view {self._name}")
             self._apply(connection, events)
@@ -118,8 +119,7 @@ class ViewDatabase:
                 events, reached = read_until(position, live.position)
             self._advance_build(connection, position, reached, events)
             self._version.replace(connection, live.version)
-            mine = PROJECTIONS.update().where(self._row)
-            connection.execute(mine.values(topic=self._topic_text, position=self._position_text(reached)))
+            connection.execute(self._update.values(topic=self._topic_text, position=self._position_text(reached)))
         self.building = False
 
     def check_live(self) -> None:
@@ -155,7 +155,7 @@ class ViewDatabase:
 
     def _lock(self, connection: Connection, expected_topic: str | None = None) -> None:
         """Wait for the live version's transaction and block its next. On SQLite this also makes DDL transactional."""
-        lock = PROJECTIONS.update().where(self._row).values(topic=PROJECTIONS.c.topic)
+        lock = self._update.values(topic=PROJECTIONS.c.topic)
         if expected_topic is None:
             connection.execute(lock)
         elif connection.execute(lock.where(PROJECTIONS.c.topic == expected_topic)).rowcount != 1:
@@ -191,8 +191,7 @@ class ViewDatabase:
         with self.database.transaction() as connection:
             # Update the row first, to lock out other processes. If DDL is not transactional, the row also tells the
             # next run that the tables may be incomplete.
-            mine = PROJECTIONS.update().where(self._row)
-            claim = mine.where(PROJECTIONS.c.topic == found_topic)
+            claim = self._update.where(PROJECTIONS.c.topic == found_topic)
             if not rebuild:
                 claim = claim.where(PROJECTIONS.c.position == REBUILDING)
             if connection.execute(claim.values(topic=self._topic_text, position=REBUILDING)).rowcount != 1:
@@ -200,7 +199,7 @@ class ViewDatabase:
             for metadata, tables in by_metadata(self._tables):
                 metadata.drop_all(connection, tables)
                 metadata.create_all(connection, tables)
-            connection.execute(mine.values(position=self._position_text(begin)))
+            connection.execute(self._update.values(position=self._position_text(begin)))
 
     def _record_tables(self) -> None:
         """Tell later versions which tables to replace. A role that may not create tables can still run the view."""

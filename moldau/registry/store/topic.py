@@ -51,20 +51,11 @@ class SchemasTopic:
         self.name = name
         self.problem = ""  # why nothing is read now
         self._connection = connection
-        self._view = self._new_view()
-        self._position = -1
+        self.view = self._new_view()
+        self.position = -1  # the offset up to which `view` is complete; -1 during the first read
         self._moved = threading.Condition()
         self._stops = threading.Event()
         self._thread = threading.Thread(target=self._run, name="schemas", daemon=True)
-
-    @property
-    def view(self) -> RegistryView:
-        return self._view
-
-    @property
-    def position(self) -> int:
-        """The offset up to which `view` is complete; -1 during the first read."""
-        return self._position
 
     def start(self) -> None:
         self._thread.start()
@@ -77,7 +68,7 @@ class SchemasTopic:
     def wait_until(self, position: int, timeout_s: float) -> bool:
         """Whether everything below an offset has been replayed in time."""
         with self._moved:
-            return self._moved.wait_for(lambda: self._position >= position, timeout_s)
+            return self._moved.wait_for(lambda: self.position >= position, timeout_s)
 
     def end(self) -> int:
         """The topic's current end offset. Raises Unreachable, KafkaError."""
@@ -126,14 +117,14 @@ class SchemasTopic:
                     position = part.next_position
                 self._report(reader.problem)
                 position = max(position, reader.positions[key])  # skip transaction markers
-                if position >= end or self._view is view:
+                if position >= end or self.view is view:
                     self._publish(view, position)
 
     def _publish(self, view: RegistryView, position: int) -> None:
         with self._moved:
-            self._view = view
-            if position != self._position:
-                self._position = position
+            self.view = view
+            if position != self.position:
+                self.position = position
                 self._moved.notify_all()
 
 

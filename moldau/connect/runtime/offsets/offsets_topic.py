@@ -7,24 +7,23 @@ so that a team needs no rights on a topic that other teams use.
 from __future__ import annotations
 
 import logging
-import re
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics.permission_check import TOPIC, RequiredAcl, has_identity, missing_permissions
+from moldau.connect.records import TOPIC_NAME
 from moldau.connect.runtime.offsets.offset_store import SourceOffsetStore
 from moldau.connect.runtime.worker_settings import WorkerSettings
 
 logger = logging.getLogger("moldau.connect")
 
 SHARED_TOPIC = "connect-offsets"
-_TOPIC_NAME = re.compile(r"[A-Za-z0-9._-]{1,249}")
 
 
 def offsets_topic(connection: Connection, worker: WorkerSettings, connector: str) -> str:
     """Raises Unreachable, KafkaError, KafkaException."""
     own = f"{worker.group}-offsets"
-    if worker.names_offsets_topic or own == SHARED_TOPIC or not _TOPIC_NAME.fullmatch(own):
+    if worker.names_offsets_topic or own == SHARED_TOPIC or not TOPIC_NAME.fullmatch(own):
         return worker.offsets_topic
     if not has_identity(connection):
         return SHARED_TOPIC

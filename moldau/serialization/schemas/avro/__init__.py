@@ -11,11 +11,11 @@ from moldau.serialization.schemas.avro.codec import AvroCodec, read_bytes, write
 from moldau.serialization.schemas.avro.examples import example
 from moldau.serialization.schemas.avro.parser import AvroParser
 from moldau.serialization.schemas.avro.printer import as_json
-from moldau.serialization.schemas.avro.resolution import differences, incompatibilities
+from moldau.serialization.schemas.avro.resolution import differences
 from moldau.serialization.schemas.avro.typed_reader import compile_reader
 from moldau.serialization.schemas.avro.typed_writer import TypedAvroWriter
 from moldau.serialization.schemas.avro.types import AvroRecord, NamedType
-from moldau.serialization.schemas.differences import SchemaDifference
+from moldau.serialization.schemas.differences import SchemaDifference, as_messages
 from moldau.serialization.schemas.errors import SchemaError, limit_recursion
 from moldau.serialization.schemas.values import ReadOptions, TypedReader
 
@@ -66,9 +66,8 @@ class AvroSchema:
     def formatted(self, form: str) -> str:
         return json_text.write(as_json(self.type)) if form == "resolved" else self.text
 
-    @limit_recursion
-    def incompatibilities(self, writer: AvroSchema, *, lenient: bool = False) -> list[str]:  # noqa: ARG002
-        return incompatibilities(self.type, writer.type)
+    def incompatibilities(self, writer: AvroSchema, *, lenient: bool = False) -> list[str]:
+        return as_messages(self.differences(writer, lenient=lenient))
 
     @limit_recursion
     def differences(self, writer: AvroSchema, *, lenient: bool = False) -> list[SchemaDifference]:  # noqa: ARG002

@@ -22,7 +22,7 @@ from moldau.serialization.schemas.avro.types import (
     AvroUnion,
     NamedType,
 )
-from moldau.serialization.schemas.differences import SchemaDifference, as_messages
+from moldau.serialization.schemas.differences import SchemaDifference
 from moldau.serialization.schemas.errors import SchemaError, excerpt
 
 PROMOTIONS: Final = {
@@ -34,12 +34,8 @@ PROMOTIONS: Final = {
 }
 
 
-def incompatibilities(reader: AvroType, writer: AvroType) -> list[str]:
-    """Why `reader` cannot read what `writer` wrote, each with its path in the reader's schema; empty where it can."""
-    return as_messages(differences(reader, writer))
-
-
 def differences(reader: AvroType, writer: AvroType) -> list[SchemaDifference]:
+    """Why `reader` cannot read what `writer` wrote, each with its path in the reader's schema; empty where it can."""
     return _AvroComparison().differences(reader, writer, _AvroPlace("", ""))
 
 

@@ -8,10 +8,10 @@ from functools import partial
 from typing import Any
 
 from moldau.serialization.schemas import exact_json, json_text
-from moldau.serialization.schemas.differences import SchemaDifference
+from moldau.serialization.schemas.differences import SchemaDifference, as_messages
 from moldau.serialization.schemas.errors import SchemaError, excerpt, limit_recursion
 from moldau.serialization.schemas.json_schema import typed
-from moldau.serialization.schemas.json_schema.comparison import differences, incompatibilities
+from moldau.serialization.schemas.json_schema.comparison import differences
 from moldau.serialization.schemas.json_schema.documents import SchemaDocument
 from moldau.serialization.schemas.json_schema.examples import example
 from moldau.serialization.schemas.json_schema.validation import validation_error
@@ -58,9 +58,8 @@ class JsonSchema:
         }
         return json_text.write(contents | {key: own | added})
 
-    @limit_recursion
     def incompatibilities(self, writer: JsonSchema, *, lenient: bool = False) -> list[str]:
-        return incompatibilities(self.document.root, writer.document.root, lenient=lenient)
+        return as_messages(self.differences(writer, lenient=lenient))
 
     @limit_recursion
     def differences(self, writer: JsonSchema, *, lenient: bool = False) -> list[SchemaDifference]:

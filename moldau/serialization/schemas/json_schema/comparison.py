@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from moldau.serialization.schemas import limits
-from moldau.serialization.schemas.differences import SchemaDifference, as_messages
+from moldau.serialization.schemas.differences import SchemaDifference
 from moldau.serialization.schemas.errors import SchemaError, excerpt
 from moldau.serialization.schemas.json_schema import constraints, discriminators
 from moldau.serialization.schemas.json_schema.documents import REF_KEYWORDS, SchemaNode
@@ -32,15 +32,11 @@ _CLOSED: Final = '"additionalProperties": false'
 _MEMBER: Final = re.compile(r"/(?:properties|required)/([^/]+)|/(items)|/additionalProperties|/patternProperties/[^/]*")
 
 
-def incompatibilities(reader: SchemaNode, writer: SchemaNode, *, lenient: bool = False) -> list[str]:
+def differences(reader: SchemaNode, writer: SchemaNode, *, lenient: bool = False) -> list[SchemaDifference]:
     """Why `reader` rejects values that `writer` allowed; empty if it accepts them all.
 
     `lenient`: producers write only properties that their schema names, and consumers skip those that theirs does not.
     """
-    return as_messages(differences(reader, writer, lenient=lenient))
-
-
-def differences(reader: SchemaNode, writer: SchemaNode, *, lenient: bool = False) -> list[SchemaDifference]:
     return _JsonSchemaComparison(lenient).check((writer,), reader, "#")
 
 

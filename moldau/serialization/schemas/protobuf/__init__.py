@@ -12,7 +12,7 @@ from google.protobuf import descriptor_pb2 as pb
 from google.protobuf.message import DecodeError
 
 from moldau.serialization.schemas import limits
-from moldau.serialization.schemas.differences import SchemaDifference
+from moldau.serialization.schemas.differences import SchemaDifference, as_messages
 from moldau.serialization.schemas.errors import SchemaError, limit_recursion
 from moldau.serialization.schemas.protobuf import codec, comparison, examples, parser, printer, typed
 from moldau.serialization.schemas.protobuf.linker import NAME, LinkedFile
@@ -83,9 +83,8 @@ class ProtobufSchema:
     def _printed(self, *, extensions: bool = True) -> str:
         return self._mark + printer.print_file(self._written, extensions=extensions, entries=self._has_entries)
 
-    @limit_recursion
-    def incompatibilities(self, writer: ProtobufSchema, *, lenient: bool = False) -> list[str]:  # noqa: ARG002
-        return comparison.incompatibilities(self.linked, writer.linked)
+    def incompatibilities(self, writer: ProtobufSchema, *, lenient: bool = False) -> list[str]:
+        return as_messages(self.differences(writer, lenient=lenient))
 
     @limit_recursion
     def differences(self, writer: ProtobufSchema, *, lenient: bool = False) -> list[SchemaDifference]:  # noqa: ARG002

@@ -18,6 +18,7 @@ from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import DecodeError, EncodeError, Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 
+from moldau.core.protocol.primitives import zigzag
 from moldau.serialization.schemas import limits
 from moldau.serialization.schemas.errors import SchemaError, excerpt
 from moldau.serialization.schemas.exact_json import OPAQUE_BYTES, UNKNOWN_FIELDS
@@ -135,14 +136,7 @@ def read_indexes(payload: bytes) -> tuple[list[int], int]:
 def write_indexes(indexes: list[int]) -> bytes:
     if indexes == [0]:
         return b"\0"
-    out = bytearray()
-    for number in (len(indexes), *indexes):
-        number *= 2
-        while number > 0x7F:
-            out.append(number & 0x7F | 0x80)
-            number >>= 7
-        out.append(number)
-    return bytes(out)
+    return b"".join(map(zigzag, (len(indexes), *indexes)))
 
 
 def _read(payload: bytes, position: int) -> tuple[int, int]:

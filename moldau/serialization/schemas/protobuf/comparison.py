@@ -12,7 +12,7 @@ from typing import Any, Final
 from google.protobuf import descriptor_pb2 as pb
 
 from moldau.serialization.schemas import limits
-from moldau.serialization.schemas.differences import SchemaDifference, as_messages
+from moldau.serialization.schemas.differences import SchemaDifference
 from moldau.serialization.schemas.errors import SchemaError, excerpt
 from moldau.serialization.schemas.protobuf.linker import LinkedFile, messages
 
@@ -27,12 +27,8 @@ _WIRE: Final = {name: names[0] for names in _SAME_WIRE_TYPE for name in names}
 _LEGACY_REQUIRED: Final = 3
 
 
-def incompatibilities(reader: LinkedFile, writer: LinkedFile) -> list[str]:
-    """Why `reader` cannot read messages of `writer`; empty where it can."""
-    return as_messages(differences(reader, writer))
-
-
 def differences(reader: LinkedFile, writer: LinkedFile) -> list[SchemaDifference]:
+    """Why `reader` cannot read messages of `writer`; empty where it can."""
     return list(_ProtobufComparison(reader, writer).differences())
 
 

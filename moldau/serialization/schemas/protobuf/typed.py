@@ -16,6 +16,7 @@ from moldau.serialization.schemas import values
 from moldau.serialization.schemas.errors import SchemaError, excerpt
 from moldau.serialization.schemas.protobuf import codec
 from moldau.serialization.schemas.protobuf.linker import LinkedFile
+from moldau.serialization.schemas.protobuf.parser import is_repeated
 
 _SECOND: Final = 1_000_000_000
 _WRAPPED: Final = ("Double", "Float", "Int64", "UInt64", "Int32", "UInt32", "Bool", "String", "Bytes")
@@ -28,10 +29,6 @@ Conversion = Callable[[Any], Any]
 
 def _is_map(field: Any) -> bool:
     return field.message_type is not None and bool(field.message_type.GetOptions().map_entry)
-
-
-def _is_repeated(field: Any) -> bool:
-    return bool(field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED)
 
 
 def _load_time(message: Any) -> time:
@@ -117,7 +114,7 @@ class TypedMessageReader:
             entry = self._item_loader(field.message_type.fields_by_name["value"])
             return dict if entry is None else lambda items: {key: entry(items[key]) for key in items}
         item = self._item_loader(field)
-        if _is_repeated(field):
+        if is_repeated(field):
             return list if item is None else lambda items: [item(each) for each in items]
         return item
 
@@ -200,7 +197,7 @@ def _set(message: Any, field: Any, value: Any) -> None:
                 target[key] = _scalar(entry, item)
             else:
                 _fill(target[key], item)
-    elif _is_repeated(field):
+    elif is_repeated(field):
         target = getattr(message, field.name)
         for item in _expect(value, (list, tuple, set, frozenset), "a list"):
             if field.message_type is None:
