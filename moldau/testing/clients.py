@@ -122,9 +122,10 @@ class ConsumerFactory(ClientFactory):
             group: The consumer group. The default is a new one.
             config: Settings by their librdkafka names. They override the defaults.
         """
-        module = library("confluent_kafka")
+        from moldau.client.consumer.group_consumer import GroupConsumer
+
         settings = self._confluent(config, group_id=group or fresh_group(), auto_offset_reset="earliest")
-        consumer: confluent_kafka.Consumer = self._closed_at_end(module.Consumer(settings))
+        consumer: confluent_kafka.Consumer = self._closed_at_end(GroupConsumer(settings))
         if topics:
             consumer.subscribe(list(topics))
         return consumer

@@ -36,12 +36,13 @@ class Recording:
 
 
 class Library:
-    Consumer = AIOKafkaConsumer = KafkaConsumer = Recording
+    AIOKafkaConsumer = KafkaConsumer = Recording
 
 
 @pytest.fixture
 def closers(monkeypatch: pytest.MonkeyPatch) -> list[Callable[[], None]]:
     monkeypatch.setattr(clients, "library", lambda _name: Library)
+    monkeypatch.setattr("moldau.client.consumer.group_consumer.GroupConsumer", Recording)
     return []
 
 

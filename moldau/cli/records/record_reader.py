@@ -23,6 +23,7 @@ from moldau.cli.records.last_records import Key, last_offsets
 from moldau.cli.records.record_filters import RecordFilter
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
+from moldau.client.consumer.group_consumer import rebalances_incrementally
 from moldau.client.consumer.start_offset import StartKind, StartOffset, parse_start
 from moldau.client.consumer.topic_ids import TopicIdWatch
 from moldau.client.diagnostics.connectivity import FailureWatch
@@ -59,6 +60,7 @@ class CliConsumer:
         self._topics = topics
         self._partitions = frozenset(partitions)
         self._group = group
+        self._keeps_partitions = rebalances_incrementally(connection.settings)
         self._left = count
         self.prepare: Callable[[Message], None] | None = None  # called with each record before `keep` sees it
         self.keep: RecordFilter | None = None  # the record filter; offsets of dropped records are committed too
@@ -291,13 +293,6 @@ class CliConsumer:
         self._revoked |= revoked
         # An eager rebalance revokes everything, and the new assignment follows.
         self._open = (self._open or set()) - revoked if self._keeps_partitions else None
-
-    @property
-    def _keeps_partitions(self) -> bool:
-        """Whether rebalances are incremental: they revoke only the partitions that move."""
-        settings = self._connection.settings
-        cooperative = "cooperative" in settings.get("partition.assignment.strategy", "")
-        return cooperative or settings.get("group.protocol") == "consumer"
 
     def _records(self, messages: Sequence[Message]) -> list[Message]:
         records = []

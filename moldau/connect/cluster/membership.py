@@ -19,7 +19,6 @@ from typing import Any
 from confluent_kafka import Consumer, KafkaError, KafkaException
 
 from moldau.client.config import Connection
-from moldau.client.consumer.leaving import leave_group
 from moldau.client.diagnostics.tenant_limits import with_limit_note
 from moldau.client.errors import Unreachable, raise_for_error
 from moldau.client.groups.group_admin import coordinator_of
@@ -192,7 +191,7 @@ class Membership:
                     is_joining = False
                 self._stops.wait(_JOINING_DESCRIBE_S if is_joining else _DESCRIBE_S)
         finally:
-            leave_group(consumer)
+            consumer.close()
 
     def _join(self) -> Consumer:
         settings = self._settings

@@ -17,7 +17,6 @@ from typing import Any
 from confluent_kafka import Consumer, KafkaException
 
 from moldau.client.config import Connection
-from moldau.client.consumer.leaving import leave_group
 from moldau.client.diagnostics.tenant_limits import with_limit_note
 from moldau.client.net.tls_renewal import TlsWatch
 from moldau.core.base.backoff import Backoff
@@ -183,7 +182,7 @@ class LeaderElection:
             finally:
                 self._revoked()
                 if consumer is not None:
-                    leave_group(consumer)
+                    consumer.close()
 
     def _poll(self, consumer: Consumer) -> None:
         message = consumer.poll(POLL_S)

@@ -1,0 +1,80 @@
+"""confluent-kafka's consumer, with a `close` that does not hang the process.
+
+If `close` finds a rebalance that was not polled yet, librdkafka may end the group before it has applied the result, and
+then never returns. confluent-kafka holds the GIL meanwhile, so all threads stop.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from confluent_kafka import Consumer, KafkaException, TopicPartition
+
+RebalanceCallback = Callable[[Consumer, list[TopicPartition]], None]
+
+
+def rebalances_incrementally(settings: Mapping[str, Any]) -> bool:
+    """Whether a consumer's rebalances revoke only the partitions that move."""
+    strategy = settings.get("partition.assignment.strategy", "")
+    return "cooperative" in strategy or settings.get("group.protocol") == "consumer"
+
+
+class GroupConsumer(Consumer):
+    """The callbacks are not told of partitions that arrive while it closes."""
+
+    def __init__(self, settings: dict[str, Any]) -> None:
+        super().__init__(settings)
+        self._is_static = bool(settings.get("group.instance.id"))
+        self._is_incremental = rebalances_incrementally(settings)
+        self._is_subscribed = self._is_closing = False
+        self._unannounced: list[TopicPartition] = []
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def subscribe(
+        self,
+        topics: list[str],
+        on_assign: RebalanceCallback | None = None,
+        on_revoke: RebalanceCallback | None = None,
+        on_lost: RebalanceCallback | None = None,
+    ) -> None:
+        given = {"on_revoke": on_revoke, "on_lost": on_lost}
+        revoking = {name: partial(GroupConsumer._revoked, callback=call) for name, call in given.items() if call}
+        super().subscribe(topics, on_assign=partial(GroupConsumer._assigned, callback=on_assign), **revoking)
+        self._is_subscribed = True
+
+    def close(self) -> None:
+        """Poll pending rebalances, then close."""
+        is_member, self._is_subscribed, self._is_closing = self._is_subscribed, False, True
+        try:
+            if is_member and self._stop_reading():
+                while self.poll(0) is not None:  # errors, which may be queued before a rebalance
+                    pass
+        finally:
+            super().close()
+
+    def _stop_reading(self) -> bool:
+        """Whether it is certain that a poll returns no record, whose offset would be stored and committed."""
+        with suppress(KafkaException):
+            self.pause(self.assignment())
+            if not self._is_static:  # which would leave its group
+                self.unsubscribe()  # else it would join again, and leaving would wait for that
+            return True
+        return False
+
+    def _assigned(self, partitions: list[TopicPartition], callback: RebalanceCallback | None) -> None:
+        if self._is_closing:
+            self._unannounced += partitions
+            (self.incremental_assign if self._is_incremental else self.assign)(partitions)
+            self.pause(partitions)
+        elif callback is not None:
+            callback(self, partitions)
+
+    def _revoked(self, partitions: list[TopicPartition], callback: RebalanceCallback) -> None:
+        announced = [partition for partition in partitions if partition not in self._unannounced]
+        if announced or not self._unannounced:
+            callback(self, announced)
