@@ -120,6 +120,7 @@ class BulkReader:
         self._retry_at = 0.0
         self._failure: MoldauError | None = None  # raised once the parts that came with it are handed out
         self.problem = ""
+        self.interruptions = 0  # how often it lost a connection or a leader; the logs may be other ones afterwards
         # When the last fetch of a partition was sent, if it was at the high watermark and brought nothing.
         self.empty_at_ms: dict[PartitionKey, int] = {}
 
@@ -248,6 +249,7 @@ class BulkReader:
 
     def _retry_later(self) -> None:
         self._stale = True
+        self.interruptions += 1
         self._retry_at = time.monotonic() + _RETRY_S
 
     def _send(self) -> None:
@@ -317,6 +319,7 @@ class BulkReader:
                 if not parts:
                     raise
                 self._stale = True
+                self.interruptions += 1
                 continue
             raise_for_error(response.error_code)
             for topic in response.responses:

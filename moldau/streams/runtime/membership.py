@@ -271,7 +271,7 @@ class GroupMembership:
             self._assignor.check(describe_group(self._connection, self._app, CLASSIC).members)
             self._checked_as = self._joined_as
         if self.open and not self.owns_partitions and not self._is_cooperative:
-            self._check_kept()
+            self.check_offsets()
         if not new:
             self.owns_partitions = True
             return
@@ -302,11 +302,15 @@ class GroupMembership:
         self.owns_partitions = True
         logger.info("assigned %d partitions of %d topics", len(self.open), len({topic for topic, _ in self.open}))
 
-    def _check_kept(self) -> None:
-        """A member can miss a whole generation, in which another one has advanced the partitions that it kept."""
-        for each in self._consumer.committed([TopicPartition(*place) for place in self.open], _REQUEST_TIMEOUT_S):
-            if each.offset != self._stored_offsets[each.topic, each.partition]:
-                raise KafkaError(ErrorCode.ILLEGAL_GENERATION, f"another member has read {each.topic} meanwhile")
+    def check_offsets(self) -> None:
+        """Raise KafkaError unless the group still has the offsets that belong to the state in memory.
+
+        A member can miss a whole generation, in which another one has advanced the partitions that it kept.
+        """
+        for stored in self._consumer.committed([TopicPartition(*place) for place in self.open], _REQUEST_TIMEOUT_S):
+            if stored.offset != self._stored_offsets[stored.topic, stored.partition]:
+                reason = f"another member has read {stored.topic} meanwhile, or the cluster was restored from a backup"
+                raise KafkaError(ErrorCode.ILLEGAL_GENERATION, reason)
 
     def _check_keyed_topics(self) -> None:
         """Raises KeysMoved, also if this process has only new partitions, which have no committed offsets."""

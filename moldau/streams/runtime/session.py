@@ -18,6 +18,7 @@ from confluent_kafka import KafkaException, TopicPartition
 
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition, OffsetOutOfRange
+from moldau.client.errors import COORDINATOR_NOT_READY
 from moldau.client.model import EARLIEST
 from moldau.client.net.tls_renewal import TlsWatch
 from moldau.core.base.errors import ErrorCode
@@ -108,6 +109,7 @@ class WorkerSession:
         self._waiting: dict[Partition, int] = {}  # next offsets of the partitions that are not ready
         self._log_starts: dict[Partition, int] = {}  # of the partitions that are being opened
         self._fed = False
+        self._checked_interruptions = 0
         self._tracer = tracer
         self.committed: dict[Partition, int] = {}  # the offsets of the last commit
         self._committed_ms = 0  # when the last transaction was committed
@@ -209,8 +211,26 @@ class WorkerSession:
                 else:
                     logger.warning("%s-%d ends before offset %d; reading it from its start", *key, gone.offset)
                 self._reader.seek({key: first})
-        if self._parts:
+        if self._parts and self._check_history():
             self._feed()
+        elif self.group.must_renew_offsets:
+            self._check_history()  # the next commit would hide a restore
+
+    def _check_history(self) -> bool:
+        """Raise KafkaError after a restore: the log may have grown past our offsets, but the group's went back.
+
+        Returns False while the group's coordinator moves.
+        """
+        if self._checked_interruptions != self._reader.interruptions:
+            try:
+                self.group.check_offsets()
+            except KafkaException as error:
+                if error.args[0].code() not in COORDINATOR_NOT_READY:
+                    raise
+                time.sleep(_READ_S)
+                return False
+            self._checked_interruptions = self._reader.interruptions
+        return True
 
     def _feed(self) -> None:
         """Feed the first part, or as much of it as user functions can process in a short time."""

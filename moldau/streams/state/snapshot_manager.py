@@ -71,10 +71,6 @@ class ChangelogExtent(NamedTuple):
     end: int
 
 
-def _no_fingerprints(_offsets: Mapping[Partition, int]) -> Mapping[Partition, str]:
-    return {}
-
-
 class StateSnapshotManager:
     """Not thread-safe. With `interval_ms` 0, snapshots are neither taken nor used.
 
@@ -87,7 +83,8 @@ class StateSnapshotManager:
         interval_ms: int,
         files: Files | None = None,
         now_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000,
-        fingerprints: FingerprintReader = _no_fingerprints,
+        *,
+        fingerprints: FingerprintReader,
     ) -> None:
         self._fingerprints = fingerprints
         self._directory = directory
@@ -102,7 +99,7 @@ class StateSnapshotManager:
         self.tombstones_ms: Callable[[str], int] = lambda _: MAX_SNAPSHOT_AGE_MS  # a topic's delete.retention.ms
 
     def find(
-        self, place: Partition, extent: ChangelogExtent, shape: str, fingerprints: FingerprintReader = _no_fingerprints
+        self, place: Partition, extent: ChangelogExtent, shape: str, fingerprints: FingerprintReader
     ) -> LoadedSnapshot | None:
         """A usable snapshot, or None. `shape`: the state schema that the program needs.
 
@@ -119,7 +116,7 @@ class StateSnapshotManager:
             spilled = header.spilled and os.path.join(self._directory, header.spilled)
             if spilled and not self._files.is_directory(spilled):
                 reason = reason or f"{spilled} is missing"
-            reason = reason or _why_diverged(header, fingerprints)
+            reason = reason or _why_unconfirmed(header, extent, fingerprints)
             if not reason:
                 verify(self._files, path)
                 self._saved[place] = header.offset, header.taken_ms
@@ -220,12 +217,16 @@ class _SavedFrames:
             raise SpillCorrupt(f"{self._path} cannot be read: {error}") from error
 
 
-def _why_diverged(header: SnapshotFileHeader, fingerprints: FingerprintReader) -> str:
+def _why_unconfirmed(header: SnapshotFileHeader, extent: ChangelogExtent, fingerprints: FingerprintReader) -> str:
     """A changelog that was restored from a backup keeps its id, and grows past the snapshot with other records."""
     place, offset = (header.topic, header.partition), header.offset - 1
-    if header.last_record and fingerprints({place: offset}).get(place, header.last_record) != header.last_record:
-        return f"the changelog has another record at offset {offset}, as after a restore from a backup"
-    return ""
+    if current := header.last_record and fingerprints({place: offset}).get(place):
+        reason = f"the changelog has another record at offset {offset}, as after a restore from a backup"
+        return "" if current == header.last_record else reason
+    reason = f"its last record, at offset {offset}, is removed or unknown, so it may predate a restore from a backup"
+    if extent.first:  # a joined table's own topic may have a retention: only the snapshot still has those rows
+        logger.warning("the snapshot of %s-%d is used although %s; if so, delete it", *place, reason)
+    return reason if header.offset and not extent.first else ""
 
 
 def _why_unusable(header: SnapshotFileHeader, place: Partition, extent: ChangelogExtent, shape: str) -> str:

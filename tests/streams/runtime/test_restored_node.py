@@ -13,12 +13,13 @@ from typing import Any
 
 import msgspec
 import pytest
-from confluent_kafka import TopicPartition
+from confluent_kafka import KafkaError, KafkaException, TopicPartition
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.console.forms import produce_form
 from moldau.streams import App, count
+from moldau.streams.runtime.membership import GroupMembership
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
 from tests.support.apps.connect_cluster import committed_values
@@ -26,6 +27,8 @@ from tests.support.brokers.in_process import InProcessBroker
 from tests.support.clients.group_members import wait_until
 
 pytestmark = pytest.mark.slow
+
+VISIT = b'{"page": "a"}'
 
 
 class Visit(msgspec.Struct):
@@ -51,13 +54,21 @@ class Node:
     def back_up(self) -> None:
         shutil.copytree(self._folder / "data", self._folder / "backup")
 
-    def restore(self) -> None:
+    def restore(self, visits_before_return: int = 0) -> None:
+        if visits_before_return:
+            elsewhere = {**self._settings, "listeners": "PLAINTEXT://127.0.0.1:0"}
+            with InProcessBroker(self._folder / "backup", elsewhere) as broker:
+                for _ in range(visits_before_return):
+                    produce_form.send(Connection.build(f"127.0.0.1:{broker.port}", ""), "in", None, VISIT, [])
+        self.start("backup")
+
+    def start(self, directory: str) -> None:
         self._stack.close()
-        self._stack.enter_context(InProcessBroker(self._folder / "backup", self._settings))
+        self._stack.enter_context(InProcessBroker(self._folder / directory, self._settings))
 
     def visit(self, times: int, topic: str = "in") -> None:
         for _ in range(times):
-            produce_form.send(self.connection, topic, None, b'{"page": "a"}', [])
+            produce_form.send(self.connection, topic, None, VISIT, [])
 
     def results(self, field: str = "n") -> list[Any]:
         return [json.loads(value)[field] for value in committed_values(self.connection, "out")]
@@ -104,6 +115,39 @@ def test_a_running_program_drops_state_that_includes_lost_records(node: Node, is
         node.visit(1)
         wait_until("it is counted", node.results)
         assert node.results() == [1]
+
+
+def test_a_running_program_drops_lost_state_although_the_log_has_grown_again(node: Node) -> None:
+    with node.running(counting()) as worker:
+        node.back_up()
+        node.visit(1)
+        wait_until("it is counted", node.results)
+        first_session = worker.session
+        node.restore(visits_before_return=2)
+        wait_until("both are counted", lambda: 2 in node.results())
+        assert worker.session is not first_session
+        assert node.results()[-1] == 2
+
+
+def test_a_restart_of_the_node_keeps_the_state_in_memory(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    check_offsets, errors = GroupMembership.check_offsets, [KafkaError(KafkaError.NOT_COORDINATOR)]
+
+    def check_while_the_coordinator_moves(group: GroupMembership) -> None:
+        if errors:
+            raise KafkaException(errors.pop())
+        check_offsets(group)
+
+    monkeypatch.setattr(GroupMembership, "check_offsets", check_while_the_coordinator_moves)
+    monkeypatch.setattr("moldau.streams.runtime.membership._SESSION_TIMEOUT_MS", 60_000)  # for a slow restart
+    with node.running(counting()) as worker:
+        node.visit(1)
+        wait_until("it is counted", node.results)
+        first_session = worker.session
+        node.start("data")
+        node.visit(1)
+        wait_until("it is counted", lambda: 2 in node.results())
+        assert worker.session is first_session
+        assert not errors
 
 
 def test_a_global_table_drops_lost_rows(node: Node) -> None:

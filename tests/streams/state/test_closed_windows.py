@@ -187,8 +187,10 @@ def test_state_of_e7dcdba1_continues(path: str, start: str, tmp_path: Path) -> N
     if start == "snapshot":
         place, changelog = ("test-t-changelog", 0), driver._log("test-t-changelog")[0]
         (tmp_path / "test-t-changelog-0.snapshot").write_bytes(bytes.fromhex(sample["snapshot"]))
-        snapshots = StateSnapshotManager(str(tmp_path), 1000, now_ms=lambda: NOW)
-        saved = snapshots.find(place, ChangelogExtent(b"i" * 16, 0, len(changelog)), driver._engine.shape(place[0]))
+        snapshots = StateSnapshotManager(str(tmp_path), 1000, now_ms=lambda: NOW, fingerprints=lambda _: {})
+        # Without a fingerprint it is used only if the log has lost its start.
+        extent = ChangelogExtent(b"i" * 16, 1, len(changelog))
+        saved = snapshots.find(place, extent, driver._engine.shape(place[0]), lambda _: {})
         assert saved is not None
         assert {each.key for each in changelog[saved.offset :]} <= {TIMES_KEY}  # so all rows come from the file
         driver._saved[place] = saved

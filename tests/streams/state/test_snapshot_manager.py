@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Mapping
 
 import polars as pl
 import pytest
 
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.streams.state.snapshot_file import PendingSnapshot
-from moldau.streams.state.snapshot_manager import ChangelogExtent, FingerprintReader, StateSnapshotManager
+from moldau.streams.state.snapshot_manager import ChangelogExtent, FingerprintReader, Partition, StateSnapshotManager
 from tests.support.faults.memory_files import MemoryFiles
 
 PLACE = ("app-t-changelog", 3)
 FITS = ChangelogExtent(b"i" * 16, 0, 100)
 HOUR_MS = 3_600_000
+
+
+def unchanged(offsets: Mapping[Partition, int]) -> dict[Partition, str]:
+    return dict.fromkeys(offsets, "fingerprint")
 
 
 class State:
@@ -33,10 +38,10 @@ class Rig:
         self.now_ms = 0
         self.state = State()
         self.snapshots = self.started()
-        assert self.snapshots.find(PLACE, FITS, "n by page") is None
+        assert self.snapshots.find(PLACE, FITS, "n by page", unchanged) is None
 
     def started(self, interval_ms: int = 1000) -> StateSnapshotManager:
-        return StateSnapshotManager("/state/app", interval_ms, self.files, lambda: self.now_ms)
+        return StateSnapshotManager("/state/app", interval_ms, self.files, lambda: self.now_ms, fingerprints=unchanged)
 
     def take(self, *, last: bool = False) -> None:
         self.snapshots.take(lambda: {PLACE: self.state}, last=last)
@@ -47,10 +52,10 @@ class Rig:
 def test_a_snapshot_is_found_again_with_its_rows() -> None:
     rig = Rig()
     rig.take(last=True)
-    found = rig.started().find(PLACE, FITS, "n by page")
+    found = rig.started().find(PLACE, FITS, "n by page", unchanged)
     assert found is not None
     assert (found.offset, found.times, next(iter(found.frames))["n"].to_list()) == (50, b"times", [1])
-    assert rig.started(0).find(PLACE, FITS, "n by page") is None  # switched off
+    assert rig.started(0).find(PLACE, FITS, "n by page", unchanged) is None  # switched off
 
 
 def test_only_changes_are_saved_and_not_too_often() -> None:
@@ -95,7 +100,7 @@ def test_a_snapshot_that_does_not_match_the_changelog_is_not_used(
     rig.take(last=True)
     rig.now_ms += after_ms
     with caplog.at_level(logging.WARNING):
-        assert rig.started().find(PLACE, extent, shape) is None
+        assert rig.started().find(PLACE, extent, shape, unchanged) is None
     assert said in caplog.text
     assert "the whole changelog is read instead" in caplog.text
 
@@ -106,7 +111,7 @@ def test_a_damaged_snapshot_is_not_used(caplog: pytest.LogCaptureFixture) -> Non
     path = "/state/app/app-t-changelog-3.snapshot"
     rig.files.write_file(path, rig.files.read_file(path)[:-1])
     with caplog.at_level(logging.WARNING):
-        assert rig.started().find(PLACE, FITS, "n by page") is None
+        assert rig.started().find(PLACE, FITS, "n by page", unchanged) is None
     assert "it is corrupt: it is truncated" in caplog.text
 
 
@@ -118,16 +123,28 @@ def test_a_full_disk_is_logged_and_the_next_snapshot_succeeds(caplog: pytest.Log
     assert "cannot write snapshots to /state/app" in caplog.text
     rig.files.capacity = None
     rig.take(last=True)
-    assert rig.started().find(PLACE, FITS, "n by page") is not None
+    assert rig.started().find(PLACE, FITS, "n by page", unchanged) is not None
 
 
 @pytest.mark.parametrize(
-    ("saved", "current", "is_used"),
-    [("a", "a", True), ("a", "b", False), ("a", None, True), (None, "b", True)],
-    ids=["same", "other", "compacted", "saved without"],
+    ("saved", "current", "log_start", "is_used", "warning"),
+    [
+        ("a", "a", 0, True, ""),
+        ("a", "b", 0, False, "another record at offset 49"),
+        ("a", "b", 10, False, "another record at offset 49"),
+        ("a", None, 0, False, "is removed or unknown"),
+        (None, "b", 0, False, "is removed or unknown"),
+        ("a", None, 50, True, "is used although"),
+    ],
+    ids=["same", "other", "other with retention", "compacted", "saved without", "the log cannot replace it"],
 )
-def test_a_snapshot_is_not_used_if_the_changelog_has_another_last_record(
-    saved: str | None, current: str | None, is_used: bool
+def test_a_snapshot_needs_the_changelog_to_confirm_its_last_record(
+    saved: str | None,
+    current: str | None,
+    log_start: int,
+    is_used: bool,
+    warning: str,
+    caplog: pytest.LogCaptureFixture,
 ) -> None:
     def changelog(last_record: str | None) -> FingerprintReader:
         return lambda offsets: {PLACE: last_record} if last_record and offsets == {PLACE: 49} else {}
@@ -135,7 +152,16 @@ def test_a_snapshot_is_not_used_if_the_changelog_has_another_last_record(
     rig = Rig()
     rig.snapshots._fingerprints = changelog(saved)
     rig.take(last=True)
-    assert (rig.started().find(PLACE, FITS, "n by page", changelog(current)) is not None) is is_used
+    snapshot = rig.started().find(PLACE, FITS._replace(first=log_start), "n by page", changelog(current))
+    assert (snapshot is not None) is is_used
+    assert warning in caplog.text if warning else not caplog.text
+
+
+def test_a_snapshot_of_an_empty_changelog_needs_no_confirmation() -> None:
+    rig = Rig()
+    rig.state.offset = 0
+    rig.take(last=True)
+    assert rig.started().find(PLACE, FITS, "n by page", unchanged) is not None
 
 
 def test_no_snapshot_is_written_while_its_last_record_cannot_be_read(caplog: pytest.LogCaptureFixture) -> None:
@@ -146,4 +172,4 @@ def test_no_snapshot_is_written_while_its_last_record_cannot_be_read(caplog: pyt
     rig.snapshots._fingerprints = unreachable
     rig.take(last=True)
     assert "the broker is down" in caplog.text
-    assert rig.started().find(PLACE, FITS, "n by page") is None
+    assert rig.started().find(PLACE, FITS, "n by page", unchanged) is None

@@ -31,6 +31,7 @@ from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.ordered_map import OrderedMap
 from moldau.streams.state.snapshot_file import PendingSnapshot
 from moldau.streams.state.snapshot_manager import ChangelogExtent, StateSnapshotManager
+from tests.streams.state.test_snapshot_manager import unchanged
 from tests.support.scale import amount
 
 PLACE, EXTENT = ("app-t-changelog", 0), ChangelogExtent(b"i" * 16, 0, 100)
@@ -120,8 +121,8 @@ class Spilled:
     def __init__(self, directory: Path) -> None:
         self.budget = MemoryBudget(0, str(directory))
         self.store = KeyedStore(self.budget)
-        self.snapshots = StateSnapshotManager(str(directory), 1000)
-        self.saved = self.snapshots.find(PLACE, EXTENT, "shape")
+        self.snapshots = StateSnapshotManager(str(directory), 1000, fingerprints=unchanged)
+        self.saved = self.snapshots.find(PLACE, EXTENT, "shape", unchanged)
         if self.saved is not None:
             self.store.load_snapshot(self.saved)
 

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import logging
+from collections import Counter
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
-from confluent_kafka import Message
+from confluent_kafka import KafkaException, Message
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
@@ -49,7 +51,8 @@ def last_records(messages: Sequence[Any], *, is_one_partition: bool) -> dict[Top
 class SinkHistoryCheck:
     """Compares the offsets of one task's sink with its partitions."""
 
-    def __init__(self, connection: Connection, group: str, *, read_committed: bool) -> None:
+    def __init__(self, connection: Connection, group: str, counts: Counter[str], *, read_committed: bool) -> None:
+        self._counts = counts
         self._connection = connection
         self._group = group
         self._read_committed = read_committed
@@ -94,10 +97,25 @@ class SinkHistoryCheck:
                 )
                 lost.remove(place)
         wanted = {(place.topic, place.partition): offsets[place] - 1 for place in offsets.keys() & stored.keys() - lost}
-        for key, current in fetch_fingerprints(self._connection, wanted, read_committed=self._read_committed).items():
-            if current != stored[place := TopicPartition(*key)]:
-                lost.add(place)
+        current = fetch_fingerprints(self._connection, wanted, read_committed=self._read_committed)
+        lost |= {place for place in offsets if place in current and current[place] != stored[place]}
+        if not lost and (unconfirmed := sorted(place for place in self._next_offsets if place not in current)):
+            with suppress(KafkaException, MoldauError):  # a report must not fail the task
+                self._compare_with_group(sink.name, unconfirmed)
         return {place: offsets[place] for place in sorted(lost)}
+
+    def _compare_with_group(self, name: str, places: Sequence[TopicPartition]) -> None:
+        """A restore takes the group's offsets back too. They also lag after a crash, which must not stop the sink."""
+        committed = Admin(self._connection).committed(self._group)
+        for place in places:
+            if committed.get(place, 0) < self._next_offsets[place]:
+                self._counts["unconfirmed_offsets"] += 1
+                logger.warning(
+                    "%s continues %s-%d at offset %d, but its group is at %d, and the record before is removed or "
+                    "unknown. That is harmless after a crash. After a restore from a backup it skips records: set it "
+                    "back to the group's offset with `moldau connector offsets`",
+                    *(name, *place, self._next_offsets[place], committed.get(place, 0)),
+                )
 
     def _explanation(self, name: str, lost: Offsets) -> str:
         listed = [f"{topic}-{partition} at offset {offset - 1}" for (topic, partition), offset in lost.items()]

@@ -124,7 +124,7 @@ class SinkTask:
         logged_in = replace(connection, settings={**connection.settings, **login})
         self._cluster = Admin(logged_in)
         read_committed = self._connection.settings.get("isolation.level") != "read_uncommitted"
-        self._history = SinkHistoryCheck(logged_in, group_of(config.name), read_committed=read_committed)
+        self._history = SinkHistoryCheck(logged_in, group_of(config.name), task.counts, read_committed=read_committed)
         self._topic_ids = SinkTopicIds(self._cluster)
         self._found_topics: set[str] = set()  # that it was assigned, until they are reported missing
         self._outage = RegistryOutage(task, worker)

@@ -112,6 +112,21 @@ def test_a_shorter_log_stops_a_sink_also_after_the_evidence_is_gone(node: Node) 
     assert node.rows() == [1, 2, 3, 4, 5]
 
 
+def test_a_sink_warns_if_its_last_record_is_removed_and_its_group_went_back(
+    node: Node, caplog: pytest.LogCaptureFixture
+) -> None:
+    node.lose_written_records()
+    node.produce(101, 102, 103)
+    node.produce(104, partition=1)
+    node.admin.delete_records({PLACE: 4, ("lines", 1): 1})
+    task = node.rig.once(node.config)
+    assert task.failure is None
+    assert task.counts["unconfirmed_offsets"] == 2
+    assert "continues lines-0 at offset 4, but its group is at 2" in caplog.text
+    node.admin.delete_records({PLACE: 5})
+    assert not node.rig.once(node.config).counts["unconfirmed_offsets"]
+
+
 def test_a_shorter_log_stops_a_sink_with_offsets_of_an_earlier_release(node: Node, sqlite: Target) -> None:
     node.lose_written_records()
     sqlite.sql("ALTER TABLE moldau_connect_offsets DROP COLUMN last_record")
