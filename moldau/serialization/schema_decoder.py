@@ -39,6 +39,12 @@ class DecodedValue(NamedTuple):
     schema_id: int | str
     kind: str  # AVRO, JSON or PROTOBUF; empty where the schema is unknown
     problem: str = ""
+    warning: str = ""  # why the value may be wrong
+
+
+class _LoadedSchema(NamedTuple):
+    parsed: ParsedSchema
+    warning: str
 
 
 class _FailedLookup(NamedTuple):
@@ -54,7 +60,7 @@ class SchemaDecoder:
     def __init__(self, client: RegistryClient, now_s: Callable[[], float] = time.monotonic) -> None:
         self._client = client
         self._now_s = now_s
-        self._schemas: OrderedDict[tuple[int | str, str], ParsedSchema | _FailedLookup] = OrderedDict()
+        self._schemas: OrderedDict[tuple[int | str, str], _LoadedSchema | _FailedLookup] = OrderedDict()
         self._lock = threading.Lock()
         self._outage: _FailedLookup | None = None
 
@@ -77,14 +83,15 @@ class SchemaDecoder:
         schema = self._schema(found.schema, schema_topics(topic, headers, data, is_key))
         if isinstance(schema, _FailedLookup):
             return DecodedValue(None, found.schema, "", schema.problem)
+        parsed, warning = schema
         try:
-            return DecodedValue(schema.decode(found.payload), found.schema, schema.kind)
+            return DecodedValue(parsed.decode(found.payload), found.schema, parsed.kind, warning=warning)
         except (ValueError, MoldauError) as error:  # SchemaError is a ValueError
             return DecodedValue(
-                None, found.schema, schema.kind, f"the data does not fit schema {found.schema}: {error}"
+                None, found.schema, parsed.kind, f"the data does not fit schema {found.schema}: {error}"
             )
 
-    def _schema(self, name: int | str, topic: str) -> ParsedSchema | _FailedLookup:
+    def _schema(self, name: int | str, topic: str) -> _LoadedSchema | _FailedLookup:
         key = name, topic
         with self._lock:
             known = self._schemas.get(key)
@@ -102,7 +109,7 @@ class SchemaDecoder:
                     self._schemas.popitem(last=False)
         return loaded
 
-    def _load(self, name: int | str, topic: str) -> ParsedSchema | _FailedLookup:
+    def _load(self, name: int | str, topic: str) -> _LoadedSchema | _FailedLookup:
         client, hint = self._client, {"topic": topic} if topic else {}
         try:
             found = client.schema(name, **hint) if isinstance(name, int) else client.schema_by_guid(name, **hint)
@@ -119,7 +126,7 @@ class SchemaDecoder:
             return _FailedLookup(f"schema {name} cannot be read: {error}", self._now_s() + UNKNOWN_S)
         with self._lock:
             self._outage = None
-        return schema
+        return _LoadedSchema(schema, found.fields.get("warning", ""))
 
 
 def fetch_references(client: RegistryClient, schema: RegisteredSchema) -> list[ReferencedText]:

@@ -11,13 +11,14 @@ from moldau.console.records.masking import FieldMask, TopicMask, mask_fields
 from moldau.core.protocol.batch import Record
 from moldau.serialization.errors import InvalidData
 from moldau.serialization.formats import FORMATS, DataFormat
+from moldau.serialization.schema_decoder import DecodedValue
 from moldau.serialization.schemas import exact_json
 from moldau.serialization.schemas.exact_json import OPAQUE_BYTES, UNKNOWN_FIELDS
 
 Headers = Iterable[tuple[str, bytes | None]]
 
-# Decodes by a registry schema to (value, kind, schema id, problem); None if the data has no schema.
-Decode = Callable[[bytes, Headers, bool], tuple[Any, str, str, str] | None]
+# Decodes by a registry schema; None if the data has no schema.
+Decode = Callable[[bytes, Headers, bool], DecodedValue | None]
 
 NUMBERS_FROM = frozenset(b"{[0123456789-tfn")
 CONTROLS = bytes(set(range(0x20)) - set(b"\t\n\r"))
@@ -43,6 +44,7 @@ class DisplayContent(NamedTuple):
     schema: str = ""
     problem: str = ""
     is_decoded: bool = False
+    warning: str = ""  # why the decoded value may be wrong
 
     @property
     def structured(self) -> bool:
@@ -142,16 +144,16 @@ class DisplayDecoder:
                 value = mask_fields(value, (*part.fields, *opaque), part.text)
         except RecursionError:
             return DisplayContent("masked", None, UNDECODED, None)
-        return DisplayContent(found.kind, value, json_text(value), None, found.schema)
+        return DisplayContent(found.kind, value, json_text(value), None, found.schema, warning=found.warning)
 
     def _decoded(self, data: bytes, headers: Headers, is_key: bool) -> DisplayContent | None:
         known = None if self._decode is None else self._decode(data, headers, is_key)
         if known is None:
             return None
-        value, kind, schema, problem = known
-        if problem:
-            return plain(data)._replace(schema=schema, problem=problem)
-        return DisplayContent(_SCHEMA_FORMATS.get(kind, "json"), value, json_text(value), data, schema, is_decoded=True)
+        value, kind, schema = known.value, _SCHEMA_FORMATS.get(known.kind, "json"), str(known.schema_id)
+        if known.problem:
+            return plain(data)._replace(schema=schema, problem=known.problem)
+        return DisplayContent(kind, value, json_text(value), data, schema, is_decoded=True, warning=known.warning)
 
     def _with_schema(self, chosen: DataFormat, data: bytes, headers: Headers, is_key: bool) -> DisplayContent:
         found = self._decoded(data, headers, is_key)

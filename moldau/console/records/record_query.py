@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from datetime import datetime
 from functools import cache
-from typing import Any
 
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.consumer.start_offset import milliseconds
@@ -17,7 +16,7 @@ from moldau.console.records.filter_expressions import InvalidFilter, compile_exp
 from moldau.console.records.record_search import RecordSearch, SearchRequest
 from moldau.console.records.record_view import parse_view
 from moldau.console.services import registry_client
-from moldau.serialization.schema_decoder import SchemaDecoder
+from moldau.serialization.schema_decoder import DecodedValue, SchemaDecoder
 
 LIMIT = 50
 LIMIT_MAX = 1000
@@ -119,9 +118,8 @@ def _decode(context: PageContext, topic: str, reader: BulkReader) -> Decode | No
             decoder.forget(topic)
             topic_ids[topic] = topic_id
 
-    def decode(data: bytes, headers: Headers, is_key: bool) -> tuple[Any, str, str, str] | None:
+    def decode(data: bytes, headers: Headers, is_key: bool) -> DecodedValue | None:
         forget_replaced_topic()
-        found = decoder.decode(data, headers, is_key=is_key, topic=topic)
-        return None if found is None else (found.value, found.kind, str(found.schema_id), found.problem)
+        return decoder.decode(data, headers, is_key=is_key, topic=topic)
 
     return decode

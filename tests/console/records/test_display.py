@@ -9,6 +9,7 @@ from moldau.console.records.display import UNDECODED, DisplayDecoder, as_object,
 from moldau.console.records.filter_expressions import compile_expression
 from moldau.console.records.masking import HIDDEN, FieldMask, TopicMask
 from moldau.core.protocol.batch import Record
+from moldau.serialization.schema_decoder import DecodedValue
 
 EMAIL = TopicMask(value=[FieldMask(fields=(("email",),))])
 
@@ -50,8 +51,8 @@ def test_an_undecodable_masked_value_is_hidden_whole(value: bytes) -> None:
 
 
 def test_a_decoding_error_does_not_quote_a_masked_record() -> None:
-    def decode(data: bytes, *_: object) -> tuple[object, str, str, str]:
-        return None, "AVRO", "3", f"cannot read {data!r}"
+    def decode(data: bytes, *_: object) -> DecodedValue:
+        return DecodedValue(None, 3, "AVRO", f"cannot read {data!r}")
 
     record = DisplayDecoder("t", EMAIL, decode).shown(0, Record(0, 0, None, b'{"email": "secret"}'))
     assert "secret" not in repr(record)
@@ -90,14 +91,14 @@ def test_masking_keeps_digits_and_hides_undecoded_protobuf_data() -> None:
     assert "0.12345678901234567891" in shown(b'{"email": "a", "n": 0.12345678901234567891}', EMAIL).value.text
     value = {"more": {"@bytes": "secret"}, "@unknown_fields": {"1": ["secret"]}}
     assert "secret" not in repr(
-        DisplayDecoder("t", EMAIL, lambda *_: (value, "PROTOBUF", "1", "")).shown(0, Record(0, 0, None, b"x"))
+        DisplayDecoder("t", EMAIL, lambda *_: DecodedValue(value, 1, "PROTOBUF")).shown(0, Record(0, 0, None, b"x"))
     )
 
 
 def test_exports_keep_bytes_that_are_not_decoded() -> None:
     record = Record(0, 0, None, b"\0\0\0\0\0\xff")
-    failed = DisplayDecoder("t", TopicMask(), lambda *_: (None, "", "0", "no such schema")).shown(0, record)
-    decoded = DisplayDecoder("t", TopicMask(), lambda *_: ({"a": 1}, "AVRO", "0", "")).shown(0, record)
+    failed = DisplayDecoder("t", TopicMask(), lambda *_: DecodedValue(None, 0, "", "no such schema")).shown(0, record)
+    decoded = DisplayDecoder("t", TopicMask(), lambda *_: DecodedValue({"a": 1}, 0, "AVRO")).shown(0, record)
     assert as_object(failed)["value_base64"] == as_object(decoded, raw=True)["value_base64"] == record.value
     assert as_object(decoded)["value"] == {"a": 1}
 

@@ -249,14 +249,14 @@ def test_an_id_that_means_two_schemas_needs_a_topic(served: Served) -> None:
     data = b"\0\0\0\0\1\x0a"
     decoder = SchemaDecoder(buyer)
     for topic, value in (("theirs", {"cents": 5}), ("orders", {"euros": 5})):
-        assert decoder.decode(data, topic=topic) == (value, 1, "AVRO", "")
+        assert decoder.decode(data, topic=topic) == (value, 1, "AVRO", "", "")
         with served.confluent("buyer/admin") as confluent:
             assert AvroDeserializer(confluent)(data, SerializationContext(topic, MessageField.VALUE)) == value
         served.site.add_user(f"buyer/{topic}")
         acl = ["allow", f"User:{topic}", "read", "on", "topic", topic]
         create_acls(served.site.connection("buyer/admin"), acl_text.entries(acl))
-        assert SchemaDecoder(served.client(f"buyer/{topic}")).decode(data) == (value, 1, "AVRO", "")
-    assert SchemaDecoder(root).decode(data, topic="seller.orders") == ({"cents": 5}, 1, "AVRO", "")
+        assert SchemaDecoder(served.client(f"buyer/{topic}")).decode(data) == (value, 1, "AVRO", "", "")
+    assert SchemaDecoder(root).decode(data, topic="seller.orders") == ({"cents": 5}, 1, "AVRO", "", "")
 
 
 def test_a_tenant_at_its_limit_can_delete_and_others_are_not_affected(served: Served) -> None:
@@ -348,7 +348,13 @@ def test_a_share_stops_neither_reading_nor_writing_own_topics(served: Served, su
     writing = SchemaCache(SerializerSettings(schema_id=1), [served.client("blue/admin")])
     assert wait_for_registry(partial(RegistrySerializer(writing, "AVRO", "pay", None), OF_BLUE)) == PAYMENT
     for topic, value in (("pay", OF_BLUE), ("red-pay", OF_RED)):  # a client that names no topic itself
-        assert SchemaDecoder(served.client("blue/admin", f"/topics/{topic}")).decode(PAYMENT) == (value, 1, "AVRO", "")
+        assert SchemaDecoder(served.client("blue/admin", f"/topics/{topic}")).decode(PAYMENT) == (
+            value,
+            1,
+            "AVRO",
+            "",
+            "",
+        )
 
 
 @pytest.mark.parametrize("subject", ["pay-Pay", "Pay", None])
@@ -792,6 +798,52 @@ def test_a_reader_warns_of_records_that_may_be_unmarked_copies(
     assert "their values are wrong" not in caplog.text
     assert [read_payment(cache, "copy") for _ in range(2)] == [OF_BLUE, OF_BLUE]
     assert caplog.text.count("the shared subject red-pay-value has another one") == 1
+
+
+def read_by_consume(served: Served, form: str | None) -> None:
+    with OutputDecoder(None, form, partial(served.client, "blue/admin"), detect=not form) as decode:
+        decode(first_record(served.site.connection("blue/admin"), "copy"))
+
+
+def read_by_sink(served: Served, folder: Path) -> None:
+    out = folder / "out"
+    sink = {"name": "out", "connector.class": "FileStreamSink", "topics": "copy", "file": str(out)}
+    sink |= {"value.converter": "AvroConverter", "value.converter.schema.registry.url": served.url}
+    sink["value.converter.basic.auth.credentials.source"] = "SASL_INHERIT"
+    with worker_of(served.site, "blue", folder, {"key.converter": "StringConverter"}) as worker:
+        worker.await_ready()
+        assert worker.put(sink) == 201
+        wait_until("it is written", lambda: out.exists() and out.read_text())
+
+
+def unmarked_copy(served: Served) -> Connection:
+    blue = colliding_payments(served)
+    served.topic("blue", "copy")
+    produce_form.send(blue, "copy", b"key", PAYMENT, [])
+    return blue
+
+
+@pytest.mark.prove
+def test_every_reader_logs_that_a_record_may_be_an_unmarked_copy(
+    served: Served, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    unmarked_copy(served)
+    warning = "the shared subject red-pay-value has another one"
+    for readers, form in enumerate((None, "avro"), 1):
+        read_by_consume(served, form)
+        assert caplog.text.count(warning) == readers
+    copying_worker(served, "copy", ShutdownFlag(), once=True).run()
+    assert caplog.text.count(warning) == 3
+    read_by_sink(served, tmp_path)
+    assert warning in next(tmp_path.glob("worker-*.log")).read_text()
+
+
+def test_the_console_shows_that_a_record_may_be_an_unmarked_copy(served: Served) -> None:
+    with Web({"here": unmarked_copy(served)}, ConsoleOptions(registry=served.url)) as web:
+        log_in(web, "blue/admin", PASSWORD)
+        for page in ("record?partition=0&offset=0", "stream"):
+            assert "red-pay-value has another one" in web.get(f"/topics/copy/{page}").source
+            assert "may be wrong" not in web.get(f"/topics/pay/{page}").text
 
 
 def test_a_copy_is_marked_by_name_while_the_cluster_is_unreachable(monkeypatch: pytest.MonkeyPatch) -> None:
