@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -11,6 +12,8 @@ import msgspec
 
 from moldau.connect.records import SameKeyRecords, Schema
 from moldau.connect.settings import declared, parse_settings
+
+logger = logging.getLogger("moldau.connect")
 
 
 class TransformFailed(ValueError):
@@ -146,7 +149,18 @@ class Transform(_Configured, ABC):
         self.counts: Counter[str] = Counter()  # exported as the task's counters `transforms.NAME.COUNTER`
         self.masked_keys: set[str] = set()  # what it has made of the keys of a log source in this batch
         self.redacted_keys: dict[str, str] = {}  # and of other keys, which may also be a log source's
+        self._reported_losses: set[str] = set()
         self.prepare()
+
+    def _report_loss(self, what: str) -> None:
+        """For a result that is the same as in Java, but loses data. `what` must not quote a record."""
+        self.counts["lossy_results"] += 1
+        self._warn_of_loss(what)
+
+    def _warn_of_loss(self, what: str) -> None:
+        if what not in self._reported_losses:
+            self._reported_losses.add(what)
+            logger.warning("%s %s, as in Java. This is logged only once.", type(self).__name__, what)
 
     @abstractmethod
     def apply(self, record: Record) -> Outcome:

@@ -199,6 +199,7 @@ class Chain:
             try:
                 result = step.transform.apply_same_key(records) if step.predicate is None else None
             except Exception:  # noqa: BLE001 - `apply` will raise it again for the records that cause it
+                step.transform.counts.clear()
                 result = None
             if result is None:
                 break

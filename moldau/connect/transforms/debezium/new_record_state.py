@@ -103,6 +103,8 @@ class ExtractNewRecordState(ReadsStructs):
         side = "before" if envelope.get("after") is None else "after"
         row = envelope.get(side)
         if row is None or (side == "before" and self._deletes == "drop"):  # a truncate has no row
+            if envelope.get("op") == "t":
+                self._report_loss("drops a truncate event, so the table's rows stay in the target")
             return None
         row_schema = schema and field_schema(schema, side)
         if self._headers:

@@ -109,8 +109,8 @@ class DateFormat:
                 texts.append("{7}" if part.letter == "a" else _day_text(part, day))
         return "".join(texts)
 
-    def parse(self, text: str) -> int:
-        """The milliseconds since 1970. Raises ValueError."""
+    def parse(self, text: str, report: Callable[[str], None] = lambda _: None) -> int:
+        """The milliseconds since 1970. `report` is told what was read leniently. Raises ValueError."""
         found: dict[str, int] = {}
         at = 0
         for part, following in zip(self._parts, [*self._parts[1:], ""], strict=True):
@@ -120,13 +120,21 @@ class DateFormat:
                 at += len(part)
                 continue
             is_fixed = isinstance(following, _Field) and following.is_numeric
-            value, at = _read(part, text, at, is_fixed)
+            start, (value, at) = at, _read(part, text, at, is_fixed)
+            if part.letter == "S" and value and at - start != 3:
+                report("reads a fraction that does not have three digits as a number of milliseconds")
             letter = {"L": "M", "Z": "z", "X": "z", "k": "H", "h": "K", "u": "E"}.get(part.letter, part.letter)
             found.pop(letter, None)  # the order decides between fields that contradict each other
             found[letter] = value
         hour = found["H"] if "H" in found else found.get("K", 0) + 12 * found.get("a", 0)
         minutes = hour * 60 + found.get("m", 0) - found.get("z", 0)
-        return _day_of_fields(found) * DAY_MS + (minutes * 60 + found.get("s", 0)) * 1000 + found.get("S", 0)
+        day = _day_of_fields(found)
+        overflows = max(hour - 23, found.get("m", 0) - 59, found.get("s", 0) - 59, found.get("M", 1) - 12) > 0
+        if overflows or (not 0 < found.get("d", 1) <= 28 and _date_of(day)[2] != found["d"]):
+            report("moves a date or time that does not exist")
+        if text[at:].strip():
+            report("ignores the text after its format")
+        return day * DAY_MS + (minutes * 60 + found.get("s", 0)) * 1000 + found.get("S", 0)
 
 
 def _part(token: re.Match[str]) -> _Field | str:

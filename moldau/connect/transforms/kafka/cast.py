@@ -1,7 +1,8 @@
-"""Cast. As in Java, a number that does not fit its new type wraps around or is clamped, without an error."""
+"""Cast. As in Java, a number that does not fit its new type wraps around or is clamped, with a warning."""
 
 from __future__ import annotations
 
+import math
 import re
 from datetime import date, datetime, time
 from decimal import Decimal
@@ -69,7 +70,7 @@ class Cast(ReadsStructs, DataTransform):
 
     def without_schema(self, data: Any) -> Any:
         if self._whole is not None:
-            return _cast(data, None, self._whole, "it")
+            return self._cast(data, None, self._whole, "it")
         fields = fields_of(data).copy()
         for name, target in self._casts.items():
             fields[name] = self._cast_field(fields, name, target)
@@ -78,7 +79,7 @@ class Cast(ReadsStructs, DataTransform):
     def _cast_field(self, fields: dict[str, Any], name: str, target: SchemaType) -> Any:
         """A parser may keep a level or time that earlier releases removed, which must not stop the task."""
         try:
-            return _cast(fields.get(name), None, target, name)
+            return self._cast(fields.get(name), None, target, name)
         except TransformFailed:
             if name not in REPEATED_FIELDS or not may_hold_line(fields):
                 raise
@@ -88,62 +89,70 @@ class Cast(ReadsStructs, DataTransform):
 
     def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]:
         if self._whole is not None:
-            return _cast(data, schema, self._whole, "it"), self._schemas.get(schema)
+            return self._cast(data, schema, self._whole, "it"), self._schemas.get(schema)
         fields = self.read_struct(data, schema)
         for name, target in self._casts.items():
             if name in schema.fields:
-                fields[name] = _cast(fields.get(name), schema.fields[name], target, name)
+                fields[name] = self._cast(fields.get(name), schema.fields[name], target, name)
         return fields, self._schemas.get(schema)
 
     def _derive(self, schema: Schema) -> Schema:
         if self._whole is not None:
-            default = _cast(schema.default, schema, self._whole, "its default")
+            default = self._cast(schema.default, schema, self._whole, "its default")
             return structs.replace(schema, type=self._whole, default=default, scale=0, micros=False)
         fields = dict(schema.fields)
         for name in self._casts.keys() & fields.keys():
             target, field = self._casts[name], fields[name]
-            default = _cast(field.default, field, target, f"the default of {name}")
+            default = self._cast(field.default, field, target, f"the default of {name}")
             fields[name] = Schema(target, field.optional, default=default)
         return struct_like(schema, fields.items(), optional=schema.optional)
 
+    def _cast(self, value: Any, schema: Schema | None, target: SchemaType, what: str) -> Any:
+        if value is None:
+            return None
+        if type(value) is msgspec.Raw:
+            written, value = value, msgspec.json.decode(value)
+            if target == "string" and type(value) is float:  # the source has kept digits that a float would change
+                return scalar_text(written).strip()
+        if not isinstance(value, dict | list | tuple):
+            if target == "string":
+                if isinstance(value, date) and millis_of(value) < DAY_MS:
+                    self._report_loss(f"writes only the time of day for a date before 1970-01-02 ({what})")
+                return scalar_text(value)
+            if isinstance(value, str):
+                return self._parsed(value, target, what)
+            if isinstance(value, date | time):
+                value = millis_of(value) // (1 if isinstance(value, datetime | time) else DAY_MS)
+            elif isinstance(value, float) and schema is not None and schema.type == "float":
+                value = exact_float32(value)
+            if isinstance(value, int | float | Decimal):
+                return self._converted(value, target, what)
+        raise TransformFailed(f"{what} is a {type(value).__name__}, which cannot be cast to {target}")
 
-def _cast(value: Any, schema: Schema | None, target: SchemaType, what: str) -> Any:
-    if value is None:
-        return None
-    if type(value) is msgspec.Raw:
-        written, value = value, msgspec.json.decode(value)
-        if target == "string" and type(value) is float:  # the source has kept digits that a float would change
-            return scalar_text(written).strip()
-    if not isinstance(value, dict | list | tuple):
-        if target == "string":
-            return scalar_text(value)
-        if isinstance(value, str):
-            return _parsed(value, target, what)
-        if isinstance(value, date | time):
-            value = millis_of(value) // (1 if isinstance(value, datetime | time) else DAY_MS)
-        elif isinstance(value, float) and schema is not None and schema.type == "float":
-            value = exact_float32(value)
-        if isinstance(value, int | float | Decimal):
-            return _converted(value, target)
-    raise TransformFailed(f"{what} is a {type(value).__name__}, which cannot be cast to {target}")
+    def _converted(self, number: float | Decimal, target: SchemaType, what: str) -> float:
+        if isinstance(number, Decimal) and not number.is_finite():
+            number = float(number)
+        if target in ("float", "double"):
+            result = float32(float(number)) if target == "float" else float(number)
+            fits = not math.isinf(result) or result == number
+        else:
+            bits = INTEGER_BITS.get(target, 64)
+            result = wrapped(clamped(number, max(bits, 32)) if isinstance(number, float) else int(number), bits)
+            fits = result - 1 < number < result + 1
+            if target == "boolean":
+                result, fits = result != 0, (result != 0) == (number != 0)
+        if not fits:
+            self._report_loss(f"changes a number that does not fit {target} ({what})")
+        return result
 
-
-def _converted(number: float | Decimal, target: SchemaType) -> Any:
-    if target in ("float", "double"):
-        return float32(float(number)) if target == "float" else float(number)
-    bits = INTEGER_BITS.get(target, 64)
-    if isinstance(number, Decimal) and not number.is_finite():
-        number = float(number)
-    whole = wrapped(clamped(number, max(bits, 32)) if isinstance(number, float) else int(number), bits)
-    return whole != 0 if target == "boolean" else whole
-
-
-def _parsed(text: str, target: SchemaType, what: str) -> Any:
-    if target == "boolean":
-        return text.lower() == "true"
-    if bits := INTEGER_BITS.get(target):
-        if _INTEGER.fullmatch(text) and wrapped(number := int(text), bits) == number:
-            return number
-    elif found := _FLOAT.fullmatch(text.strip(_CONTROLS)):
-        return _converted(float(found[1] or found[2]), target)
-    raise TransformFailed(f"{what} is text that is not a number of type {target}")
+    def _parsed(self, text: str, target: SchemaType, what: str) -> float:
+        if target == "boolean":
+            if (word := text.lower()) not in ("true", "false"):
+                self._report_loss(f"reads a text that is neither true nor false as false ({what})")
+            return word == "true"
+        if bits := INTEGER_BITS.get(target):
+            if _INTEGER.fullmatch(text) and wrapped(number := int(text), bits) == number:
+                return number
+        elif found := _FLOAT.fullmatch(text.strip(_CONTROLS)):
+            return self._converted(float(found[1] or found[2]), target, what)
+        raise TransformFailed(f"{what} is text that is not a number of type {target}")

@@ -316,6 +316,8 @@ class ReplaceField(_RemovesFields):
         result = {renames.get(name, name): field for name, field in fields.items()}
         if len(result) < len(fields) and may_hold_line(fields):  # a parser may gain a field with one of the new names
             result |= {renames[name]: field for name, field in fields.items() if name in renames}
+        elif len(result) < len(fields):  # not counted, because the fast paths call this once for many records
+            self._warn_of_loss("keeps only one of two fields that get the same name")
         return result
 
     def _of_dicts(self, values: Sequence[dict[str, Any]]) -> list[Any]:

@@ -27,8 +27,11 @@ class InsertHeader(Transform):
 
     def prepare(self) -> None:
         self._header = (self.name, values.header_value(_literal(self.literal)))
+        self._is_changed = self._header[1] not in (None, self.literal.encode())
 
     def apply(self, record: Record) -> Record:
+        if self._is_changed:
+            self._report_loss(f"reads value.literal as a number or a time, so the header {self.name} has another text")
         record.headers = [*record.headers, self._header]
         return record
 

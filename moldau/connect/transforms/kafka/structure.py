@@ -114,7 +114,9 @@ class Flatten(DataTransform):
             if type(value) is dict:
                 self._flatten(value, prefix + name, flat)
             else:
-                flat[prefix + name] = value
+                if (path := prefix + name) in flat:
+                    self._report_loss("keeps only one of two fields that get the same name")
+                flat[path] = value
         return flat
 
     def _flatten_struct(self, fields: dict[str, Any], of: Schema, parent: str, flat: dict[str, Any]) -> dict[str, Any]:

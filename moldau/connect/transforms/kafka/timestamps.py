@@ -37,6 +37,7 @@ class TimestampConverter(ReadsStructs, DataTransform):
         with checking("format"):
             self._format = DateFormat(self.pattern)
         self._name, self._target, self._per_second = self.field, _TARGETS[self.target], _PER_SECOND[self.precision]
+        self._keeps_fractions = self._per_second > 1000 if self.target == "unix" else self.target.startswith("Time")
         self.changed_fields = [self._name] if self._name else []
         self.named_fields = [NamedField(self._name)] if self._name else []
         self._schemas = SchemaCache(self._derive)
@@ -74,6 +75,9 @@ class TimestampConverter(ReadsStructs, DataTransform):
         if value is None:
             return None
         millis = self._millis(value)
+        micros = value * 10**6 // self._per_second if type(value) is int else getattr(value, "microsecond", 0)
+        if micros % 1000 and self._keeps_fractions:
+            self._report_loss("drops the digits below a millisecond")
         match self._target:
             case "string":
                 return self._format.format(millis)
@@ -97,6 +101,6 @@ class TimestampConverter(ReadsStructs, DataTransform):
         if not self.pattern:
             raise TransformFailed(f"{what} is text, so the setting format is needed")
         try:
-            return self._format.parse(value)
+            return self._format.parse(value, self._report_loss)
         except ValueError as error:
             raise TransformFailed(f"{what} does not match {self.pattern}: {error}") from None
