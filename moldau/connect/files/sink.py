@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import stat
 import sys
@@ -16,6 +17,8 @@ from moldau.connect.records import Offsets, Schema, SinkRecord
 from moldau.connect.settings import BadSettings, Setting
 from moldau.connect.transforms.base import TransformFailed
 from moldau.connect.transforms.java.values import scalar_text
+
+logger = logging.getLogger("moldau.connect")
 
 
 class FileSink(SinkConnector):
@@ -36,7 +39,9 @@ class FileSink(SinkConnector):
             status = os.fstat(self._file.fileno())
             self._is_regular = stat.S_ISREG(status.st_mode)
             if self._is_regular and status.st_size and _ends_in_a_line(self.path):
-                self._file.write(b"\n")  # a crash cut that line, and its record comes again
+                self.counts["incomplete_lines"] += 1
+                logger.warning("%s ends within a line, as after a crash; records may be in it twice", self.path)
+                self._file.write(b"\n")
         except OSError as error:
             raise BadSettings({"file": f"cannot write {self.path}: {error.strerror}"}) from None
 

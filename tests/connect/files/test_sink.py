@@ -40,10 +40,11 @@ def test_it_prints_what_java_prints(capsysbinary: pytest.CaptureFixture[bytes]) 
     assert java_text({"c": "x", "b": None, "a": 1}, schema) == "Struct{a=1,c=x}"
 
 
-def test_a_line_that_a_crash_cut_is_ended(tmp_path: Path) -> None:
+def test_a_line_that_a_crash_cut_is_ended(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     (tmp_path / "out").write_text("one\ntw")
     group("two").run(FileSink("out", {"file": str(tmp_path / "out")}))
     assert (tmp_path / "out").read_text() == "one\ntw\ntwo\n"
+    assert "ends within a line" in caplog.text
 
 
 def test_an_unwritable_file_is_a_bad_setting(tmp_path: Path) -> None:

@@ -12,6 +12,7 @@ are stored as positions, so a restart neither splits nor repeats a record.
 
 from __future__ import annotations
 
+import logging
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -20,6 +21,8 @@ from typing import NamedTuple
 from moldau.connect.files.positions import FilePosition, LineBlock
 from moldau.connect.files.records.containers import Fragment, Unwrap
 from moldau.connect.files.records.stack_traces import MultilineRule
+
+logger = logging.getLogger("moldau.connect")
 
 _HELD_RECORDS = 8  # a file holds back at most this many times the largest record, or twice the longest line
 _HELD_FILES = 8  # and all files together this many times as much
@@ -196,6 +199,8 @@ class RecordJoiner:
     def _end_line(self, file: _File, record: Joined, *, is_whole: bool) -> None:
         if not is_whole:
             self._counts["incomplete_lines"] += 1
+            if self._counts["incomplete_lines"] == 1:
+                logger.warning("A line is sent without its rest. The counter incomplete_lines has further ones.")
         line = b"".join(record.fragments).decode(errors="backslashreplace")
         if is_whole and self._unwrap is not None:
             line = line.removesuffix("\r")

@@ -182,14 +182,16 @@ def test_no_crash_or_rotation_splits_repeats_or_loses_a_record(node: Node, seed:
     assert {name: [each["message"] for each in values if each["stream"] == name] for name in queues} == expected
 
 
-def test_a_line_that_never_ends_is_sent_after_a_wait(node: Node, clock: list[int]) -> None:
+def test_a_line_that_never_ends_is_sent_after_a_wait(
+    node: Node, clock: list[int], caplog: pytest.LogCaptureFixture
+) -> None:
     node.write(cri("password: ", tag="P"), cri("other", "stderr"))
     source = node.source()
     source.start(Positions())
     assert drain(source, Positions()) == []
     clock[0] += 5000
     assert drain(source, Positions()) == ["password: ", "other"]
-    assert source.counts["incomplete_lines"] == 1
+    assert (source.counts["incomplete_lines"], caplog.text.count("sent without its rest")) == (1, 1)
     source.stop()
 
 
