@@ -404,19 +404,22 @@ class Database(ABC):
         """The time up to which no new transaction will write rows, minus the delay, for `is_before`."""
 
     def written_offset(
-        self, table: SqlTable, time: Column, column: TypeEngine[Any], now: datetime, offset: timedelta
+        self, table: SqlTable, time: Column, column: TypeEngine[Any], now: datetime, offsets_s: Sequence[int]
     ) -> timedelta:
-        """Whether a column without a zone is written in UTC or at the server's `offset`. `now` is in UTC.
+        """Whether a column without a zone is written in UTC or at the server's offset. `now` is in UTC.
 
         It follows the later of the two clocks if it has a row that the earlier one cannot have written. Otherwise the
-        earlier one is safe, and holds back no row.
+        earlier one is safe, and holds back no row. `offsets_s` are those of an hour ago, of now, and of an hour later:
+        when summer time ends, rows may have the former offset, and the repeated hour must wait for its second pass.
         """
-        if not offset:
-            return offset
-        earlier, later = sorted((timedelta(0), offset))
+        written, lowest = timedelta(seconds=max(offsets_s[:2])), timedelta(seconds=min(offsets_s[1:]))
+        if not written:
+            return lowest
+        earlier, later = sorted((timedelta(0), written))
         ends = (self.time_operand(now + each, column) for each in (earlier + timedelta(minutes=1), later))
         rows: Selected = sa.select(sa.literal_column("1")).select_from(self.clause(table.name))
-        return later if self.connection.scalar(rows.where(time.between(*ends)).limit(1)) else earlier
+        offset = later if self.connection.scalar(rows.where(time.between(*ends)).limit(1)) else earlier
+        return lowest if offset == written else timedelta(0)
 
     def jdbc_time(self, table: SqlTable, time: Column, column: TypeEngine[Any], at: datetime) -> Any:
         """A time that Confluent's source has stored, for `time_operand`. In a transaction."""

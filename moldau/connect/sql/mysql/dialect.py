@@ -30,7 +30,8 @@ _STRICT = "sql_mode = 'STRICT_ALL_TABLES,ERROR_FOR_DIVISION_BY_ZERO,NO_AUTO_VALU
 # A result is read only as fast as the brokers take it, and the server would give up after a minute.
 _READING = "net_write_timeout = 86400"
 _LIMIT_LOCK_WAITS = "lock_wait_timeout = 5, innodb_lock_wait_timeout = 5"
-_CLOCK = "SELECT NOW(6), TIMESTAMPDIFF(SECOND, NOW(), CONVERT_TZ(NOW(), '+00:00', @@global.time_zone))"
+_OFFSET = "COALESCE(TIMESTAMPDIFF(SECOND, {0}, CONVERT_TZ({0}, '+00:00', @@global.time_zone)), 0)"
+_CLOCK = "SELECT NOW(6), " + ", ".join(_OFFSET.format(f"NOW() + INTERVAL {hours} HOUR") for hours in (-1, 0, 1))
 _SYSTEM_DATABASES = ("information_schema", "mysql", "performance_schema", "sys")
 _TABLE_TYPES = {"TABLE": ("BASE TABLE", "SYSTEM VERSIONED"), "VIEW": ("VIEW",)}
 
@@ -189,13 +190,13 @@ class MySQL(MySQLWrites):
         return unseen_writers() if counting else frozenset()
 
     def now(self, table: SqlTable, time: Column, column: TypeEngine[Any], delay_ms: int) -> datetime:
-        [(now, offset)] = self.query(_CLOCK)
+        [(now, *offsets_s)] = self.query(_CLOCK)
         # Later rows are truncated to the same time.
         unit = timedelta(microseconds=10 ** (6 - (getattr(column, "fsp", 0) or 0)))
         until: datetime = now - timedelta(milliseconds=delay_ms) - unit
         if getattr(column, "timezone", False):
             return until.replace(tzinfo=UTC)
-        return until + self.written_offset(table, time, column, now, timedelta(seconds=offset or 0))
+        return until + self.written_offset(table, time, column, now, offsets_s)
 
     def is_before(self, column: Column, now: Any) -> sa.ColumnElement[bool]:
         # A zero date is no time, like NULL.

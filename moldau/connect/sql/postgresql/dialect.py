@@ -56,6 +56,7 @@ SELECT least(clock_timestamp(), min(xact_start) - interval '1 microsecond') FROM
 WHERE datname = current_database() AND backend_type = 'client backend' AND pid <> pg_backend_pid()
 AND xact_start > clock_timestamp() - interval '2 seconds' AND application_name <> 'moldau'
 """
+_OFFSETS = ", ".join(f"extract(timezone FROM now() + interval '{hours} hours')::int" for hours in (-1, 0, 1))
 _TEMPORAL = (ColumnKind.DATE, ColumnKind.TIME, ColumnKind.TIMESTAMP, ColumnKind.LOCAL_TIMESTAMP)
 _TIME_TYPES = ("time", "timetz", "timestamp", "timestamptz")
 _FINER_THAN_MICROSECONDS = re.compile(r":[0-9]{2}[.][0-9]{6}0*[1-9]|[.][0-9]{6}0*[1-9][0-9]* *[sS]")
@@ -278,9 +279,8 @@ class PostgreSQL(Database):
         return frozenset(filter(None, found))
 
     def now(self, table: SqlTable, time: Column, column: TypeEngine[Any], delay_ms: int) -> datetime:
-        [(now, offset, latest)] = self.driver.execute(
-            f"SELECT ({_CLOCK}) AT TIME ZONE 'UTC', extract(timezone FROM now())::int,"
-            " clock_timestamp() AT TIME ZONE 'UTC'"
+        [(now, latest, *offsets_s)] = self.driver.execute(
+            f"SELECT ({_CLOCK}) AT TIME ZONE 'UTC', clock_timestamp() AT TIME ZONE 'UTC', {_OFFSETS}"
         ).fetchall()
         until: datetime = now - timedelta(milliseconds=delay_ms)
         precision = getattr(column, "precision", None)
@@ -288,7 +288,7 @@ class PostgreSQL(Database):
             until -= timedelta(microseconds=10 ** (6 - precision))
         if getattr(column, "timezone", False):
             return until.replace(tzinfo=UTC)
-        return until + self.written_offset(table, time, column, latest, timedelta(seconds=offset))
+        return until + self.written_offset(table, time, column, latest, offsets_s)
 
     def is_before(self, column: Column, now: Any) -> sa.ColumnElement[bool]:
         latest: sa.ColumnElement[Any] = self.time_operand(now, sa.DateTime(timezone=now.tzinfo is not None))

@@ -24,6 +24,12 @@ logger = logging.getLogger("moldau.connect")
 _WAITING_MS = 50  # between checks of open transactions
 _LEAST_MS = 10
 _DIVIDE_MS, _LEAST_DIVIDE_MS = 60_000, 1000
+_INEXACT_TIMES = {
+    "truncated_times": "has microseconds, and Kafka Connect's times keep only milliseconds; "
+    "set timestamp.granularity={} to keep them",
+    "ambiguous_times": "has times in the hour that came twice at the end of summer time. They are read as the first, "
+    "so they may be an hour early; a column with a zone avoids this",
+}
 
 
 class SqlSource(SqlSourceSettings, SourceConnector):
@@ -52,7 +58,7 @@ class SqlSource(SqlSourceSettings, SourceConnector):
             logger.warning("%s: %s has no effect with mode=%s", self.name, name, self.mode)
         self._positions = positions
         self._reached: dict[TableName, Position] = {}  # the positions of the batches that were returned
-        self._warned: set[tuple[TableName, str]] = set()
+        self._warned: set[tuple[TableName, str, str]] = set()
         self._unusable: dict[TableName, tuple[object, ValueError]] = {}  # with their shape: they may be altered
         self._failures = 0
         self._due_s = time.monotonic()
@@ -128,7 +134,7 @@ class SqlSource(SqlSourceSettings, SourceConnector):
                     continue  # otherwise each batch of one table would cost a query of all others
                 while (batch := each.read()) is not None:
                     found = True
-                    self._report_truncated(name, each)
+                    self._report_inexact(name, each)
                     if batch.position is not None:
                         self._reached[name] = batch.position
                     yield batch
@@ -140,17 +146,14 @@ class SqlSource(SqlSourceSettings, SourceConnector):
                 quiet.clear()
                 yield None
 
-    def _report_truncated(self, name: TableName, poller: TablePoller) -> None:
-        for column, count in poller.truncated.items():
-            self.counts["truncated_times"] += count
-            if (name, column) not in self._warned:
-                self._warned.add((name, column))
-                logger.warning(
-                    "%s: %s.%s has microseconds, and Kafka Connect's times keep only milliseconds; "
-                    "set timestamp.granularity=%s to keep them",
-                    *(self.name, name, column, MICROSECONDS if self.fixed_schemas else MICROSECONDS_TEXT),
-                )
-        poller.truncated.clear()
+    def _report_inexact(self, name: TableName, poller: TablePoller) -> None:
+        for (counter, column), count in poller.inexact.items():
+            self.counts[counter] += count
+            if (name, counter, column) not in self._warned:
+                self._warned.add((name, counter, column))
+                problem = _INEXACT_TIMES[counter].format(MICROSECONDS if self.fixed_schemas else MICROSECONDS_TEXT)
+                logger.warning("%s: %s.%s %s", self.name, name, column, problem)
+        poller.inexact.clear()
 
     def _current(self) -> dict[TableName, TablePoller]:
         """The readable tables. Raises ValueError if none is."""

@@ -22,7 +22,7 @@ from moldau.connect.sql.source.gaps import SequenceGaps, WriterBarrier
 from moldau.connect.sql.source.numeric_mapping import NONE, mapped
 from moldau.connect.sql.source.read_ahead import ReadAheadBuffer
 from moldau.connect.sql.source.relations import relation
-from moldau.connect.sql.source.time_fields import EPOCH, MILLISECONDS, granular, local_limit, read_in
+from moldau.connect.sql.source.time_fields import EPOCH, MILLISECONDS, count_repeated, granular, local_limit, read_in
 from moldau.connect.sql.values import ColumnKind
 
 _NANOS = "timestamp_nanos"
@@ -64,7 +64,7 @@ class TablePoller(ABC):
         self._topic = topic
         self._asked = asked
         self._schemas: dict[tuple[str, ...], Schema] = {}
-        self.truncated: Counter[str] = Counter()  # values with microseconds, by column; the source reports them
+        self.inexact: Counter[tuple[str, str]] = Counter()  # times, by counter and column; the source reports them
         self._read_columns_of(table)
 
     def _read_columns_of(self, table: SqlTable) -> None:
@@ -127,11 +127,13 @@ class TablePoller(ABC):
         if self._asked.numeric_mapping != NONE and self._table.kinds[name] is ColumnKind.DECIMAL:
             return mapped(self._asked.numeric_mapping, schema, values)
         if self._table.kinds[name] is ColumnKind.LOCAL_TIMESTAMP and self._asked.zone is not UTC:
+            if repeated := count_repeated(self._asked.zone, values):
+                self.inexact["ambiguous_times", name] += repeated
             values = read_in(self._asked.zone, values)
         if self._table.kinds[name] in (ColumnKind.TIME, ColumnKind.TIMESTAMP, ColumnKind.LOCAL_TIMESTAMP):
             schema, values, truncated = granular(self._asked.granularity, self._asked.zone, schema, values)
             if truncated:
-                self.truncated[name] += truncated
+                self.inexact["truncated_times", name] += truncated
         return schema, values
 
     def _struct(self, columns: Sequence[Schema]) -> Schema:

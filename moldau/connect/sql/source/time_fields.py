@@ -26,6 +26,12 @@ def read_in(zone: tzinfo, values: Sequence[Any]) -> list[Any]:
     return [_moved(each.replace(tzinfo=zone), UTC) if isinstance(each, datetime) else each for each in values]
 
 
+def count_repeated(zone: tzinfo, values: Sequence[Any]) -> int:
+    """How many timestamps without a zone are in the hour that comes twice. `read_in` takes them as the first."""
+    times = (value.replace(tzinfo=zone) for value in values if isinstance(value, datetime))
+    return sum((at.utcoffset() or timedelta()) > (at.replace(fold=1).utcoffset() or timedelta()) for at in times)
+
+
 def _moved(at: datetime, zone: tzinfo) -> datetime:
     try:
         return at.astimezone(zone)

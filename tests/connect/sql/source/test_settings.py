@@ -233,6 +233,35 @@ def test_no_later_local_time_is_before_the_limit() -> None:
     assert local_limit(start, zone) == datetime(2026, 10, 25)
 
 
+@pytest.mark.parametrize("standard_hours", [-5, 0, 1])
+@pytest.mark.parametrize(("change_in_minutes", "read_ids"), [(30, [0]), (-30, [0, 1])])
+def test_rows_in_the_servers_repeated_hour_wait_for_its_second_pass(
+    postgresql: Target, standard_hours: int, change_in_minutes: int, read_ids: list[int]
+) -> None:
+    repeated = datetime.now(UTC) + timedelta(hours=standard_hours, minutes=change_in_minutes)  # its local start
+    end = repeated + timedelta(hours=1)
+    day = end.timetuple().tm_yday - 1
+    zone = f"STD{-standard_hours}DST,{(day + 180) % 365}/2,{day}/{end:%T}"
+    postgresql.sql("CREATE TABLE t (id int, at timestamp)")
+    for number, minutes in enumerate([-40, 20] + [50] * (change_in_minutes < 0)):
+        postgresql.sql(f"INSERT INTO t VALUES ({number}, '{repeated + timedelta(minutes=minutes):%F %T}')")
+    records = read(postgresql, BY_TIME | {"connection.options": f"-c TimeZone={zone}"})
+    assert [record.value["id"] for record in records] == read_ids
+
+
+def test_values_in_the_repeated_hour_are_warned_of_and_counted(
+    sqlite: Target, caplog: pytest.LogCaptureFixture
+) -> None:
+    sqlite.sql("CREATE TABLE t (at timestamp)")
+    for time in ("03-30 02:30", "10-26 01:59", "10-26 02:00", "10-26 02:59", "10-26 03:00"):
+        sqlite.sql(f"INSERT INTO t VALUES ('2025-{time}:00')")
+    running = source(sqlite, {"mode": "bulk", "db.timezone": "Europe/Prague", "batch.max.rows": "1"})
+    running.start(Positions())
+    assert len(drained(running)) == 5
+    running.stop()
+    assert (running.counts["ambiguous_times"], caplog.text.count("may be an hour early")) == (2, 1)
+
+
 def test_a_failed_query_is_retried_after_the_last_batch(postgresql: Target) -> None:
     postgresql.sql("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)")
     running = source(postgresql, {"query.retry.attempts": "1", "connection.ApplicationName": "retrying"})
