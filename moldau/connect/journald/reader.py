@@ -60,7 +60,7 @@ class JournalReader:
         self._report = report
         self._report_loss = report_loss
         self._verified: dict[str, int] = {}  # by file id: the inode in which the entry at its offset was found
-        self._compared: set[tuple[str, str]] = set()  # in this round: a file's id, and a last entry of another file
+        self._unrelated: set[tuple[str, str]] = set()  # in this round: a file, and a sequence that it does not repeat
         self._running: set[Journalctl] = set()
         self._is_interrupted = False
         # By file id: its last sequence number at the last run, and when to run again although that has not changed.
@@ -73,7 +73,7 @@ class JournalReader:
         for file in files:
             with suppress(JournalError, OSError):  # reading the file reports it
                 self._follow_restore(file)
-        self._compared.clear()
+        self._unrelated.clear()
         waiting = sorted(filter(self._is_due, files), key=lambda file: file.first_us)
         waiting.reverse()
         # Of entries with one time, those of a rotated file come before those of its successor.
@@ -127,12 +127,14 @@ class JournalReader:
         for last in self._offset.last.not_before(cursor):
             if last.startswith(f"{file.cursor_at(offset.sequence)};"):  # this file's own
                 continue
+            pair = file.id, cursor_fields(last)["s"]
             if is_same_entry(cursor, last):
                 is_copy = True
-            elif not marks.covers(file.sequence_id, last) and (file.id, last) not in self._compared:
-                self._compared.add((file.id, last))
+            elif pair not in self._unrelated and not marks.covers(file.sequence_id, last):
                 if self._is_flush(file, entry, last, files):
                     marks.note(file.sequence_id, last)
+                else:
+                    self._unrelated.add(pair)
         self._offset.cursor, offset.sequence, offset.time_us = cursor, entry.sequence, time_us
         is_copy |= marks.take_copy(file.sequence_id, cursor)
         is_copy |= marks.take_copy(file.machine, cursor)  # a mark of an earlier release
