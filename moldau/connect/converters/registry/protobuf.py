@@ -24,6 +24,7 @@ from moldau.connect.records import Schema
 from moldau.connect.settings import Setting
 from moldau.serialization.schema_cache import CachedSchema
 from moldau.serialization.schemas.protobuf import ProtobufSchema
+from moldau.serialization.schemas.protobuf.parser import is_repeated
 from moldau.serialization.schemas.values import nanos_of
 
 logger = logging.getLogger("moldau.connect")
@@ -137,7 +138,7 @@ class _ProtobufValueReader:
         return self._messages[name]
 
     def _field(self, field: Any, schema: Schema) -> Mapper | None:
-        if not field.is_repeated or schema.items is None:
+        if not is_repeated(field) or schema.items is None:
             return self._item(field, schema)
         if schema.type == "array":
             item = self._item(field, schema.items)

@@ -19,6 +19,7 @@ from moldau.connect.converters.base import UnsupportedSchema
 from moldau.connect.converters.logical_types import PRECISION, from_primitive, to_primitive
 from moldau.connect.converters.registry.names import field_names, scrubbed, type_name
 from moldau.connect.records import Schema, SchemaType
+from moldau.serialization.schemas.protobuf.parser import is_repeated, is_required
 
 _SPACE = "io.confluent.connect.protobuf"
 UNION, ENUM, _TAG = f"{_SPACE}.Union", f"{_SPACE}.Enum", f"{_SPACE}.Tag"
@@ -283,11 +284,11 @@ class ProtobufSchemaReader:
         return fields
 
     def _field(self, field: Any, options: Mapping[str, str]) -> Schema:
-        if not field.is_repeated:
-            return structs.replace(self._type(field, options), optional=field.has_presence and not field.is_required)
+        if not is_repeated(field):
+            return structs.replace(self._type(field, options), optional=field.has_presence and not is_required(field))
         if field.message_type is not None and is_map_entry(field.message_type):
             key, value = field.message_type.fields
-            items = self._field(value, options) if value.is_repeated else self._type(value, options)
+            items = self._field(value, options) if is_repeated(value) else self._type(value, options)
             return Schema("map", True, keys=self._type(key, {}), items=items)
         return Schema("array", True, items=self._type(field, options))
 

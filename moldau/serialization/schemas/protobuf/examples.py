@@ -11,6 +11,7 @@ from google.protobuf.descriptor import FieldDescriptor
 from moldau.serialization.schemas.errors import SchemaError
 from moldau.serialization.schemas.example_values import ExampleBudget, text_for, timestamp_text
 from moldau.serialization.schemas.protobuf.linker import LinkedFile
+from moldau.serialization.schemas.protobuf.parser import is_repeated, is_required
 
 # Messages with a JSON form of their own, or whose fields depend on each other.
 _WELL_KNOWN: Final[dict[str, Any]] = {
@@ -67,7 +68,7 @@ class _ProtobufExample:
         value: dict[str, Any] = {}
         for field in descriptor.fields:
             oneof = field.containing_oneof
-            if _has_label(field, "required"):
+            if is_required(field):
                 value[field.name] = self._field(field)
             elif not self._budget.is_low and not (oneof and any(each.name in value for each in oneof.fields)):
                 with suppress(_RecursiveMessage):
@@ -79,7 +80,7 @@ class _ProtobufExample:
             entry = field.message_type.fields_by_name
             return {str(self._single(entry["key"], "key")).lower(): self._single(entry["value"], field.name)}
         value = self._single(field, field.name)
-        return [value] if _has_label(field, "repeated") else value
+        return [value] if is_repeated(field) else value
 
     def _single(self, field: Any, name: str) -> Any:
         self._budget.spend()
@@ -101,9 +102,3 @@ class _ProtobufExample:
             case FieldDescriptor.TYPE_FLOAT | FieldDescriptor.TYPE_DOUBLE:
                 return default if default is not None and abs(default) < 1e38 else 1.5  # JSON has no infinity or NaN
         return 1 if default is None else default
-
-
-def _has_label(field: Any, label: str) -> bool:
-    """Newer releases of protobuf replace `label` by `is_required` and `is_repeated`."""
-    known = getattr(field, f"is_{label}", None)
-    return bool(field.label == getattr(field, f"LABEL_{label.upper()}") if known is None else known)

@@ -435,6 +435,11 @@ def is_repeated(field: Any) -> bool:
     return bool(field.is_repeated if hasattr(field, "is_repeated") else field.label == FieldDescriptor.LABEL_REPEATED)
 
 
+def is_required(field: Any) -> bool:
+    """Whether a field of a message class is required, in any version of protobuf."""
+    return bool(field.is_required if hasattr(field, "is_required") else field.label == FieldDescriptor.LABEL_REQUIRED)
+
+
 def entry_name(field: str) -> str:
     """The name of the message that the compiler makes for a map."""
     return "".join(part[:1].upper() + part[1:] for part in field.split("_")) + "Entry"
