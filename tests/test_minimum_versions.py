@@ -25,7 +25,7 @@ MAIN_JOBS = [
     "tests/connect/sql/postgresql/test_dialect.py",
     "tests/serialization/test_schema_decoder.py",
     "tests/serialization/schemas/protobuf/test_typed.py",
-    "tests/connect/converters/registry/test_protobuf.py",
+    "tests/connect/converters/test_with_registry.py",
     "tests/console/pages/topics/test_produce.py",
     "tests/client/declarative/test_documents.py",
     "tests/security/jwt/test_signatures.py",

@@ -138,6 +138,11 @@ class Redact(MasksCopies, LogTransform):
         counts.clear()
         yield counts
         if counts:
+            if counts["binary_values"] and not self.counts["binary_values"]:
+                logger.warning(
+                    "Redact changed the length of binary data, which may no longer be decodable. Use a converter that "
+                    "decodes it, or leave its field out of `fields`. This is logged once, and counted as binary_values."
+                )
             self.counts.update(counts)
 
     def _values(self, records: SameKeyRecords) -> tuple[Sequence[Any], list[Any]]:

@@ -26,6 +26,7 @@ from moldau.connect.transforms.removal.occurrences import SearchedText
 _PACK = msgspec.msgpack.Encoder().encode  # unlike JSON, it has texts and bytes as they are
 _JSON_TOKEN = re.compile(r'("(?>(?:[^"\\]++|\\.)*)")(\s*+:)?|(-?[0-9][0-9.eE+-]*+)|[{}\[\]]', re.DOTALL)
 _ARRAY_ENDS = re.compile(r"\s*+\]")
+_BINARY = re.compile(r"[\x00-\x08\x0e-\x1a]")  # control characters that neither text nor its colors have
 _LEAST_CARD, _MOST_CARD = 4 * 10**12, 10**19
 _MOST_NAMES = 4096
 _CHUNK = 64  # values that are searched together; larger copies leave the cache and cause page faults
@@ -112,6 +113,8 @@ class Redactor:
         if isinstance(value, bytes | msgspec.Raw):
             text = bytes(value).decode(errors="surrogateescape")
             clean = self.value(text, is_secret) if isinstance(value, bytes) else self._json(text, is_secret)
+            if len(clean) != len(text) and _BINARY.search(text):
+                self.found["binary_values"] += 1
             return value if clean == text else type(value)(clean.encode(errors="surrogateescape"))
         return self._number(value, is_secret) if type(value) in (int, float, Decimal) else value
 

@@ -298,3 +298,12 @@ def test_a_value_that_is_nested_too_deeply_is_rejected() -> None:
         value = [value]
     result = chain_of("Redact").apply([Record("t", value)])
     assert (result.records, list(result.rejected)) == ([], [0])
+
+
+def test_a_match_in_binary_data_is_masked_with_one_warning(caplog):
+    chain = chain_of("Redact")
+    assert one_by_one(chain, [f"\x1b[1m {MAIL}".encode(), b"\x00\x01 no match"])[0] == f"\x1b[1m {X}".encode()
+    assert not caplog.records
+    for _ in range(2):
+        assert one_by_one(chain, [f"\x00\x01 {MAIL}".encode()]) == [f"\x00\x01 {X}".encode()]
+    assert caplog.text.count("changed the length of binary data") == 1
