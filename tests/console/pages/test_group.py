@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from moldau.client.admin.offsets import list_offsets
+from moldau.client.admin.offsets import partition_offsets
 from moldau.client.config import Connection
 from moldau.client.groups.group_admin import commit, one_group
 from moldau.client.net.broker_pool import BrokerPool
@@ -90,10 +90,10 @@ def test_an_invalid_reset_is_explained(full: Full, group: str, asked: str, why: 
 def test_a_failed_lookup_by_time_does_not_reset_to_the_end(
     full: Full, group: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def without_times(brokers, leaders, times):
-        return list_offsets(brokers, leaders, {key: time_ms for key, time_ms in times.items() if time_ms < 0})
+    def without_times(brokers, leaders, keys, timestamp):
+        return partition_offsets(brokers, leaders, keys, timestamp) if timestamp < 0 else {}
 
-    monkeypatch.setattr(offset_reset, "list_offsets", without_times)
+    monkeypatch.setattr(offset_reset, "partition_offsets", without_times)
     page = full.web.get(f"/groups/reset?group={group}&to=time&value=2020-01-01T00:00&topics=orders:1")
     assert "does not respond: orders-1" in page.text
 
