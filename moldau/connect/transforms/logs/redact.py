@@ -99,7 +99,7 @@ class Redact(MasksCopies, LogTransform):
         # A mask would give different entities one key, and compaction or an upsert would then keep only one of them.
         self._redacts_keys = self.mode == "hash" if self.keys is None else self.keys
         self._checks_keys = self.keys is None
-        self._has_warned = False
+        self._has_warned = self._has_warned_of_binary = False
         self._copies = self.copies
         self.named_fields += [NamedField(glob, True, True, True) for glob in (*self.fields, *self.exceptions)]
         # Lines are split between words, so only a pattern of several words can be in two pieces.
@@ -138,7 +138,8 @@ class Redact(MasksCopies, LogTransform):
         counts.clear()
         yield counts
         if counts:
-            if counts["binary_values"] and not self.counts["binary_values"]:
+            if counts["binary_values"] and not self._has_warned_of_binary:
+                self._has_warned_of_binary = True
                 logger.warning(
                     "Redact changed the length of binary data, which may no longer be decodable. Use a converter that "
                     "decodes it, or leave its field out of `fields`. This is logged once, and counted as binary_values."
