@@ -13,7 +13,8 @@ from moldau.connect.files.file_system import FileStat, LogFiles
 from moldau.connect.files.positions import LineBlock
 
 _READ_BYTES = 1 << 20
-_SMALL_BYTES = 1 << 20  # comparing a larger file each time that it grows would take quadratic time
+# Comparing a larger file each time that it grows would take quadratic time. The pause is some twenty comparisons long.
+_SMALL_BYTES, _PAUSE_NS_PER_BYTE = 1 << 20, 20
 
 
 class Checksum(NamedTuple):
@@ -43,8 +44,9 @@ class ContentChecksums:
         checksum, verified = self.by_generation.get(generation), self._verified.get(generation)
         if checksum is None or stat == verified or stat.size < checksum.length:
             return True
-        has_grown = verified is not None and verified.id == stat.id and stat.size > verified.size > _SMALL_BYTES
-        if not has_grown and crc_up_to(files, handle, Checksum(0, 0), checksum.length) != checksum.crc:
+        if verified is not None and _has_just_grown(stat, verified):
+            return True
+        if crc_up_to(files, handle, Checksum(0, 0), checksum.length) != checksum.crc:
             return False
         self._verified[generation] = stat
         return True
@@ -52,6 +54,11 @@ class ContentChecksums:
     def forget(self, generation: str) -> None:
         self.by_generation.pop(generation, None)
         self._verified.pop(generation, None)
+
+
+def _has_just_grown(stat: FileStat, verified: FileStat) -> bool:
+    is_recent = 0 <= stat.modified_ns - verified.modified_ns < verified.size * _PAUSE_NS_PER_BYTE
+    return is_recent and verified.id == stat.id and stat.size > verified.size > _SMALL_BYTES
 
 
 def crc_up_to(files: LogFiles, handle: int, checksum: Checksum, end: int) -> int:

@@ -16,6 +16,8 @@ import pytest
 
 from moldau.connect import BadSettings, Positions
 from moldau.connect.converters.json_converter import JsonConverter
+from moldau.connect.files.checksums import Checksum, ContentChecksums
+from moldau.connect.files.file_system import OsLogFiles
 from moldau.connect.files.positions import LineBlock
 from moldau.connect.files.records.csv_rows import CsvRowAssembler
 from moldau.connect.files.source import FileSource
@@ -346,3 +348,27 @@ def test_a_later_header_may_add_columns_and_outlasts_a_truncation(tmp_path: Path
     assert run(topics, path, once=True) == [ROWS[0], ROWS[1] | {"city": "Brno"}]
     path.write_text("3,Linz,eve\n")
     assert run(topics, path, once=True) == [{"id": "3", "city": "Linz", "user": "eve"}]
+
+
+@pytest.mark.parametrize(("start", "warnings"), [("beginning", 0), ("end", 1)])
+def test_a_skipped_part_that_may_have_further_headers_is_reported(tmp_path, caplog, start, warnings):
+    path, topics = tmp_path / "users.csv", MemoryTopics()
+    path.write_text("id,user\n1,ann\nuser,id\nbob,2\n")
+    for row in ("", "eve,3\n", "joe,4\n"):
+        with path.open("a") as file:
+            file.write(row)
+        topics.run(FileSource("c", {"file": str(path), "topic": "t", "read.from": start, **CSV}))
+    assert caplog.text.count("Further headers before that byte") == warnings
+
+
+@pytest.mark.parametrize(("later_ms", "is_compared"), [(1, False), (1000, True)])
+def test_a_large_export_that_grows_in_place_is_compared_after_a_pause(tmp_path, later_ms, is_compared):
+    path, rows, files = tmp_path / "users.csv", b"1,ann\n" * 200_000, OsLogFiles()
+    checksums = ContentChecksums({"g": Checksum(len(rows), zlib.crc32(rows))})
+    matches = []
+    for content, modified_ms in ((rows, 0), (b"2" + rows[1:] + b"3,eve\n", later_ms)):
+        path.write_bytes(content)
+        os.utime(path, ns=(0, modified_ms * 10**6))
+        with path.open("rb") as file:
+            matches.append(checksums.matches("g", files, file.fileno(), files.fstat(file.fileno())))
+    assert matches == [True, not is_compared]

@@ -53,6 +53,7 @@ class CsvHeaders:
         self._newest = {positions[generation].key: generation for generation in oldest_first}
         self.are_in_files = parser.needs_header
         self._parser = parser
+        self._has_warned_of_skipped = False
         self._choose = lru_cache(_CACHED_HEADERS)(self._chosen)
         self._parser_of = lru_cache(_CACHED_HEADERS)(lambda text: parser.with_header(*text.split("\n")))
 
@@ -100,6 +101,13 @@ class CsvHeaders:
         header = self._choose(block.header, block.encoding, block.newline, known)
         if header.parser.table.header.cells:
             self.by_generation[block.generation] = stored = _stored(header.parser.table.header)
+            if not known and not self._has_warned_of_skipped and block.start > max(header.line_starts, default=0):
+                self._has_warned_of_skipped = True
+                logger.warning(
+                    "%s is read from byte %d, with the columns of its first header. Further headers before that byte "
+                    "are not looked for. This is logged for one file only.",
+                    *(printable(block.key), block.start),
+                )
             if is_new:
                 self._newest[block.key] = block.generation
                 self._report(printable(block.key), header, known)
