@@ -204,8 +204,8 @@ def damage(replicas: Sequence[DamagedReplica]) -> Iterator[CheckResult]:
     """Replicas with a damaged or missing segment."""
     if replicas:
         hint = (
-            "a broker copies the partition again once another replica is in sync; if none has the records, stop the "
-            "broker and accept the loss with `moldau log repair`"
+            "a broker copies the partition again once another replica is in sync; if there is none, stop the broker "
+            "and run `moldau log repair`: it rebuilds indexes without loss, and drops damaged records"
         )
         yield CheckResult("damaged replicas", CheckStatus.FAIL, some_of(sorted(map(str, replicas))), hint)
 
