@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import closing
 from functools import partial
 from typing import Any
 
@@ -13,6 +14,7 @@ from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.offset_ranges import offset_ranges_of, warn_if_not_milliseconds
 from moldau.cli.common.options import KEY_VALUE, connection_options, connection_options_without_x, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
+from moldau.cli.records.last_records import last_offsets
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.record_counts import total_count
@@ -206,6 +208,8 @@ def trim(connection: Connection, output: str, names: tuple[str, ...], **given: A
     warn_if_not_milliseconds(given["before"])
     starts, ends = offset_ranges_of(cluster, keys)
     new_starts = _offsets(cluster, where, starts, ends)
+    if where.kind is StartKind.BEFORE_END:
+        new_starts |= _last_records(connection, {key: (starts[key], ends[key]) for key in keys}, where.number)
     trimmed = {key: new_start for key, new_start in new_starts.items() if new_start > starts[key]}
     counts = unread_records(connection, starts, trimmed)
     total, is_exact = total_count(counts.values())
@@ -253,6 +257,21 @@ def offsets(connection: Connection, output: str, names: tuple[str, ...], at: str
         columns.append("at")
         rows = [{**row, "at": found.get((row["topic"], row["partition"]))} for row in rows]
     emit_rows(output, columns, rows)
+
+
+def _last_records(
+    connection: Connection, bounds: dict[PartitionKey, tuple[int, int]], count: int
+) -> dict[PartitionKey, int]:
+    """The offset at which the last `count` records of each partition begin. Empty if the user may not read them."""
+    settings = {"group.id": "moldau-consume", "enable.auto.commit": False, "enable.partition.eof": True}
+    with closing(connection.consumer(settings | {"fetch.wait.max.ms": 50})) as consumer:
+        try:
+            return last_offsets(consumer, bounds, count, connection.timeout_s)
+        except KafkaException as error:
+            if error.args[0].code() != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+                raise
+    message(f"warning: without the right to read, {count} offsets are kept, which may hold fewer records")
+    return {}
 
 
 def _partitions(cluster: Admin, names: tuple[str, ...]) -> list[PartitionKey]:

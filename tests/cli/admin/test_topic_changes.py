@@ -18,6 +18,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     made = FakeCluster({"a": a_topic("a")}, {("a", 1): 12})
     monkeypatch.setattr(topics, "Admin", made)
     monkeypatch.setattr(topics, "unread_records", every_offset_is_a_record)
+    monkeypatch.setattr(topics, "_last_records", lambda *_: {})
     return made
 
 

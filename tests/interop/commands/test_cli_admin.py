@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import confluent_kafka
+
 from tests.interop.commands.test_cli import Shell, cluster, moldau, topic
 from tests.support.clients.group_members import wait_until
 
@@ -30,6 +32,19 @@ def test_topics_are_trimmed(moldau: Shell, topic: str) -> None:
     assert moldau("consume", topic, "--exit", "-o", "start").splitlines()[0] == b"90"
     (row,) = moldau.json("topic", "offsets", f"{topic}:1", "--at", "2020-01-01")
     assert (row["start"], row["end"], row["at"]) == (90, 100, 90)
+
+
+def test_trim_keeps_the_last_records_between_markers_and_aborted_ones(moldau, cluster, topic):
+    producer = confluent_kafka.Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": topic})
+    producer.init_transactions(60)
+    for number in range(6):
+        producer.begin_transaction()
+        producer.produce(topic, b"%d" % number, partition=0)
+        producer.flush(60)
+        (producer.abort_transaction if number == 4 else producer.commit_transaction)(60)
+    wait_until("the last marker is written", lambda: moldau.json("topic", "offsets", f"{topic}:0")[0]["end"] == 12)
+    moldau("topic", "trim", topic, "--before", "-3", "--yes")
+    assert moldau("consume", topic, "--exit", "-o", "start").split() == [b"2", b"3", b"5"]
 
 
 def test_groups_are_reset_and_deleted(moldau: Shell, topic: str, tmp_path: Path) -> None:
