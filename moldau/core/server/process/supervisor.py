@@ -164,3 +164,5 @@ def _send_signal(children: Sequence[_BrokerProcess], number: int) -> None:
         if child.pid:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(child.pid, number)
+                if number == signal.SIGTERM:
+                    os.kill(child.pid, signal.SIGCONT)  # a suspended process handles no signal

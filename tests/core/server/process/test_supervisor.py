@@ -90,6 +90,17 @@ def test_a_dead_broker_is_restarted_and_all_stop_together(tmp_path: Path, starte
         assert not Path(f"/proc/{pid}").exists()
 
 
+def test_a_suspended_broker_does_not_block_the_stop(tmp_path: Path, started: list[Supervised]) -> None:
+    supervised = Supervised(**{str(tmp_path / "a"): 0, str(tmp_path / "b"): 0})
+    started.append(supervised)
+    assert supervised.line() == "all serve\n"
+    (pid,) = pids(tmp_path / "b")
+    os.kill(pid, signal.SIGSTOP)
+    wait_until("it is suspended", lambda: ") T " in Path(f"/proc/{pid}/stat").read_text())
+    supervised.process.send_signal(signal.SIGTERM)
+    assert supervised.end() == 0
+
+
 def test_a_terminal_that_closes_ends_all(tmp_path: Path, started: list[Supervised]) -> None:
     ours, theirs = pty.openpty()
     supervised = Supervised(theirs, **{str(tmp_path / "a"): 0, str(tmp_path / "b"): 0})
