@@ -104,7 +104,9 @@ def test_a_huge_declared_length_allocates_no_memory(cls: type[Any]) -> None:
         frame = codec.encoder(cls, version)(message_values.arbitrary(cls, version, Random(5)))[:120]
         for place in range(len(frame)):
             for length in HUGE[:3]:
-                assert peak(decode, frame[:place] + length + frame[place + len(length) :]) < 50_000
+                damaged = frame[:place] + length + frame[place + len(length) :]
+                # The threads of other tests' shared servers allocate too.
+                assert any(peak(decode, damaged) < 50_000 for _ in range(5))
 
 
 def test_the_memory_check_detects_a_large_allocation() -> None:

@@ -15,6 +15,7 @@ import pytest
 from moldau.core.base.errors import ConfigError, ErrorCode, StorageError
 from moldau.core.base.files import OsFiles
 from moldau.core.base.pending import Pending
+from moldau.core.log.write_path import inline_sync
 from moldau.core.metadata.configs.config_alteration import AlterConfigOp, ConfigAlteration, ConfigChange
 from moldau.core.metadata.controller.quorum_controller import QuorumController
 from moldau.core.metadata.image.metadata_image import ResourceType
@@ -204,7 +205,7 @@ def test_time_goes_on_for_the_others_when_one_tick_fails(tmp_path: Path, caplog:
     assert "a timer failed" in caplog.text
 
 
-MANY = 5000  # requests, where a slow disk begins the count anew
+MANY = 5 * inline_sync.ROUNDS
 
 
 class NotedFiles(OsFiles):
@@ -218,6 +219,7 @@ class NotedFiles(OsFiles):
 
 
 def test_the_loop_syncs_for_a_lone_producer_of_a_lone_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(inline_sync, "QUICK_MS", 60_000)  # a slow disk would begin the count anew
     files = NotedFiles()
     with InProcessBroker(tmp_path, files=files) as broker, broker.connect() as wire, broker.connect() as other:
         place = new_topic(wire)
