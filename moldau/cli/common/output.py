@@ -109,10 +109,11 @@ def path_table(columns: Sequence[str], rows: Sequence[OutputRow], width: int) ->
     first = columns[0]
     without_paths = table(columns, [{**row, first: ""} for row in rows])
     room = max(SHORTEST_PATH, width - max(map(len, without_paths)) + len(first))
-    return table(columns, [{**row, first: _shortened(row[first], room)} for row in rows])
+    return table(columns, [{**row, first: shorten_path(row[first], room)} for row in rows])
 
 
-def _shortened(path: str, width: int) -> str:
+def shorten_path(path: str, width: int) -> str:
+    """A path of at most `width` characters. It loses its beginning."""
     return path if len(path) <= width else f"…{path[len(path) - width + 1 :]}"
 
 

@@ -68,6 +68,7 @@ def test_it_shows_address_rate_lag_and_counts(draw: Draw) -> None:
 def test_it_says_what_to_try_next(draw: Draw, monkeypatch: pytest.MonkeyPatch) -> None:
     text = draw()
     assert "moldau consume logs -o -5 -f '%k %v\\n'" in text
+    assert "follow the lines" in text
     assert " -b 127" not in text.replace("kcat -b", "")
     assert "moldau group describe quickstart -b 1 " in draw(address="127.0.0.1:1")
     assert "moldau group describe quickstart -b kafka:1 " in draw(address="kafka:1")
