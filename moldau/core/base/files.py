@@ -168,6 +168,11 @@ class OsFiles:
     def truncate(self, handle: int, size: int) -> None:
         os.ftruncate(handle, size)
 
+    def preallocate(self, handle: int, size: int) -> None:
+        """Grow the file to `size` with zeros. The broker does not call this, but `moldau.testing` has offered it."""
+        if os.fstat(handle).st_size < size:
+            os.ftruncate(handle, size)
+
     def allocate(self, handle: int, size: int) -> None:
         if hasattr(os, "posix_fallocate"):
             os.posix_fallocate(handle, 0, size)
