@@ -12,7 +12,7 @@ from moldau.connect.files.globs import MAX_DEPTH, TOO_DEEP, matches, matches_pat
 from moldau.connect.files.rotation_names import is_temporary_copy, original_path
 from moldau.connect.files.watched_files import Changes, WatchedFiles
 
-COMPRESSED = "compressed"  # a reason in `left_out`
+_COMPRESSED = "compressed"  # a reason in `left_out`
 MANY_FILES = 50  # a scan of fewer is cheap: if one is slow, something else caused it, such as garbage collection
 
 
@@ -70,6 +70,10 @@ class FileFinder:
             self.matched.pop(path, None)
         self.matched.update(seen)
         return places, paths
+
+    def compressed(self) -> Iterator[str]:
+        """The selected paths that are left out because they are compressed."""
+        yield from (path for path, reason in self.left_out.items() if reason == _COMPRESSED)
 
     def key_of(self, path: str) -> str:
         """app.log.1 belongs to app.log, but 10.0.0.1 and worker.2 are files of their own."""
@@ -166,6 +170,6 @@ class FileFinder:
         if found.kind != "file":
             self.left_out[path] = "not a regular file"
         elif path.endswith(COMPRESSED_NAMES):
-            self.left_out[path] = COMPRESSED  # read only as the rotation of a known generation
+            self.left_out[path] = _COMPRESSED  # read only as the rotation of a known generation
         else:
             yield path, found

@@ -91,6 +91,12 @@ class FileFollower:
         return not any(file.offset < file.stat.size or (file.matched and file.path == key) for file in files)
 
     @property
+    def searched_ms(self) -> int | None:
+        """The time up to which all files were found and their lines returned; None while some are outstanding."""
+        will_search = not self._context.options.once and self._context.searches.is_any_due(self._context.clock.now_ms)
+        return None if self._backlog or will_search else self._scanner.searched_ms
+
+    @property
     def is_skipping(self) -> bool:
         """Whether a file that is read from its end on has no position yet."""
         return any(tracker.skip_to for tracker in self._context.trackers.by_id.values())

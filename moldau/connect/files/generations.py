@@ -22,13 +22,14 @@ _CLOCK_ERROR_MS = 2000  # of a file's modification time
 
 
 class ReadHistory(NamedTuple):
-    """What earlier followers have read, by generation. A follower keeps `checksums` and `births` up to date."""
+    """What earlier followers have read, by generation. A follower keeps the last three up to date."""
 
     positions: Mapping[str, FilePosition]
     closed: Collection[str] = ()  # their absence needs no warning
     ran_ms: int | None = None  # when a follower is known to have run; later rotations are read
     checksums: ContentChecksums | None = None  # for files that may be written again: all that was read must be equal
     births: dict[str, int] | None = None  # the birth time of the file in which each began
+    modified_ms: dict[str, int] | None = None  # that file's time when the first line was read
 
 
 class FileGenerations:
@@ -45,6 +46,7 @@ class FileGenerations:
         self._most = most
         self.checksums = history.checksums
         self._births = history.births
+        self.modified_ms = {} if history.modified_ms is None else history.modified_ms
         for generation, position in sorted(history.positions.items(), key=lambda item: item[1].seen_ms):
             self.remember(generation, position)
         self.closed.update(history.closed)
@@ -58,6 +60,10 @@ class FileGenerations:
             name = f"{first}-{number}"
         return name
 
+    def birth_of(self, file: int | str) -> int | None:
+        """Return the birth time of a descriptor or a path in microseconds, if it is known."""
+        return None if self._births is None else birth_time_us(file)
+
     def note_birth(self, generation: str, handle: int) -> None:
         """Remember the birth time of the file in which a generation began."""
         if self._births is not None and (birth_us := birth_time_us(handle)) is not None:
@@ -65,8 +71,23 @@ class FileGenerations:
 
     def has_reused_inode(self, generation: str, file: int | str) -> bool:
         """Return whether the file that has a generation's inode number is known to be a later one."""
-        birth_us = None if self._births is None else self._births.get(generation)
-        return birth_us is not None and birth_time_us(file) not in (None, birth_us)
+        if self._births is None or (birth_us := birth_time_us(file)) is None:
+            return False
+        if generation in self._births:
+            return birth_us != self._births[generation]
+        return birth_us // 1000 > self.positions[generation].seen_ms  # older offsets have no birth time
+
+    def was_truncated(self, generation: str, path: str, file_id: FileId, *, surely: bool = False) -> bool:
+        """Return whether a generation has a successor, although the file in which it began is still the log.
+
+        That is sure if the successor began in the same file, and likely if it was written after the last read.
+        """
+        times, position = self.modified_ms, self.positions[generation]
+        if path != position.key or generation not in times or file_id != inode_of(generation):
+            return False
+        later = [name for name in self.by_key[path] if times.get(name, 0) > times[generation]]
+        is_evident = any(inode_of(name) == file_id or (not surely and times[name] > position.seen_ms) for name in later)
+        return is_evident and not self.has_reused_inode(generation, path)
 
     def of_inode(self, file_id: FileId) -> list[str]:
         """The generations that began in this inode, the newest first."""
@@ -140,6 +161,7 @@ class FileGenerations:
         self._closed_changes.discard(generation)
         key = self.positions.pop(generation).key
         self._forgotten.append((key, generation))
+        self.modified_ms.pop(generation, None)
         if self._births is not None:
             self._births.pop(generation, None)
         if self.checksums is not None:

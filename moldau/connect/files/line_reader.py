@@ -249,6 +249,7 @@ class LineReader:
             self._losses.note_new_generation(tracker, handle)
             tracker.generation = generations.new_name(tracker.id, head)
             generations.note_birth(tracker.generation, handle)
+            generations.modified_ms[tracker.generation] = tracker.stat.modified_ns // 1_000_000
             block = block._replace(generation=tracker.generation)
         if generations.checksums is not None:
             generations.checksums.add(block, self._files, handle)

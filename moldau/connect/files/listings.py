@@ -5,12 +5,14 @@ from __future__ import annotations
 import os
 import re
 from bisect import bisect_left
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import cached_property
 from itertools import takewhile
 
 from moldau.connect.files.file_system import FileId, FileStat, LogFiles, resolved
-from moldau.connect.files.rotation_names import around_stem, is_temporary_copy, is_usual_rotation
+from moldau.connect.files.rotation_names import around_stem, is_temporary_copy, is_usual_rotation, original_path
 
 _MAX_FOLDERS = 200
 _TOKEN = re.compile(r"\d+|[^\W\d_]+")
@@ -34,11 +36,12 @@ class DirectoryListing:
 
 
 class DirectoryListings:
-    """A snapshot: use a new one for each scan."""
+    """A snapshot: use a new one for each scan. `selected` has the paths that `file` matches."""
 
-    def __init__(self, files: LogFiles, without: tuple[str, ...]) -> None:
+    def __init__(self, files: LogFiles, without: tuple[str, ...], selected: Iterable[str] = ()) -> None:
         self._files = files
         self._without = without
+        self._selected = selected
         self._listed: dict[str, DirectoryListing] = {}
         self._names: dict[str, list[str]] = {}  # by folder, sorted
 
@@ -59,13 +62,23 @@ class DirectoryListings:
             self._listed[folder] = self._list(folder)
         return self._listed[folder]
 
-    def around(self, folder: str, *, wide: bool) -> list[DirectoryListing]:
-        """The folder and its subfolders; with `wide` also its parent and the folders beside it."""
+    def around(self, path: str, *, wide: bool) -> list[DirectoryListing]:
+        """A file's folder and its subfolders; with `wide` also its parent, the folders beside it, and `archives`."""
+        folder, name = os.path.split(path)
         folders = [folder, *self.of(folder).folders[:_MAX_FOLDERS]]
         if wide:
             parent = os.path.dirname(folder)
-            folders += [parent, *self.of(parent).folders[:_MAX_FOLDERS]]
+            folders += [parent, *self.of(parent).folders[:_MAX_FOLDERS], *self.archives.get(name, [])[:_MAX_FOLDERS]]
         return [self.of(each) for each in dict.fromkeys(folders)]
+
+    @cached_property
+    def archives(self) -> dict[str, list[str]]:
+        """By the name of a log: the folders with selected rotations of that name, but without such a log."""
+        selected = set(self._selected)
+        archives: dict[str, list[str]] = {}
+        for folder, name in map(os.path.split, sorted(set(map(original_path, selected)) - selected)):
+            archives.setdefault(name, []).append(folder)
+        return archives
 
     def _list(self, folder: str) -> DirectoryListing:
         listing = DirectoryListing()

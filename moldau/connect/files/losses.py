@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from moldau.connect.files.follow_context import FollowContext
 from moldau.connect.files.generations import HEAD_BYTES
+from moldau.connect.files.gzip_files import GZIP
 from moldau.connect.files.positions import LineBlock
+from moldau.connect.files.repeats import Copy
 from moldau.connect.files.replacements import Replacements
 from moldau.connect.files.rotations import RotationSearch
 from moldau.connect.files.trackers import TrackedFile
+
+_COMPRESSION_MS = 1_000  # by which a copy's time may change when it is compressed
 
 
 class Losses:
@@ -21,6 +27,7 @@ class Losses:
         self._unreported: dict[str, str] = {}  # by key: a missing generation whose copy may still arrive
         self._last_lines: dict[str, LineBlock] = {}  # by key: that of an overwritten file, while a copy may have it
         self._rescued: list[LineBlock] = []
+        self._doubted: dict[str, tuple[int, int]] = {}  # by key: the size and the time of the last reported copy
 
     def take_rescued(self) -> list[LineBlock]:
         """Return the last lines of overwritten files. They precede the lines of the files' new content."""
@@ -59,6 +66,19 @@ class Losses:
             tracker.exhausted &= tracker.generation is not None
         if search.lost is not None:
             self._report(search.lost, path_exists=search.path_exists, is_final=not search.incomplete)
+
+    def note_copies(self, key: str, copies: Iterable[Copy]) -> None:
+        """Report the copies after which the file may have been truncated and given the same lines again."""
+        context, now_ms = self._context, self._context.clock.now_ms
+        wait_ms = 0 if context.options.once else context.options.copy_wait_ms
+        for copy in sorted(copies, key=lambda copy: copy.made_ms):
+            size, made_ms = self._doubted.get(key, (0, 0))
+            # logrotate may be about to truncate the file. It compresses the copy after that.
+            if abs(now_ms - copy.made_ms) < wait_ms and not copy.path.endswith(GZIP):
+                context.searches.retry_at(key, copy.made_ms + wait_ms)
+            elif copy.is_continued and copy.made_ms > made_ms + (copy.size == size) * _COMPRESSION_MS:
+                self._doubted[key] = copy.size, copy.made_ms
+                context.notices.doubtful_copies.append(copy.path)
 
     def note_found(self, key: str, generation: str) -> None:
         """Note that a file holds a generation, and withdraw the report of its loss."""

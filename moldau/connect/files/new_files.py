@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Container
 from contextlib import suppress
+from itertools import islice
 
 from moldau.connect.files.discovery import FileFinder
 from moldau.connect.files.file_system import FileId, FileStat
@@ -11,10 +13,14 @@ from moldau.connect.files.follow_context import IDLE_MS, FollowContext
 from moldau.connect.files.generations import HEAD_BYTES, has_head
 from moldau.connect.files.gzip_files import GZIP
 from moldau.connect.files.line_reader import LineReader
+from moldau.connect.files.listings import DirectoryListings
+from moldau.connect.files.repeats import prefix_size
 from moldau.connect.files.replacements import BACKUP_SUFFIX
-from moldau.connect.files.rotation_names import without_numbers
+from moldau.connect.files.rotation_names import is_usual_rotation, without_numbers
 from moldau.connect.files.rotations import SearchContext
 from moldau.connect.files.trackers import TrackedFile, open_with_stat
+
+_MAX_NAMESAKES = 200  # logs of the same name with which a rotation is compared
 
 
 class NewFiles:
@@ -41,7 +47,7 @@ class NewFiles:
                 key = generations.positions[name].key
                 if self._context.trackers.holders(key, name) or generations.has_reused_inode(name, handle):
                     continue
-                if generations.is_in(name, handle):
+                if not generations.was_truncated(name, path, stat.id) and generations.is_in(name, handle):
                     generations.note_birth(name, handle)  # older offsets lack it
                     self.track(path, stat.id, key, name)
                     return
@@ -79,9 +85,30 @@ class NewFiles:
             tracker.skip_to, tracker.replaces_unread = max(tracker.skip_to, original.skip_to), True
             original.offset, original.skip_to, original.exhausted = original.stat.size, 0, True
         context.trackers.add(tracker, handle)
+        tracker.birth_us = context.generations.birth_of(handle)
+        tracker.began_ms = now_ms if generation is None else context.generations.positions[generation].seen_ms
         if generation is not None:
             self._reader.resume(tracker, handle, generation)
         tracker.exhausted = stat.size == tracker.offset
+
+    def note_olddir(self, key: str, listings: DirectoryListings) -> None:
+        """Give the rotations of a missing file to another folder's log of that name, if they include its copy.
+
+        copytruncate makes that copy before the log shows any sign of a rotation.
+        """
+        context, (folder, name) = self._context, os.path.split(key)
+        files, matched, now_ms = listings.of(folder).files, self._finder.matched, context.clock.now_ms
+        rotations = [path for path in listings.of(folder).named_after(name) if is_usual_rotation(path, (key,))]
+        newest = max(rotations, key=lambda path: files[path].modified_ns, default=None)
+        if newest is None or files[newest].id in context.trackers.by_id:
+            return
+        is_fresh = now_ms - files[newest].modified_ns // 1_000_000 < context.options.copy_wait_ms
+        if is_fresh or key not in context.generations.by_key:
+            for log in islice((log for log in matched if log.endswith(f"/{name}")), _MAX_NAMESAKES):
+                is_known = log in context.generations.by_key or matched[log].modified_ns <= files[newest].modified_ns
+                with suppress(OSError):  # a search reports it
+                    if is_known and not listings.has_rotations(log) and prefix_size(context.files, newest, log):
+                        self._finder.olddirs[key] = log
 
     def forget_copies_except(self, present: Container[FileId]) -> None:
         self._copies = {file_id: since_ms for file_id, since_ms in self._copies.items() if file_id in present}
@@ -106,6 +133,8 @@ class NewFiles:
             self._context.files.close(opened[0])
         if not is_copy:
             return key != path and self.search_context.older_copies.get(stat.id) == stat
+        if key != path and stat.id not in self._copies:  # a search tells whether it is in doubt
+            self._context.searches.retry_at(key, clock.now_ms)
         is_lasting = clock.now_ms - self._copies.setdefault(stat.id, clock.now_ms) >= IDLE_MS
         if key != path and (is_lasting or self._context.options.once):
             self._context.notices.left_out[path] = f"it is a copy of {key}"
@@ -114,10 +143,15 @@ class NewFiles:
     def _moved_generation(self, path: str, key: str, handle: int) -> str | None:
         """The generation that a rotation holds, if it left its own file after the scan had looked there."""
         generations, trackers = self._context.generations, self._context.trackers
+        in_gzip: list[str] = []
+        with suppress(OSError):
+            gzip = self._context.plain_files.stat(path + GZIP)
+            in_gzip = [name for name, stat in self.search_context.finished_gzips.items() if stat.id == gzip.id]
         with suppress(OSError):  # the first read reports it
             head = self._context.files.pread(handle, HEAD_BYTES, 0)
             for name in list(reversed(generations.by_key.get(key, {}))):
-                if not (has_head(name, head) and generations.is_in(name, handle)):
+                may_have_moved = name in in_gzip or trackers.holders(key, name)
+                if not (may_have_moved and has_head(name, head) and generations.is_in(name, handle)):
                     continue
                 for holder in trackers.holders(key, name):
                     if holder.path == path + GZIP:  # gzip has yet to remove this file

@@ -7,6 +7,8 @@
 two positions at once, but a batch has one: `"earlier"` then has the other, as JSON, until that is stored itself.
 A CSV file's offset also has its `"header"`. Plain data has `"checksum"`, the CRC of its first `"checked"` bytes.
 `"repeated_hour"` is the time of the file's last line in the hour that repeats at the end of summer time.
+`"modified"` is the file's time when its first line was read: an older rotation with the same lines is another one.
+`"searched"` is the time up to which all files had been found and stored: later rotations are read at the next start.
 
 A connector that finds no line at its first start stores {"started": true} and {"seen": ...}, so that the next start
 reads the rotations made since then. With read.from=end it always does, and adds `"skipping": true` until the end of
@@ -47,9 +49,12 @@ class StoredOffsets:
         self.headers: dict[str, str] = {}
         self.later_headers: dict[str, LaterHeader] = {}
         self.births: dict[str, int] = {}
+        self.modified_ms: dict[str, int] = {}
         self.checksums: dict[str, Checksum] = {}
         self.repeated_hours: dict[str, int] = {}  # by key
-        self.ran_ms = max((int(at["seen"] or 0) for _, at in positions if "seen" in at), default=None)
+        self.ran_ms = max(
+            (int(at.get("searched", at["seen"]) or 0) for _, at in positions if "seen" in at), default=None
+        )
         started = positions.get(_STARTED) or {}
         self.skipping_since_ms = int(started["seen"] or 0) if started.get("skipping") else None
         implied: dict[str, FilePosition] = {}
@@ -67,6 +72,8 @@ class StoredOffsets:
                     self.repeated_hours[key] = max(int(at["repeated_hour"] or 0), self.repeated_hours.get(key, 0))
                 if at.get("born"):
                     self.births[generation] = int(at["born"] or 0)
+                if at.get("modified"):
+                    self.modified_ms[generation] = int(at["modified"] or 0)
                 if at.get("checked"):
                     self.checksums[generation] = Checksum(int(at["checked"] or 0), int(at.get("checksum") or 0))
                 if isinstance(earlier := at.get("earlier"), str):
@@ -136,19 +143,12 @@ def with_later_header(batch: SourceBatch, header_before: Callable[[str, int], La
     return SourceBatch(batch.records, batch.partition, position)
 
 
-def with_birth(batch: SourceBatch, births: Mapping[str, int]) -> SourceBatch:
-    """The batch, with the birth time of its generation's first file in its offset, if that is known."""
-    birth_us = births.get(str(batch.partition.get("generation")))
-    if batch.position is None or birth_us is None:
+def with_times(batch: SourceBatch, **times: int | None) -> SourceBatch:
+    """The batch, with those of the times that are known in its offset, if that is a file's."""
+    if batch.position is None or "generation" not in batch.partition:
         return batch
-    return SourceBatch(batch.records, batch.partition, {**batch.position, "born": birth_us})
-
-
-def with_repeated_hour(batch: SourceBatch, time_ms: int | None) -> SourceBatch:
-    """The batch, with the last time that had two meanings in its offset, if there was one."""
-    if batch.position is None or time_ms is None:
-        return batch
-    return SourceBatch(batch.records, batch.partition, {**batch.position, "repeated_hour": time_ms})
+    known = {name: time for name, time in times.items() if time is not None}
+    return SourceBatch(batch.records, batch.partition, {**batch.position, **known})
 
 
 def started_batch(now_ms: int, *, skipping: bool = False) -> SourceBatch:

@@ -1,4 +1,4 @@
-"""Finds the rotations of selected files that no scan has seen, because they were rotated and not created again."""
+"""Finds the rotations that no scan notices: the file was not created again, or it seems only to have grown."""
 
 from __future__ import annotations
 
@@ -6,10 +6,11 @@ import os
 from collections.abc import Iterator
 from contextlib import suppress
 
-from moldau.connect.files.discovery import COMPRESSED, MANY_FILES, FileFinder
+from moldau.connect.files.discovery import MANY_FILES, FileFinder
 from moldau.connect.files.file_system import FileStat
 from moldau.connect.files.follow_context import FollowContext
 from moldau.connect.files.globs import matches
+from moldau.connect.files.gzip_files import copied_ns
 from moldau.connect.files.listings import DirectoryListings
 from moldau.connect.files.rotation_names import (
     is_dated,
@@ -27,45 +28,51 @@ class OrphanedRotations:
     """Reports each such file once."""
 
     def __init__(self, context: FollowContext, finder: FileFinder) -> None:
+        self.searched_ms: int | None = None
         self._context = context
         self._finder = finder
         self._due_ms = 0
         self._reported: set[FileStat] = set()
 
     def take_keys(self, listings: DirectoryListings) -> set[str]:
-        """After a full scan: return the missing paths that have a new rotation."""
+        """After a full scan: return the keys that have a new rotation."""
         context, clock = self._context, self._context.clock
         if clock.running_since_ms is None or clock.now_ms < self._due_ms:
             return set()
+        self.searched_ms = clock.now_ms
         self._due_ms = clock.now_ms + (_PAUSE_MS if len(self._finder.matched) < MANY_FILES else _MANY_FILES_PAUSE_MS)
         keys, present = set(), set()
         for key, path in self._candidates(listings):
             with suppress(OSError):
                 stat = context.plain_files.stat(path)
-                is_recent = stat.kind == "file" and stat.modified_ns // 1_000_000 > clock.running_since_ms
-                if is_recent and stat.id not in context.trackers.by_id:
-                    if stat not in self._reported and not self._is_of_namesake(key, path):
+                if stat.kind == "file" and stat not in self._reported and stat.id not in context.trackers.by_id:
+                    is_recent = copied_ns(context.plain_files, path, stat) // 1_000_000 > clock.running_since_ms
+                    if is_recent and (key in self._finder.matched or not self._is_of_namesake(key, path)):
                         keys.add(key)
-                    present.add(stat)
+                present.add(stat)
         self._reported = present
         return keys
 
     def _candidates(self, listings: DirectoryListings) -> Iterator[tuple[str, str]]:
-        """Each missing path with a file that is named like its rotation."""
+        """Each selected path, present or not, with a file that is named like its rotation and is not selected."""
         finder, selection = self._finder, self._finder.selection
-        for key in selection.named:
-            if key not in finder.matched and listings.has_rotations(key) and finder.awaits(key):
-                paths = listings.of(os.path.dirname(key)).named_after(os.path.basename(key))
-                yield from ((key, path) for path in paths if is_usual_rotation(path, (key,)))
-        paths = [path for path, reason in finder.left_out.items() if reason == COMPRESSED]
+        for name, key in ({path: path for path in selection.named} | finder.olddirs).items():
+            if listings.has_rotations(name) and (self._is_followed(key) or finder.awaits(key)):
+                paths = listings.of(os.path.dirname(name)).named_after(os.path.basename(name))
+                yield from ((key, path) for path in paths if is_usual_rotation(path, (name,)))
+        paths = list(finder.compressed())
         for pattern in selection.patterns:
             paths += matches(self._context.plain_files, pattern + _ROTATION_SUFFIX, {})
         for path in paths:
             key = original_path(uncompressed(path))
             if key == uncompressed(path) or path in finder.matched or path.startswith(selection.excluded_folders):
                 continue
-            if key not in finder.matched and not self._is_rotation(key) and finder.awaits(key):
+            if self._is_followed(key) or (not self._is_rotation(key) and finder.awaits(key)):
                 yield finder.owner_of(key) or key, path
+
+    def _is_followed(self, key: str) -> bool:
+        """A file with several selected names is followed under only one."""
+        return key in self._finder.matched and key in self._context.trackers.by_key
 
     def _is_of_namesake(self, key: str, path: str) -> bool:
         """Whether a file has the lines of a log with the same name in another folder. Raises OSError."""

@@ -26,15 +26,51 @@ class Repeats(NamedTuple):
     lookalikes: list[str]  # have the head and the length of another file, whatever their content is
 
 
+class Copy(NamedTuple):
+    """A rotation with which a later file begins."""
+
+    path: str
+    made_ms: int
+    size: int
+    is_continued: bool  # whether the later file has further lines
+
+
+def prefix_size(files: LogFiles, path: str, later: str) -> tuple[int, bool] | None:
+    """If `later` begins with a file: its size, and whether `later` is longer. Raises OSError."""
+    with ExitStack() as stack:
+        stack.callback(files.close, handle := files.open(path))
+        stack.callback(files.close, other := files.open(later))
+        if not files.pread(other, HEAD_BYTES, 0).startswith(files.pread(handle, HEAD_BYTES, 0)):
+            return None  # without uncompressing all of a gzip file
+        size = files.fstat(handle).size
+        return (size, bool(files.pread(other, 1, size))) if size and same_start(files, handle, other, size) else None
+
+
+def may_be_copy(generations: FileGenerations, handle: int, stat: FileStat, current: int) -> bool:
+    """Return whether the current file begins with a rotation, and was not created after it. Raises OSError."""
+    if not same_start(generations.files, handle, current, stat.size):
+        return False
+    # A file that is older than its birth was copied here with its time, as rsync does it.
+    birth_ns = (generations.birth_of(current) or 0) * 1000
+    return not stat.modified_ns < birth_ns <= generations.files.fstat(current).modified_ns
+
+
 def find_repeats(
-    files: LogFiles, generations: FileGenerations, key: str, stats: Mapping[str, FileStat], since_ns: int
+    files: LogFiles,
+    generations: FileGenerations,
+    key: str,
+    stats: Mapping[str, FileStat],
+    since_ns: int,
+    holder: str | None,
 ) -> Repeats:
-    """Find the new files among those with equal content. `stats` has the key's rotations and its current file."""
+    """Find the new files among those with equal content.
+
+    `stats` has the key's rotations and its current file. `holder` is the rotation with the last generation, if known.
+    """
     names = list(generations.by_key.get(key, ()))
     repeats, outdated, original = list[str](), list[str](), None
-    for path, stat in stats.items():  # a follower that was killed while it caught up has left later files unread
-        if names and path != key and _began_in(generations, names[-1], path, stat):
-            since_ns = min(since_ns, stat.modified_ns)
+    if holder is not None:  # a follower that was killed while it caught up has left later files unread
+        since_ns = stats[holder].modified_ns
     by_age = sorted(stats, key=lambda path: stats[path].modified_ns)
     lookalikes = [path for paths in _groups(files, by_age, stats, is_whole=False) for path in paths]
     for paths in _groups(files, lookalikes, stats, is_whole=True):
@@ -42,10 +78,13 @@ def find_repeats(
         if len({stat.modified_ns for stat in equal.values()}) < len(paths):
             continue
         with suppress(OSError):  # the search reports it
-            length, held, starts_current = _examine(generations, key, paths[0], has_current=key in stats)
+            newest = next(path for path in reversed(paths) if path != key)
+            length, held, starts_current = _examine(generations, key, newest, has_current=key in stats)
+            if key in stats and files.stat(key).size < stats[key].size:  # truncated meanwhile
+                continue
             was_only_copied = starts_current and paths[-1] != key
             recent = [path for path in paths if stats[path].modified_ns > since_ns and not was_only_copied]
-            if recent and held and held[-1] == names[-1]:
+            if recent and holder is None and held and held[-1] == names[-1]:
                 original = _original(files, generations, key, length, equal, stats.get(key), since_ns)
                 recent = [path for path in recent if stats[path].modified_ns > stats[original].modified_ns]
             repeats += recent
@@ -82,15 +121,15 @@ def _summary(files: LogFiles, path: str, stat: FileStat, *, is_whole: bool) -> t
 
 
 def _examine(generations: FileGenerations, key: str, path: str, *, has_current: bool) -> tuple[int, list[str], bool]:
-    """A file's length, the generations that it holds, and whether the current file begins with it."""
+    """A file's length, the generations that it holds, and whether it may be a copy of the current file."""
     files = generations.files
     with ExitStack() as stack:
         stack.callback(files.close, handle := files.open(path))
-        length, held = files.fstat(handle).size, generations.held_by(generations.by_key.get(key, ()), handle)
+        stat, held = files.fstat(handle), generations.held_by(generations.by_key.get(key, ()), handle)
         if not has_current:
-            return length, held, False
+            return stat.size, held, False
         stack.callback(files.close, current := files.open(key))
-        return length, held, same_start(files, handle, current, length)
+        return stat.size, held, may_be_copy(generations, handle, stat, current)
 
 
 def _began_in(generations: FileGenerations, generation: str, path: str, stat: FileStat) -> bool:

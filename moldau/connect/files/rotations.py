@@ -4,11 +4,13 @@
 2. The name under which it is found shows the naming scheme. Newer files with such names were never read.
 
 The search covers the path's folder, that of a symbolic link's target, and their subfolders. If the last generation is
-not there, it also covers the folders beside them. If it is not there either, that is reported.
+not there, it also covers the folders beside them, and all with selected rotations of that name. If it is not there
+either, that is reported.
 """
 
 from __future__ import annotations
 
+import math
 import os
 import re
 import zlib
@@ -17,11 +19,12 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 
 from moldau.connect.files import rotation_names
+from moldau.connect.files.discovery import MANY_FILES
 from moldau.connect.files.file_system import COMPRESSED_NAMES, FileId, FileStat, LogFiles, resolved
 from moldau.connect.files.generations import HEAD_BYTES, SHORTEST_HEAD, FileGenerations, has_head, head_of, inode_of
 from moldau.connect.files.gzip_files import GZIP, LENGTH_MODULUS, copied_ns, peek_gzip
 from moldau.connect.files.listings import DirectoryListing, DirectoryListings
-from moldau.connect.files.repeats import find_repeats
+from moldau.connect.files.repeats import Copy, find_repeats, may_be_copy, prefix_size
 from moldau.connect.files.replacements import BACKUP_SUFFIX
 from moldau.connect.files.search_schedule import Layout
 from moldau.connect.files.trackers import TrackedFile, TrackedFiles, open_with_stat, same_start
@@ -59,7 +62,8 @@ def was_copied_and_rewritten(
 ) -> bool:
     """Return whether a file was copied, truncated and given the same content again, as a daily job's log may be.
 
-    A log that is appended to is longer than its copy if it is newer. One that is newer and equal was written again.
+    A log that is appended to is longer than its copy if it is newer. One that is newer and equal was written again,
+    and so was one that lacks the copy's last lines.
     """
     stat, position = tracker.stat, tracker.position
     if position is None or tracker.path != tracker.key or stat.modified_ns <= position.seen_ms * 1_000_000:
@@ -67,18 +71,21 @@ def was_copied_and_rewritten(
     is_complete, seen_ns = stat.size == position.end, position.seen_ms * 1_000_000
     if tracker not in sources.trackers or not (is_complete or is_first_scan or listings.has_rotations(tracker.key)):
         return False
-    folder, name = os.path.split(tracker.key)
     if not _is_unchanged(sources.files, tracker):
         return False
-    for listing in listings.around(folder, wide=is_complete and not _is_rotated_nearby(listings, tracker.key)):
-        for path in listing.named_after(name):
+    for listing in listings.around(tracker.key, wide=is_complete and not _is_rotated_nearby(listings, tracker.key)):
+        for path in listing.named_after(os.path.basename(tracker.key)):
             if listing.files[path].modified_ns >= stat.modified_ns or not _is_named_for(listings, path, tracker.key):
                 continue
             if copied_ns(sources.plain_files, path, listing.files[path]) > seen_ns:
                 with suppress(OSError):
                     handle, copy = open_with_stat(sources.files, path)
                     try:
-                        if copy.size == stat.size and sources.trackers.is_copy(handle, copy.size, tracker):
+                        if sources.trackers.is_copy(handle, copy.size, tracker):
+                            is_rewritten = copy.size == stat.size
+                        else:  # both continue the same lines, in different ways
+                            is_rewritten = sources.generations.is_in(tracker.generation or "", handle)
+                        if is_rewritten:
                             return _is_unchanged(sources.files, tracker)
                     finally:
                         sources.files.close(handle)
@@ -94,8 +101,8 @@ def _is_unchanged(files: LogFiles, tracker: TrackedFile) -> bool:
 
 def _is_rotated_nearby(listings: DirectoryListings, key: str, *, wide: bool = False) -> bool:
     """Whether a key has rotations in or below its folder, or with `wide` beside it. The nearest are its own."""
-    folder, name = os.path.split(key)
-    paths = (path for listing in listings.around(folder, wide=wide) for path in listing.named_after(name))
+    name = os.path.basename(key)
+    paths = (path for listing in listings.around(key, wide=wide) for path in listing.named_after(name))
     return any(_is_named_for(listings, path, key) for path in paths)
 
 
@@ -203,7 +210,8 @@ class RotationSearch:
         self._sources.repeats.clear()
         self._read_current_head()
         is_nearby = _is_rotated_nearby(self._listings, self._key)
-        self._locate(wide=not is_nearby and self._may_be_repeat(), finds_repeats=True)
+        is_far = not is_nearby and self._may_be_rotated()
+        self._locate(wide=is_far, finds_repeats=True)
         if self._is_last_missing() and (
             self.path_exists or (not is_nearby and _is_rotated_nearby(self._listings, self._key, wide=True))
         ):
@@ -249,18 +257,50 @@ class RotationSearch:
         sources = self._sources
         may_be_equal = len({stat.size for stat in stats.values()}) < len(stats) or any(GZIP in path for path in stats)
         if may_be_equal and any(stat.id not in sources.trackers.by_id for stat in stats.values()):
-            repeats = find_repeats(sources.plain_files, sources.generations, self._key, stats, self._since_ns)
+            last = self._located.get(self._names[-1]) if self._names else None
+            paths = (rotation_names.uncompressed(last), last) if last and last != self._key else ()
+            holder = next((path for path in paths if path in stats), None)
+            repeats = find_repeats(sources.plain_files, sources.generations, self._key, stats, self._since_ns, holder)
             sources.repeats.update(stats[path].id for path in repeats.paths)
             self._outdated.update(repeats.outdated)
             self._lookalikes.update(repeats.lookalikes)
             if repeats.original is not None:
                 self._claim(repeats.original, self._names[-1:])
 
+    def copies(self, since_ms: int) -> Iterator[Copy]:
+        """After `run`: the rotations made after `since_ms` that give no lines, because a later file begins with them.
+
+        If such a rotation was followed by a truncation, the same lines were written again, and nothing shows that.
+        """
+        sources, known = self._sources, self._known_rotations()
+        current = [file for file in sources.trackers.of(self._key) if file.path == self._key and file.matched]
+        for path in filter(self._may_be_rotation, sorted(self._seen)):
+            if path in known:  # an earlier generation with the same lines may have taken it
+                later, after_ms = [self._key], current[0].began_ms if current else math.inf
+            elif self._seen[path].id not in sources.trackers.by_id and self._seen[path].size:
+                later, after_ms = [self._key, *sorted(known)], since_ms
+            else:
+                continue
+            made_ms = copied_ns(sources.plain_files, path, self._seen[path]) // 1_000_000
+            for other in later if made_ms > after_ms else ():
+                with suppress(OSError):  # the search reports it
+                    if size := prefix_size(sources.files, path, other):
+                        yield Copy(path, made_ms, *size)
+
     def suspect_neighbours(self, watched_ms: int) -> None:
         """After `run`: add the files that may be later rotations, if the last known one has a name of no usual form.
 
         Nothing in a file that was never read proves where it came from, so these are reported and not read.
         """
+        if not self._names and self.path_exists and not _is_rotated_nearby(self._listings, self._key):
+            self.suspects += [
+                path
+                for listing in self._listings.around(self._key, wide=True)
+                for path in listing.named_after(os.path.basename(self._key))
+                if listing.files[path].modified_ns > self._since_ns
+                and _is_named_for(self._listings, path, self._key)
+                and os.path.dirname(path) not in self._listings.archives.get(os.path.basename(self._key), ())
+            ]
         last = self._located.get(self._names[-1]) if self._names else None
         if last is None or self._current is None or self._is_current(last):
             return
@@ -286,18 +326,19 @@ class RotationSearch:
             and path not in self._history
         ]
 
-    def _may_be_repeat(self) -> bool:
-        """Whether an unread current file is as long as a generation. Only its rotations tell it from a copy."""
-        size = self._current.size if self._current is not None and self.current_head else None
-        return any(size == self._positions[name].end for name in self._names)
+    def _may_be_rotated(self) -> bool:
+        """Whether a wide search is worth its cost. Only rotations tell a new file from one with the same lines."""
+        has_changed = self._retry or (self._current is not None and self._current.modified_ns > self._since_ns)
+        is_cheap = len(self._sources.generations.by_key) < MANY_FILES
+        return len(self._names) > 1 or bool(self._names and (self.current_head or (has_changed and is_cheap)))
 
     def _is_last_missing(self) -> bool:
         return bool(self._names) and self._located.get(self._names[-1]) is None
 
     def _locate(self, *, wide: bool, finds_repeats: bool) -> None:
-        folders = dict.fromkeys(map(os.path.dirname, (self._target, self._key)))
-        self._near = [listing for folder in folders for listing in self._listings.around(folder, wide=wide)]
-        for folder in folders:
+        places = dict.fromkeys((self._target, self._key))
+        self._near = [listing for path in places for listing in self._listings.around(path, wide=wide)]
+        for folder in map(os.path.dirname, places):
             if (error := self._listings.of(folder).error) is not None:
                 self._sources.left_out[folder] = f"{error}: rotated files cannot be found in it"
         trackers = self._sources.trackers.of(self._key)
@@ -317,16 +358,31 @@ class RotationSearch:
                 self._seen[path] = listing.files[path]
             if name in held:
                 self._located[name] = path
-            elif path is not None and name not in self._located:
-                self._claim(path, [name])
+            elif path is not None and not self._sources.generations.was_truncated(name, path, self._seen[path].id):
+                self._claim(path, [] if name in self._located else [name])
         for listing in self._near:
             related = {path: listing.files[path] for name in self._originals for path in listing.named_after(name)}
             self._seen.update(related)
+        ordered = sorted(self._in_order(list(self._seen)), key=lambda path: not self._has_usual_name(path))
+        self._claim_by_time(path for path in ordered if self._may_be_rotation(path) and self._may_hold(path))
         if finds_repeats:
             self._note_repeats()
-        for path in sorted(self._in_order(list(self._seen)), key=lambda path: not self._has_usual_name(path)):
-            if path in (self._key, self._target) or self._is_beside(path) or self._can_be_proven(path):
+        for path in ordered:
+            if self._may_hold(path):
                 self._claim(path, self._names)
+
+    def _may_hold(self, path: str) -> bool:
+        return path in (self._key, self._target) or self._is_beside(path) or self._can_be_proven(path)
+
+    def _claim_by_time(self, oldest_first: Iterable[str]) -> None:
+        """Generations may have equal lines, but a rotation holds the last one that had begun by its time."""
+        times = self._sources.generations.modified_ms
+        is_wanted = any(self._located.get(name) is None for name in self._names if name in times)
+        for path in oldest_first if is_wanted else ():
+            stat = self._seen[path]
+            for time_ns in sorted({stat.modified_ns, copied_ns(self._sources.plain_files, path, stat)}):
+                begun = [name for name in self._names if times.get(name, math.inf) <= time_ns // 1_000_000]
+                self._claim(path, [max(reversed(begun), key=times.__getitem__)] if begun else [])
 
     def _locate_among_unrelated(self) -> None:
         strangers = {path: found for each in self._near for path, found in each.files.items() if path not in self._seen}
@@ -356,6 +412,7 @@ class RotationSearch:
         """Continue in this file, if it holds one of these generations that no other file was found to hold."""
         sources, found = self._sources, self._seen[path]
         wanted = [name for name in reversed(names) if self._located.get(name) is None]
+        wanted = [name for name in wanted if not sources.generations.was_truncated(name, path, found.id, surely=True)]
         if not wanted or found.id in sources.trackers.by_id or path in self._located.values():
             return
         if found.id in sources.repeats or path in self._outdated:
@@ -499,7 +556,15 @@ class RotationSearch:
         return self._has_usual_name(path) or _is_named_for(self._listings, path, self._key)
 
     def _is_in_olddir(self, path: str) -> bool:
-        return self._may_be_rotation(path) and self._sources.owner_of(self._namesake(path)) == self._key
+        if not self._may_be_rotation(path):
+            return False
+        namesake = self._namesake(path)
+        # Before a log's first line is read, no content can show where it is rotated to.
+        is_below = not self._names and os.path.dirname(os.path.dirname(path)) == os.path.dirname(self._key)
+        is_unclaimed = is_below and namesake not in self._sources.generations.by_key
+        if is_unclaimed and not self._listings.has_rotations(self._key):
+            return True
+        return self._sources.owner_of(namesake) == self._key
 
     def _namesake(self, path: str) -> str:
         return os.path.join(os.path.dirname(path), os.path.basename(self._key))
@@ -512,7 +577,7 @@ class RotationSearch:
         if path.endswith(GZIP) and rotation_names.uncompressed(path) in self._seen:
             return False  # still being compressed
         with self._opened(path) as (handle, found):
-            if self._is_copy_of_current(handle, found.size):
+            if self._is_copy_of_current(handle, found):
                 return False
             others = sources.trackers.of(self._key) if path.endswith(GZIP) else []
             if any(sources.trackers.is_copy(handle, found.size, other) for other in others):
@@ -539,12 +604,12 @@ class RotationSearch:
             originals = sources.trackers.unread_originals(self._key, handle)
         return after_known or any(found.modified_ns > original.stat.modified_ns for original in originals)
 
-    def _is_copy_of_current(self, handle: int, size: int) -> bool:
+    def _is_copy_of_current(self, handle: int, found: FileStat) -> bool:
         if self._current is None:
             return False
         self._seen[self._key] = self._current
         with self._opened(self._key) as (current, _):
-            return same_start(self._sources.files, handle, current, size)
+            return may_be_copy(self._sources.generations, handle, found, current)
 
     def _is_older_copy(self, name: str, handle: int, head: bytes, found: FileStat) -> bool:
         """Whether the file was copied from a generation before the last lines of that were written."""
@@ -552,6 +617,8 @@ class RotationSearch:
         if found.size >= position.end or head[:1] == b"\0" or not has_head(name, head):
             return False
         if name in self._located and found.modified_ns > position.seen_ms * 1_000_000:
+            return False
+        if (holder := self._seen.get(self._located.get(name) or "")) and found.modified_ns > holder.modified_ns:
             return False
         if head_of(name)[0] < min(SHORTEST_HEAD, found.size):
             return False

@@ -10,8 +10,9 @@ shorter, or other     a new generation, from its first byte
 from __future__ import annotations
 
 import os
+from itertools import chain
 
-from moldau.connect.files.discovery import FileFinder
+from moldau.connect.files.discovery import MANY_FILES, FileFinder
 from moldau.connect.files.file_system import FileId, FileStat
 from moldau.connect.files.follow_context import IDLE_MS, FollowContext
 from moldau.connect.files.gzip_files import GZIP
@@ -42,6 +43,11 @@ class FileScanner:
         self._searched: dict[str, RotationSearch] = {}  # in this scan, by key
         self._gone: dict[str, int] = {}  # keys without a file, and since when
         self._look_for_gone_ms = 0
+
+    @property
+    def searched_ms(self) -> int | None:
+        """When it last looked for the rotations that no scan sees."""
+        return self._orphans.searched_ms
 
     def scan(self, changes: Changes | None = None) -> None:
         """Update the followed files: all, or only those that `changes` concern."""
@@ -75,7 +81,7 @@ class FileScanner:
         if context.clock.is_first_scan:
             untracked = [path for path in new if matched[path].id not in tracked]
             claim_copies(self._new_files.search_context, untracked, matched)
-        for path in new:
+        for path in sorted(new, key=lambda path: original_path(path) != path):  # a log before its copies
             self._new_files.follow(path)
         for key in sorted(self._orphans.take_keys(listings) - changed) if changes is None else ():
             self._search(key, listings, retry=False, is_final=True)
@@ -98,7 +104,9 @@ class FileScanner:
             self._context.generations.set_closed(tracker.generation, closed=is_complete)
 
     def _listings(self) -> DirectoryListings:
-        return DirectoryListings(self._context.plain_files, self._finder.selection.excluded_folders)
+        finder = self._finder
+        selected = chain(finder.matched, finder.compressed())
+        return DirectoryListings(self._context.plain_files, finder.selection.excluded_folders, selected)
 
     def _concerned(self, places: dict[FileId, str], paths: set[str], changes: Changes) -> list[TrackedFile]:
         tracked = self._context.trackers.by_id
@@ -126,10 +134,13 @@ class FileScanner:
         return keys | (set(filter(listings.has_rotations, new_keys)) if clock.was_watching else new_keys)
 
     def _has_changed(self, tracker: TrackedFile, place: str | None, touched: list[TrackedFile]) -> bool:
-        """Update a tracker, and add it to `touched` if only its time is new. Returns whether it may be rotated."""
+        """Update a tracker, and add it to `touched` if it may be rewritten. Returns whether it may be rotated."""
         moved = tracker.matched if place is None else place != tracker.path
         stat = self._finder.matched[place] if place is not None else self._stat_of_unmatched(tracker)
         context = self._context
+        is_unverified = stat != tracker.stat and tracker.id not in context.trackers.handles
+        if is_unverified and context.generations.birth_of(place or tracker.path) not in (None, tracker.birth_us):
+            stat = None  # a later file has its inode
         if stat is None or (moved and tracker.position is None and tracker.id not in context.trackers.handles):
             # The inode may have been reused.
             if stat is None and tracker.stat.size > tracker.offset and tracker.position is None:
@@ -139,17 +150,21 @@ class FileScanner:
             context.trackers.remove(tracker)
             return True
         tracker.path, tracker.matched = place or tracker.path, place is not None
+        # A job's log may have been truncated and given the same lines and more. Looking for its copy is expensive.
+        has_woken = len(context.trackers.by_id) < MANY_FILES and (
+            context.clock.now_ms - tracker.active_ms >= IDLE_MS or not context.clock.was_watching
+        )
         if moved:
             tracker.moved_ms = context.clock.now_ms
         elif stat == tracker.stat:
             return False
-        elif stat.size == tracker.stat.size:
+        elif stat.size == tracker.stat.size or has_woken:
             touched.append(tracker)
         if stat != tracker.stat:
             tracker.stat, tracker.active_ms, tracker.exhausted = stat, context.clock.now_ms, False
         if tracker.position is not None or tracker.held_line is not None:
             self._reader.verify(tracker)
-        return moved or tracker.position is None or tracker not in context.trackers
+        return moved or has_woken or tracker.position is None or tracker not in context.trackers
 
     def _was_complete(self, tracker: TrackedFile) -> bool:
         """Whether a file that has vanished was idle and fully read a moment ago, and no other has taken its name."""
@@ -173,6 +188,8 @@ class FileScanner:
         """Returns False if the last generation may have moved after `listings` were taken, and they must be renewed."""
         context, clock = self._context, self._context.clock
         context.searches.note_start(key)
+        if key not in self._finder.matched and self._finder.owner_of(key) is None:
+            self._new_files.note_olddir(key, listings)
         since_ms = 0 if key in context.generations.by_key else clock.running_since_ms or clock.now_ms
         search = RotationSearch(self._new_files.search_context, listings, key, since_ms, retry=retry)
         search.run()
@@ -187,6 +204,7 @@ class FileScanner:
                 reason = f"it may be a rotation of {key}, but its name or compression is not recognized"
                 context.notices.left_out[path] = reason
         self._losses.note_search(key, search)
+        self._losses.note_copies(key, search.copies(clock.running_since_ms or clock.now_ms))
         self._searched[key] = search
         return True
 

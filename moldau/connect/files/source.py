@@ -80,6 +80,10 @@ _REREAD = (
     "%s: %s begins like the file that it replaced, but is read from its start, so lines may be repeated. "
     "If it is a copy, rename it into place when it is complete, or raise files.copy.wait.ms."
 )
+_DOUBTFUL_COPY = (
+    "%s: %s was taken for a copy, because the log begins with the same lines. If the log was truncated and these "
+    "lines were written again, they were read only once. To avoid this, rotate by renaming instead of copytruncate."
+)
 
 
 class FileSource(FileSettings, SourceConnector):
@@ -112,7 +116,7 @@ class FileSource(FileSettings, SourceConnector):
         paths, now_ms = self._paths(), _now_ms()
         stored = offsets.StoredOffsets(positions, paths, now_ms)
         self._batches = deque(offsets.batch_at([], name, at) for name, at in stored.unstored.items())
-        self._has_run = stored.ran_ms is not None
+        self._has_run, self._searched_ms = stored.ran_ms is not None, stored.ran_ms or now_ms
         self._skips_all = self.read_from == "end" and not len(positions)
         self._skipping_since_ms = now_ms if self._skips_all else stored.skipping_since_ms
         self._left_out: set[str] = set()
@@ -121,7 +125,7 @@ class FileSource(FileSettings, SourceConnector):
         self._look_s = self._scan_all_s = 0.0  # the earliest times for the next scan, and for the next full one
         self._scan_s = 0.0  # the CPU time of the last full scan
         self._checksums = ContentChecksums(stored.checksums)
-        self._births = stored.births
+        self._births, self._modified_ms = stored.births, stored.modified_ms
         self._prepare_records(stored)
         self._watched = WatchedFiles(0 if self.once else self.most_watches)
         self._is_excluded = (
@@ -133,7 +137,7 @@ class FileSource(FileSettings, SourceConnector):
         named = [path for path in paths if path not in others]
         selection = FileSelection(named, folders, patterns, tuple(self._excluded_folders()), self._is_excluded)
         checksums = None if self.has_log_fields else self._checksums
-        history = ReadHistory(stored.known, stored.closed, stored.ran_ms, checksums, self._births)
+        history = ReadHistory(stored.known, stored.closed, stored.ran_ms, checksums, self._births, self._modified_ms)
         self._follower = FileFollower(OsLogFiles(), selection, history, self._follow_options(), self._watched)
 
     def poll(self, wait_s: float) -> SourceBatch | None:
@@ -146,7 +150,12 @@ class FileSource(FileSettings, SourceConnector):
                 if now >= deadline and not (self._events and self._events.waiting):
                     return None
                 time.sleep(max(0.0, min(max(_LOOK_S, self._look_s - now), max(deadline - now, _LOOK_S))))
-        batch, headers = offsets.with_birth(self._batches.popleft(), self._births), {}
+        batch, headers = self._batches.popleft(), {}
+        if not self._batches and self._follower is not None:  # a crash before the last batch must not skip the others
+            self._searched_ms = self._follower.searched_ms or self._searched_ms
+        generation = str(batch.partition.get("generation"))
+        birth_us, modified_ms = self._births.get(generation), self._modified_ms.get(generation)
+        batch = offsets.with_times(batch, born=birth_us, modified=modified_ms, searched=self._searched_ms)
         if self._headers is not None:
             batch, headers = offsets.with_later_header(batch, self._headers.later_at), self._headers.by_generation
         return offsets.with_content(batch, headers, self._checksums.by_generation)
@@ -335,7 +344,7 @@ class FileSource(FileSettings, SourceConnector):
             self._batches.extend(self._with_hour(batch, key) if self._hours.previous else batch for batch in batches)
 
     def _with_hour(self, batch: SourceBatch, key: str) -> SourceBatch:
-        return offsets.with_repeated_hour(batch, self._hours.last_of({"file": key}))
+        return offsets.with_times(batch, repeated_hour=self._hours.last_of({"file": key}))
 
     def _records(self, piece: LineBlock, key: str, texts: Sequence[str], now_ms: int) -> Sequence[SourceRecord]:
         return self._keyed(key, self._values.of_block(key, piece, texts, self._most_value_bytes(key), now_ms))
@@ -354,9 +363,13 @@ class FileSource(FileSettings, SourceConnector):
             self._warn_once(_SPLIT_LINE if is_sure else _OPEN_LINE, path)
         while notices.long_lines:
             self._note_too_long(notices.long_lines.pop(), is_line=True)
-        while notices.reread:
-            self.counts["reread_files"] += 1
-            logger.warning(_REREAD, self.name, printable(notices.reread.pop()))
+        for counter, message, paths in (
+            ("reread_files", _REREAD, notices.reread),
+            ("doubtful_copies", _DOUBTFUL_COPY, notices.doubtful_copies),
+        ):
+            while paths:
+                self.counts[counter] += 1
+                logger.warning(message, self.name, printable(paths.pop()))
         self._left_out &= notices.left_out.keys()
         for path in notices.left_out.keys() - self._left_out:
             self._left_out.add(path)

@@ -29,6 +29,8 @@ class TrackedFile:
     exhausted: bool = False  # whether it has no whole line left, as long as `stat` stays the same
     replaces_unread: bool = False  # whether it is a copy of a deleted file of which no line was read
     was_copy_sought: bool = False  # for a last time, after it was deleted
+    birth_us: int | None = None
+    began_ms: int = 0  # since when it is known to have its generation
     moved_ms: int = 0  # when it was last renamed or deleted
     long_line: int | None = None  # the start of a line that is too long, while further pieces of it may follow
     searched_head: bytes = b""  # how it began when its rotations were searched for, until its first line is read

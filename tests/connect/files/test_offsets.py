@@ -90,11 +90,13 @@ def test_a_stored_offset_restores_the_generations_before_a_rotation() -> None:
 def test_offsets_with_and_without_a_birth_time_and_a_later_header_are_read() -> None:
     older = {"position": 30, "line": 20, "check": 7, "seen": 1000, "header": "sep=,\nid,user"}
     newer = older | {"born": 900_000, "later_header": "sep=,\nuser,id", "later_header_start": 12}
-    newer["repeated_hour"] = 1_761_441_000_000
+    newer |= {"repeated_hour": 1_761_441_000_000, "modified": 950, "searched": 990}
     topics = MemoryTopics()
     for generation, offset in (("older", older), ("newer", newer)):
         topics.positions.set({"filename": "/a.csv", "generation": generation}, offset)
     stored = StoredOffsets(topics.positions, [], 2000)
     assert stored.known["older"] == stored.known["newer"] == ("/a.csv", 20, 30, 7, 1000)
     assert (stored.births, stored.later_headers) == ({"newer": 900_000}, {"newer": (12, "sep=,\nuser,id")})
+    assert (stored.modified_ms, stored.ran_ms) == ({"newer": 950}, 1000)
+    assert StoredOffsets(Positions([({"filename": "/a.csv", "generation": "newer"}, newer)]), [], 2000).ran_ms == 990
     assert stored.repeated_hours == {"/a.csv": 1_761_441_000_000}

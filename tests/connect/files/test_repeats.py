@@ -41,7 +41,6 @@ SETUPS = [
         ["logs/job.log", "logs/job.log*", "**/*.log", "**/*"],
         [".", "old", "../old"],
     )
-    if fields[-2:] != ("**/*", "../old")  # the manual asks to exclude such a folder
 ]
 
 

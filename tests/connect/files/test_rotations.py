@@ -244,7 +244,7 @@ class TruncatingFiles(OsLogFiles):
         return super().pread(handle, size, position)
 
 
-@pytest.mark.parametrize("reads", range(1, 12))
+@pytest.mark.parametrize("reads", range(1, 22))
 def test_a_truncation_during_a_scan_repeats_no_line(tmp_path: Path, reads: int) -> None:
     files, log, first = TruncatingFiles(), tmp_path / "app.log", "the first line of the program that is followed"
     log.write_text(f"{first}\n")
