@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from urllib.parse import quote, unquote_to_bytes
 
-from moldau.connect.files.follow_context import FollowOptions
+from moldau.connect.files.following.follow_context import FollowOptions
 from moldau.connect.files.positions import HEADER, LineBlock, position_header
 from moldau.connect.files.source import FileSource
 from moldau.connect.records import Positions, SourceBatch, SourceRecord

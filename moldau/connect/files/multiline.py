@@ -11,7 +11,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import pairwise
 
-from moldau.connect.files.follow_context import MAX_LINE_BYTES
+from moldau.connect.files.following.follow_context import MAX_LINE_BYTES
 from moldau.connect.files.positions import LineBlock, last_line_end
 from moldau.connect.records import Texts
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from moldau.connect.files import oversized
-from moldau.connect.files.follow_context import MAX_LINE_BYTES, MAX_OPEN_FILES
-from moldau.connect.files.globs import alternatives, rejoin_braces
+from moldau.connect.files.following.follow_context import MAX_LINE_BYTES, MAX_OPEN_FILES
 from moldau.connect.files.records.containers import FORMATS
 from moldau.connect.files.records.stack_traces import LANGUAGES
-from moldau.connect.files.replacements import COPY_WAIT_MS
-from moldau.connect.files.watched_files import MAX_WATCHES
+from moldau.connect.files.rotations.replacements import COPY_WAIT_MS
+from moldau.connect.files.watching.globs import alternatives, rejoin_braces
+from moldau.connect.files.watching.watched_files import MAX_WATCHES
 from moldau.connect.parsing.expressions import line_pattern
 from moldau.connect.parsing.settings import ParserSettings
 from moldau.connect.patterns import Pattern, timeout_setting

@@ -17,12 +17,10 @@ from moldau.connect.connector import SourceConnector
 from moldau.connect.encoded_records import encoded_same_key, writes_plain_json
 from moldau.connect.files import offsets, oversized
 from moldau.connect.files.checksums import ContentChecksums
-from moldau.connect.files.discovery import FileSelection
 from moldau.connect.files.file_system import FileStat, OsLogFiles
-from moldau.connect.files.follow_context import FORGET_MS, FollowOptions
-from moldau.connect.files.follower import FileFollower
+from moldau.connect.files.following.follow_context import FORGET_MS, FollowOptions
+from moldau.connect.files.following.follower import FileFollower
 from moldau.connect.files.generations import ReadHistory
-from moldau.connect.files.globs import exclusion, is_pattern, rejoin_braces
 from moldau.connect.files.multiline import Assembler, MultilineAssembler, lines_of
 from moldau.connect.files.offsets import printable
 from moldau.connect.files.positions import LineBlock
@@ -33,7 +31,9 @@ from moldau.connect.files.records.joiner import JoinLimits, RecordJoiner, Releas
 from moldau.connect.files.records.stack_traces import MultilineRule, StackTraces, StartPattern
 from moldau.connect.files.records.values import FileValues
 from moldau.connect.files.settings import FileSettings, file_encoding
-from moldau.connect.files.watched_files import WatchedFiles
+from moldau.connect.files.watching.discovery import FileSelection
+from moldau.connect.files.watching.globs import exclusion, is_pattern, rejoin_braces
+from moldau.connect.files.watching.watched_files import WatchedFiles
 from moldau.connect.parsing.expressions import has_doubtful_slashes
 from moldau.connect.parsing.repeated_hours import RepeatedHours
 from moldau.connect.parsing.values import CsvValueParser

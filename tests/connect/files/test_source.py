@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from moldau.connect import BadSettings, Positions, SourceRecord
-from moldau.connect.files import follower
 from moldau.connect.files import source as file_source
 from moldau.connect.files.file_system import FileStat, OsLogFiles
+from moldau.connect.files.following import follower
 from moldau.connect.files.source import FileSource
 from moldau.connect.parsing.settings import ParserSettings
 from moldau.connect.runtime.plugins import find

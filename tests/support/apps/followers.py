@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from moldau.connect.files.discovery import FileSelection
 from moldau.connect.files.file_system import LogFiles
-from moldau.connect.files.follow_context import FollowOptions
-from moldau.connect.files.follower import FileFollower
+from moldau.connect.files.following.follow_context import FollowOptions
+from moldau.connect.files.following.follower import FileFollower
 from moldau.connect.files.generations import ReadHistory
 from moldau.connect.files.positions import FilePosition
+from moldau.connect.files.watching.discovery import FileSelection
 
 
 def follower_of(

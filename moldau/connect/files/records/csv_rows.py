@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 
-from moldau.connect.files.follow_context import MAX_LINE_BYTES
+from moldau.connect.files.following.follow_context import MAX_LINE_BYTES
 from moldau.connect.files.multiline import Assembler, joined_lines, lines_of
 from moldau.connect.files.positions import LineBlock
 from moldau.connect.parsing.csv_lines import CsvTable

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from moldau.connect.files.file_system import OsLogFiles
-from moldau.connect.files.listings import DirectoryListings
+from moldau.connect.files.rotations.listings import DirectoryListings
 
 
 def test_a_name_counts_only_as_a_whole(tmp_path: Path) -> None:

@@ -8,9 +8,9 @@ from contextlib import nullcontext
 from typing import NamedTuple
 
 from moldau.connect.files.file_system import COMPRESSED_NAMES, FileId, FileStat, LogFiles, is_folder
-from moldau.connect.files.globs import MAX_DEPTH, TOO_DEEP, matches, matches_path
-from moldau.connect.files.rotation_names import is_temporary_copy, original_path
-from moldau.connect.files.watched_files import Changes, WatchedFiles
+from moldau.connect.files.rotations.rotation_names import is_temporary_copy, original_path
+from moldau.connect.files.watching.globs import MAX_DEPTH, TOO_DEEP, matches, matches_path
+from moldau.connect.files.watching.watched_files import Changes, WatchedFiles
 
 _COMPRESSED = "compressed"  # a reason in `left_out`
 MANY_FILES = 50  # a scan of fewer is cheap: if one is slow, something else caused it, such as garbage collection

@@ -11,9 +11,9 @@ import pytest
 
 from moldau.connect.files.checksums import ContentChecksums
 from moldau.connect.files.file_system import OsLogFiles
-from moldau.connect.files.follower import FileFollower
+from moldau.connect.files.following.follower import FileFollower
 from moldau.connect.files.positions import FilePosition
-from tests.connect.files.test_rotations import drain
+from tests.connect.files.rotations.test_rotations import drain
 from tests.support.apps.followers import follower_of
 
 FIRST = "the first line of the program that is followed"

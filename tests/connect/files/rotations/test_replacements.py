@@ -11,10 +11,10 @@ import pytest
 from moldau.connect import Positions
 from moldau.connect.files.file_system import OsLogFiles
 from moldau.connect.files.positions import FilePosition
-from moldau.connect.files.replacements import COPY_WAIT_MS
+from moldau.connect.files.rotations.replacements import COPY_WAIT_MS
 from moldau.connect.files.source import FileSource
 from moldau.connect.testing import MemoryTopics
-from tests.connect.files.test_rotations import drain
+from tests.connect.files.rotations.test_rotations import drain
 from tests.support.apps.followers import follower_of
 
 LINES = [f"order {number} of the program that is followed" for number in range(120)]

@@ -6,10 +6,10 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from moldau.connect.files.file_system import FileStat, LogFiles
+from moldau.connect.files.following.trackers import TrackedFiles
 from moldau.connect.files.generations import FileGenerations
-from moldau.connect.files.replacements import COPY_WAIT_MS
-from moldau.connect.files.search_schedule import SearchSchedule
-from moldau.connect.files.trackers import TrackedFiles
+from moldau.connect.files.rotations.replacements import COPY_WAIT_MS
+from moldau.connect.files.rotations.search_schedule import SearchSchedule
 
 IDLE_MS = 60_000
 MAX_LINE_BYTES = 1 << 22

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterable
 
-from moldau.connect.files.follow_context import FollowContext
-from moldau.connect.files.line_reader import LineReader
+from moldau.connect.files.following.follow_context import FollowContext
+from moldau.connect.files.following.line_reader import LineReader
+from moldau.connect.files.following.trackers import TrackedFile
 from moldau.connect.files.positions import LineBlock
-from moldau.connect.files.rotation_names import is_dated, oldest_first, without_numbers
-from moldau.connect.files.trackers import TrackedFile
+from moldau.connect.files.rotations.rotation_names import is_dated, oldest_first, without_numbers
 
 POLL_BYTES = 1 << 24  # bytes that one poll returns, roughly, however many files have more
 

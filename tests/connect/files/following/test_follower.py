@@ -14,11 +14,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from moldau.connect.files import follower as follow
-from moldau.connect.files import line_reader
 from moldau.connect.files.file_system import FileStat, OsLogFiles
-from moldau.connect.files.follow_context import MAX_LINE_BYTES
-from moldau.connect.files.follower import FileFollower
+from moldau.connect.files.following import follower as follow
+from moldau.connect.files.following import line_reader
+from moldau.connect.files.following.follow_context import MAX_LINE_BYTES
+from moldau.connect.files.following.follower import FileFollower
 from moldau.connect.files.positions import FilePosition, LineBlock, position_header, position_of
 from tests.support.apps.followers import follower_of
 from tests.support.call_counter import calls_in

@@ -13,11 +13,11 @@ from pathlib import Path
 import pytest
 
 from moldau.connect import Positions
-from moldau.connect.files import discovery, inotify
 from moldau.connect.files import source as file_source
 from moldau.connect.files.file_system import OsLogFiles
 from moldau.connect.files.source import FileSource
-from moldau.connect.files.watched_files import WatchedFiles
+from moldau.connect.files.watching import discovery, inotify
+from moldau.connect.files.watching.watched_files import WatchedFiles
 from tests.support.apps.followers import follower_of
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="inotify is Linux's")

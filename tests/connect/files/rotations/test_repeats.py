@@ -13,9 +13,9 @@ from typing import NamedTuple
 import pytest
 
 from moldau.connect.files.file_system import OsLogFiles
-from moldau.connect.files.follower import FileFollower
+from moldau.connect.files.following.follower import FileFollower
 from moldau.connect.files.positions import FilePosition
-from tests.connect.files.test_rotations import drain
+from tests.connect.files.rotations.test_rotations import drain
 from tests.support.apps.followers import follower_of
 from tests.support.scale import amount
 

@@ -7,18 +7,18 @@ from collections.abc import Container
 from contextlib import suppress
 from itertools import islice
 
-from moldau.connect.files.discovery import FileFinder
 from moldau.connect.files.file_system import FileId, FileStat
-from moldau.connect.files.follow_context import IDLE_MS, FollowContext
+from moldau.connect.files.following.follow_context import IDLE_MS, FollowContext
+from moldau.connect.files.following.line_reader import LineReader
+from moldau.connect.files.following.trackers import TrackedFile, open_with_stat
 from moldau.connect.files.generations import HEAD_BYTES, has_head
 from moldau.connect.files.gzip_files import GZIP
-from moldau.connect.files.line_reader import LineReader
-from moldau.connect.files.listings import DirectoryListings
-from moldau.connect.files.repeats import prefix_size
-from moldau.connect.files.replacements import BACKUP_SUFFIX
-from moldau.connect.files.rotation_names import is_usual_rotation, without_numbers
-from moldau.connect.files.rotations import SearchContext
-from moldau.connect.files.trackers import TrackedFile, open_with_stat
+from moldau.connect.files.rotations.listings import DirectoryListings
+from moldau.connect.files.rotations.repeats import prefix_size
+from moldau.connect.files.rotations.replacements import BACKUP_SUFFIX
+from moldau.connect.files.rotations.rotation_names import is_usual_rotation, without_numbers
+from moldau.connect.files.rotations.search import SearchContext
+from moldau.connect.files.watching.discovery import FileFinder
 
 _MAX_NAMESAKES = 200  # logs of the same name with which a rotation is compared
 

@@ -11,10 +11,10 @@ from typing import NamedTuple
 
 from moldau.connect.files.checksums import Checksum, crc_up_to
 from moldau.connect.files.file_system import COMPRESSED_NAMES, FileStat, LogFiles
+from moldau.connect.files.following.trackers import same_start
 from moldau.connect.files.generations import HEAD_BYTES, FileGenerations, inode_of
 from moldau.connect.files.gzip_files import GZIP, LENGTH_MODULUS, copied_ns, peek_gzip
-from moldau.connect.files.rotation_names import uncompressed
-from moldau.connect.files.trackers import same_start
+from moldau.connect.files.rotations.rotation_names import uncompressed
 
 
 class Repeats(NamedTuple):

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from moldau.connect.files.discovery import FileFinder, FileSelection
 from moldau.connect.files.file_system import OsLogFiles
+from moldau.connect.files.watching.discovery import FileFinder, FileSelection
 
 
 @pytest.fixture

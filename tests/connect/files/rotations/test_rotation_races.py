@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from moldau.connect.files.file_system import OsLogFiles
-from tests.connect.files.test_rotations import drain
+from tests.connect.files.rotations.test_rotations import drain
 from tests.support.apps.followers import follower_of
 from tests.support.scale import amount
 

@@ -6,19 +6,19 @@ import os
 from collections.abc import Iterator
 from contextlib import suppress
 
-from moldau.connect.files.discovery import MANY_FILES, FileFinder
 from moldau.connect.files.file_system import FileStat
-from moldau.connect.files.follow_context import FollowContext
-from moldau.connect.files.globs import matches
+from moldau.connect.files.following.follow_context import FollowContext
 from moldau.connect.files.gzip_files import copied_ns
-from moldau.connect.files.listings import DirectoryListings
-from moldau.connect.files.rotation_names import (
+from moldau.connect.files.rotations.listings import DirectoryListings
+from moldau.connect.files.rotations.rotation_names import (
     is_dated,
     is_usual_rotation,
     original_path,
     uncompressed,
     without_numbers,
 )
+from moldau.connect.files.watching.discovery import MANY_FILES, FileFinder
+from moldau.connect.files.watching.globs import matches
 
 _PAUSE_MS, _MANY_FILES_PAUSE_MS = 1_000, 10_000  # a look costs as much as a scan
 _ROTATION_SUFFIX = "[.-][0-9o]*"  # a number, a date or "old"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.connect.files.rotation_names import oldest_first, original_path
+from moldau.connect.files.rotations.rotation_names import oldest_first, original_path
 
 
 @pytest.mark.parametrize(

@@ -18,16 +18,16 @@ from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 
-from moldau.connect.files import rotation_names
-from moldau.connect.files.discovery import MANY_FILES
 from moldau.connect.files.file_system import COMPRESSED_NAMES, FileId, FileStat, LogFiles, resolved
+from moldau.connect.files.following.trackers import TrackedFile, TrackedFiles, open_with_stat, same_start
 from moldau.connect.files.generations import HEAD_BYTES, SHORTEST_HEAD, FileGenerations, has_head, head_of, inode_of
 from moldau.connect.files.gzip_files import GZIP, LENGTH_MODULUS, copied_ns, peek_gzip
-from moldau.connect.files.listings import DirectoryListing, DirectoryListings
-from moldau.connect.files.repeats import Copy, find_repeats, may_be_copy, prefix_size
-from moldau.connect.files.replacements import BACKUP_SUFFIX
-from moldau.connect.files.search_schedule import Layout
-from moldau.connect.files.trackers import TrackedFile, TrackedFiles, open_with_stat, same_start
+from moldau.connect.files.rotations import rotation_names
+from moldau.connect.files.rotations.listings import DirectoryListing, DirectoryListings
+from moldau.connect.files.rotations.repeats import Copy, find_repeats, may_be_copy, prefix_size
+from moldau.connect.files.rotations.replacements import BACKUP_SUFFIX
+from moldau.connect.files.rotations.search_schedule import Layout
+from moldau.connect.files.watching.discovery import MANY_FILES
 
 _SHORTEST_PROOF = 32  # bytes that must match if a file's name has nothing in common with the followed one
 _CLOSING_NS = 60 * 10**9  # a rotation may be written or compressed a little after its successor was created

@@ -16,19 +16,19 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from moldau.connect.files.backlog import POLL_BYTES, Backlog
-from moldau.connect.files.discovery import MANY_FILES, FileFinder, FileSelection
 from moldau.connect.files.file_system import LogFiles
-from moldau.connect.files.follow_context import IDLE_MS, FollowContext, FollowOptions, Notices, PollClock
+from moldau.connect.files.following.backlog import POLL_BYTES, Backlog
+from moldau.connect.files.following.follow_context import IDLE_MS, FollowContext, FollowOptions, Notices, PollClock
+from moldau.connect.files.following.line_reader import LineReader
+from moldau.connect.files.following.scanner import FileScanner
+from moldau.connect.files.following.trackers import TrackedFile, TrackedFiles
 from moldau.connect.files.generations import FileGenerations, ReadHistory
 from moldau.connect.files.gzip_files import GzipFiles
-from moldau.connect.files.line_reader import LineReader
-from moldau.connect.files.losses import Losses
 from moldau.connect.files.positions import FilePosition, LineBlock
-from moldau.connect.files.scanner import FileScanner
-from moldau.connect.files.search_schedule import SearchSchedule
-from moldau.connect.files.trackers import TrackedFile, TrackedFiles
-from moldau.connect.files.watched_files import Changes, WatchedFiles
+from moldau.connect.files.rotations.losses import Losses
+from moldau.connect.files.rotations.search_schedule import SearchSchedule
+from moldau.connect.files.watching.discovery import MANY_FILES, FileFinder, FileSelection
+from moldau.connect.files.watching.watched_files import Changes, WatchedFiles
 
 MAX_GENERATIONS = 200  # that are remembered for one key
 _SETTLED_MS = 1_000  # after which a last line is worth saving from a deleted or overwritten file

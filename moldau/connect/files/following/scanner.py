@@ -12,19 +12,19 @@ from __future__ import annotations
 import os
 from itertools import chain
 
-from moldau.connect.files.discovery import MANY_FILES, FileFinder
 from moldau.connect.files.file_system import FileId, FileStat
-from moldau.connect.files.follow_context import IDLE_MS, FollowContext
+from moldau.connect.files.following.follow_context import IDLE_MS, FollowContext
+from moldau.connect.files.following.line_reader import LineReader
+from moldau.connect.files.following.new_files import NewFiles
+from moldau.connect.files.following.trackers import TrackedFile
 from moldau.connect.files.gzip_files import GZIP
-from moldau.connect.files.line_reader import LineReader
-from moldau.connect.files.listings import DirectoryListings
-from moldau.connect.files.losses import Losses
-from moldau.connect.files.new_files import NewFiles
-from moldau.connect.files.orphans import OrphanedRotations
-from moldau.connect.files.rotation_names import original_path
-from moldau.connect.files.rotations import RotationSearch, claim_copies, was_copied_and_rewritten
-from moldau.connect.files.trackers import TrackedFile
-from moldau.connect.files.watched_files import Changes
+from moldau.connect.files.rotations.listings import DirectoryListings
+from moldau.connect.files.rotations.losses import Losses
+from moldau.connect.files.rotations.orphans import OrphanedRotations
+from moldau.connect.files.rotations.rotation_names import original_path
+from moldau.connect.files.rotations.search import RotationSearch, claim_copies, was_copied_and_rewritten
+from moldau.connect.files.watching.discovery import MANY_FILES, FileFinder
+from moldau.connect.files.watching.watched_files import Changes
 
 _LOOK_FOR_GONE_MS = 3_600_000
 

@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from moldau.connect.files.file_system import SAMPLE_BYTES, UTF_16, FileId, FileStat, OsLogFiles, why_not_text
-from moldau.connect.files.follow_context import IDLE_MS, FollowContext
+from moldau.connect.files.following.follow_context import IDLE_MS, FollowContext
+from moldau.connect.files.following.trackers import TrackedFile
 from moldau.connect.files.generations import HEAD_BYTES
 from moldau.connect.files.gzip_files import GZIP
-from moldau.connect.files.losses import Losses
 from moldau.connect.files.oversized import boundary_before
 from moldau.connect.files.positions import LineBlock, last_line_end, whole_characters
-from moldau.connect.files.trackers import TrackedFile
+from moldau.connect.files.rotations.losses import Losses
 
 _READ_BYTES = 1 << 17  # bytes per read, unless a line is longer: data that fits the CPU cache splits twice as fast
 _LONG_READ_BYTES = 1 << 19  # without a line feed in this many bytes, lines may end with CR

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.connect.files.test_follower import MemoryFiles, drained
+from tests.connect.files.following.test_follower import MemoryFiles, drained
 from tests.support.apps.followers import follower_of
 
 

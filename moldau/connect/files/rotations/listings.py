@@ -12,7 +12,12 @@ from functools import cached_property
 from itertools import takewhile
 
 from moldau.connect.files.file_system import FileId, FileStat, LogFiles, resolved
-from moldau.connect.files.rotation_names import around_stem, is_temporary_copy, is_usual_rotation, original_path
+from moldau.connect.files.rotations.rotation_names import (
+    around_stem,
+    is_temporary_copy,
+    is_usual_rotation,
+    original_path,
+)
 
 _MAX_FOLDERS = 200
 _TOKEN = re.compile(r"\d+|[^\W\d_]+")

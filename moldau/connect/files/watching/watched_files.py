@@ -14,7 +14,7 @@ from stat import S_ISLNK
 from typing import NamedTuple
 
 from moldau.connect.files.file_system import FileStat, OsLogFiles, file_stat
-from moldau.connect.files.inotify import Inotify
+from moldau.connect.files.watching.inotify import Inotify
 
 MAX_WATCHES = 32_768
 

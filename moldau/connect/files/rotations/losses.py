@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from moldau.connect.files.follow_context import FollowContext
+from moldau.connect.files.following.follow_context import FollowContext
+from moldau.connect.files.following.trackers import TrackedFile
 from moldau.connect.files.generations import HEAD_BYTES
 from moldau.connect.files.gzip_files import GZIP
 from moldau.connect.files.positions import LineBlock
-from moldau.connect.files.repeats import Copy
-from moldau.connect.files.replacements import Replacements
-from moldau.connect.files.rotations import RotationSearch
-from moldau.connect.files.trackers import TrackedFile
+from moldau.connect.files.rotations.repeats import Copy
+from moldau.connect.files.rotations.replacements import Replacements
+from moldau.connect.files.rotations.search import RotationSearch
 
 _COMPRESSION_MS = 1_000  # by which a copy's time may change when it is compressed
 

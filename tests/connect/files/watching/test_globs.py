@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from moldau.connect.files.file_system import OsLogFiles
-from moldau.connect.files.globs import is_pattern, matches
+from moldau.connect.files.watching.globs import is_pattern, matches
 
 
 @pytest.fixture

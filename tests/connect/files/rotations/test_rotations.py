@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from moldau.connect.files.file_system import OsLogFiles
-from moldau.connect.files.follower import FileFollower
+from moldau.connect.files.following.follower import FileFollower
 from moldau.connect.files.positions import FilePosition
 from tests.support.apps.followers import follower_of
 from tests.support.scale import amount

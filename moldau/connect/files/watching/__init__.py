@@ -1,0 +1,1 @@
+"""Which files are selected, and which of them have changed."""
