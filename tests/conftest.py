@@ -20,6 +20,7 @@ from tests.support.simulation import seeds
 from tests.support.threads import OwnThreads, own_threads
 
 LONG, LONG_S = ("interop", "peer", "slow", "prove"), 400
+DATABASE_FIXTURES = ("postgresql", "postgresql_server", "mariadb", "mariadb_server")
 
 # Figures that tests hand over with the `result` fixture, in the order they came.
 _results: list[tuple[str, dict[str, object]]] = []
@@ -62,6 +63,15 @@ def pytest_collection() -> Generator[None, object, object]:
     finally:
         gc.freeze()
         gc.enable()
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """A test with a database server is `slow`. In `make check`, each shard would start a server of its own."""
+    names = list(getattr(item, "fixturenames", ()))
+    if "request" in names and hasattr(item, "callspec"):  # a parameter may name a fixture for `getfixturevalue`
+        names += [value for value in item.callspec.params.values() if isinstance(value, str)]
+    if any(name in DATABASE_FIXTURES for name in names):
+        item.add_marker(pytest.mark.slow)
 
 
 @pytest.hookimpl(trylast=True)

@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parent.parent
 MARKERS = "[pytest]\nmarkers =\n  slow\n  peer\n"
 RECORDED = "def test_it():\n    with open('ran', 'a') as ran:\n        ran.write(__name__ + '\\n')\n"

@@ -31,6 +31,18 @@ def test_proofs_continue_where_the_last_ones_ended(tmp_path: Path, monkeypatch: 
     assert seeds.proven == {}
 
 
+def test_make_check_runs_a_fifth_of_the_seeds_and_the_slow_stage_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(seeds, "proven", {})
+    monkeypatch.delenv("PROVE", raising=False)
+    monkeypatch.delenv("SEED", raising=False)
+    simulation = seeds.Seeds("some", test=10, prove=50, piece=6)
+    quick: list[int] = []
+    slow: list[int] = []
+    for piece in simulation.pieces():
+        simulation.run(piece.values[0], slow.append if piece.marks else quick.append)
+    assert (quick, slow) == ([0, 1], list(range(2, 10)))
+
+
 @pytest.mark.parametrize(("proving", "share", "count"), [("", "0.1", 10), ("1", "0.1", 110), ("1", "", 1010)])
 def test_a_share_shortens_only_the_proofs(monkeypatch, proving, share, count):
     monkeypatch.setenv("PROVE", proving)

@@ -21,8 +21,8 @@ PROGRESS_LINE = re.compile(r"^[.sxXFE]+ *\[ *\d+%\]\n", re.MULTILINE)
 
 
 def shard_count() -> int:
-    """Two for each core, because tests also wait. Beyond eight, the imports outweigh the gain."""
-    return int(os.environ.get("SHARDS") or min(2 * (os.cpu_count() or 1), 8))
+    """Four for each core, because tests wait about half of their time. Beyond eight, the imports outweigh the gain."""
+    return int(os.environ.get("SHARDS") or min(4 * (os.cpu_count() or 1), 8))
 
 
 def run_stage(name: str, command: list[str], **variables: str) -> tuple[bool, str]:

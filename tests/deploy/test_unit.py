@@ -64,6 +64,7 @@ def service(unit: Path) -> dict[str, list[str]]:
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("unit", UNITS, ids=lambda unit: unit.name)
 def test_systemd_verifies_each_unit_without_complaint(tmp_path: Path, unit: Path) -> None:
     analyze = shutil.which("systemd-analyze")
@@ -117,6 +118,7 @@ def test_an_instance_is_a_broker_with_places_of_its_own() -> None:
     assert broker.keys() == instance.keys()
 
 
+@pytest.mark.slow
 def test_instances_run_side_by_side(tmp_path: Path) -> None:
     line = service(INSTANCE)["ExecStart"][0].replace("/opt/moldau/bin/moldau", f"{sys.executable} -m moldau")
     (tmp_path / "etc/moldau").mkdir(parents=True)

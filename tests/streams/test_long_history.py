@@ -12,6 +12,7 @@ from moldau.streams import App, count, hopping, sum, tumbling
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.engine.tables import table_partition
 from moldau.streams.testing import TestDriver
+from tests.support.scale import slow_after_first
 
 START = 1_700_000_000_000
 
@@ -21,7 +22,7 @@ class Event(msgspec.Struct):
     at: int
 
 
-@pytest.mark.parametrize("size_s", [2, 10])
+@pytest.mark.parametrize("size_s", slow_after_first([2, 10]))
 @pytest.mark.parametrize("closed_by", ["data", "idleness"])
 def test_windows_close_a_few_at_a_time(monkeypatch: pytest.MonkeyPatch, size_s: int, closed_by: str) -> None:
     monkeypatch.setattr(table_partition, "_PANES_AT_ONCE", 4)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterable
 
 import pytest
 
@@ -32,3 +33,9 @@ def examples(count: int) -> int:
 def only_in_prove(*variants: object) -> list[object]:
     """Values of one parameter that only `make prove` runs, because another value represents them in `make test`."""
     return [pytest.param(variant, marks=pytest.mark.prove) for variant in variants]
+
+
+def slow_after_first(variants: Iterable[object]) -> list[object]:
+    """Values of one parameter, of which `make check` runs only the first. `make test` runs them all."""
+    first, *others = variants
+    return [first, *(pytest.param(variant, marks=pytest.mark.slow) for variant in others)]

@@ -8,6 +8,8 @@ import sys
 import tarfile
 from pathlib import Path
 
+import pytest
+
 from moldau.core.server.config.sasl_config import is_secret
 from tests.core.server.test_secrets import MARK, settings
 from tests.support.brokers.moldau_broker import variable_of
@@ -29,6 +31,7 @@ PARTS_WANTED = {
 }
 
 
+@pytest.mark.slow
 def test_the_bundle_has_all_parts_and_no_secrets(tmp_path: Path) -> None:
     port, metrics_port = free_port(), free_port()
     given = settings(tmp_path, port, metrics_port)

@@ -27,6 +27,7 @@ from moldau.connect.listeners.syslog import SyslogSource
 from moldau.connect.parsing.json_repair import repaired
 from tests.support.apps.connect_rig import until
 from tests.support.apps.listener_rig import Listening, listening
+from tests.support.scale import slow_after_first
 
 QUEUE_BYTES = 200_000
 SECONDS = 1795531741
@@ -252,7 +253,7 @@ ENCODINGS = {
 }
 
 
-@pytest.mark.parametrize("parser", [{}, {"parser": "auto"}], ids=["plain", "parsed"])
+@pytest.mark.parametrize("parser", slow_after_first([{}, {"parser": "auto"}]), ids=["plain", "parsed"])
 @pytest.mark.parametrize("name", ENCODINGS)
 def test_an_irregular_event_never_costs_its_batch(name: str, parser: dict[str, str]) -> None:
     kind, scheme, ordinary, events, send = ENCODINGS[name]

@@ -22,6 +22,7 @@ from tests.support.apps.s3_server import ACCESS_KEY, KMS_KEY, SECRET_KEY, S3Serv
 from tests.support.apps.web_server import Reply, Request
 from tests.support.brokers.ports import free_port
 from tests.support.requirements import need
+from tests.support.scale import slow_after_first
 
 
 class Responder(ThreadingHTTPServer):
@@ -236,7 +237,7 @@ def lacks_checksums(request: Request) -> Reply | None:
 
 
 @pytest.mark.parametrize("more", [{}, {"s3.send.digest": "true", "s3.acl.canned": "private"}])
-@pytest.mark.parametrize("rule", [needs_length, needs_checksum, needs_md5, lacks_checksums])
+@pytest.mark.parametrize("rule", slow_after_first([needs_length, needs_checksum, needs_md5, lacks_checksums]))
 def test_a_strict_store_takes_every_request(rule: Callable[[Request], Reply | None], more: dict[str, str]) -> None:
     with FakeS3() as store:
         respond = store.respond

@@ -84,7 +84,7 @@ def generic(tmp_path: Path) -> Target:
     return Target(f"sqlite+pysqlite:///{tmp_path / 'generic.db'}")
 
 
-@pytest.fixture(params=["sqlite", "postgresql", pytest.param("mariadb", marks=pytest.mark.slow)])
+@pytest.fixture(params=["sqlite", "postgresql", "mariadb"])
 def target(request: pytest.FixtureRequest) -> Target:
     found: Target = request.getfixturevalue(request.param)
     return found

@@ -94,6 +94,7 @@ def test_a_missing_or_shortened_index_is_reported(number: int, bytes_left: int |
     assert assert_right_or_rejected(rig, 0, max_bytes)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("offset", "max_bytes"), [(0, ONE_BATCH), (7, WHOLE_SEGMENT)])
 def test_no_flipped_bit_of_an_index_changes_what_a_consumer_gets(offset: int, max_bytes: int) -> None:
     lowest_bytes = (1, 9, 17, 25, 33)  # of the version and the four numbers

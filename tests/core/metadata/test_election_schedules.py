@@ -51,6 +51,7 @@ def epoch_stays(old: PartitionImage, record: Any) -> PartitionImage:
 REAL_CHANGED = topic_records.apply_partition_change
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("module", "name", "planted", "found"),
     [

@@ -27,6 +27,8 @@ from moldau.core.protocol.stored.raft import (
 )
 from tests.support.wire import message_values
 
+pytestmark = pytest.mark.slow
+
 SIDES = [
     pytest.param(side, load, id=side.__name__)
     for api in APIS.values()

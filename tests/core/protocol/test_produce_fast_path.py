@@ -20,7 +20,7 @@ from moldau.core.protocol.messages.produce import (
     TopicProduceResponse,
 )
 from moldau.core.protocol.produce_fast_path import IDS_SINCE, SINCE, SingleBatchProduce, encode_response
-from tests.support.scale import examples
+from tests.support.scale import examples, slow_after_first
 from tests.support.wire import message_values
 
 VERSIONS = range(3, 14)
@@ -67,7 +67,7 @@ def test_one_batch_is_read_as_the_codec_reads_it(version: int, name: str, size: 
     )
 
 
-@pytest.mark.parametrize("version", FLEXIBLE)
+@pytest.mark.parametrize("version", slow_after_first(FLEXIBLE))
 @given(seed=st.integers(0, 1 << 32))
 @settings(max_examples=examples(150), deadline=None)
 def test_malformed_bytes_mean_what_they_mean_to_the_codec(version: int, seed: int) -> None:

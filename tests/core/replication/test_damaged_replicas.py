@@ -8,6 +8,7 @@ import pytest
 
 from moldau.core.metadata.partitions import log_comparison
 from moldau.core.metadata.partitions.log_comparison import Comparison
+from tests.support.scale import slow_after_first
 from tests.support.simulation.damage_simulation import WAIT_MS, DamageSimulation
 from tests.support.simulation.seeds import Seeds
 
@@ -72,7 +73,7 @@ FIELDS = {
 }
 
 
-@pytest.mark.parametrize("batch", [0, -3, -1], ids=["first", "recent", "last"])
+@pytest.mark.parametrize("batch", slow_after_first([0, -3, -1]), ids=["first", "recent", "last"])
 @pytest.mark.parametrize("field", FIELDS)
 def test_one_flipped_bit_on_the_preferred_leader_loses_nothing(field: str, batch: int) -> None:
     simulation = written(14)

@@ -18,7 +18,7 @@ from moldau.core.replication.config import RACK_AWARE
 from moldau.core.replication.fetcher.follower import Follower
 from moldau.core.replication.isr.isr_state import IsrChange, IsrState, IsrTimeouts
 from moldau.core.replication.partition import Partition
-from tests.support.scale import amount
+from tests.support.scale import amount, slow_after_first
 from tests.support.simulation.replica_simulation import Simulation
 
 STEPS = 1200
@@ -36,7 +36,7 @@ def simulate_all(seeds: Iterable[int]) -> int:
     return sum(len(simulate(seed).acknowledged) for seed in seeds)
 
 
-@pytest.mark.parametrize("first", range(0, amount("replica_seeds", test=20, prove=2000), 10))
+@pytest.mark.parametrize("first", slow_after_first(range(0, amount("replica_seeds", test=20, prove=2000), 10)))
 def test_nothing_acknowledged_is_lost(first: int) -> None:
     assert simulate_all(range(first, first + 10)) > 50
 
@@ -188,6 +188,7 @@ def test_records_are_on_the_disks_of_all_replicas_in_sync(monkeypatch: pytest.Mo
         deque(map(lose_leaders, range(40)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("where", "name", "bug", "found"),
     [

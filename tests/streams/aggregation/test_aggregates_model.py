@@ -11,7 +11,7 @@ import pytest
 
 from moldau import streams as s
 from moldau.streams import App, TestDriver, col
-from tests.support.scale import amount
+from tests.support.scale import amount, slow_after_first
 
 MS = timedelta(milliseconds=1)
 
@@ -146,7 +146,7 @@ def test_aggregates_of_a_stream_equal_a_model(functions, is_windowed, seed):
     assert not driver.dropped
 
 
-@pytest.mark.parametrize("seed", range(amount("aggregate_seeds", test=2, prove=40)))
+@pytest.mark.parametrize("seed", slow_after_first(range(amount("aggregate_seeds", test=2, prove=40))))
 def test_a_chain_of_three_tables_equals_a_model(seed):
     app = App("app")
     bids = app.stream("bids", value=Bid, timestamp="at").filter(col("item") >= 0)

@@ -231,6 +231,7 @@ def test_optional_and_escaped_fields_are_what_msgspec_decodes(line: bytes) -> No
     is_read_as_by_msgspec(line)
 
 
+@pytest.mark.slow
 def test_no_changed_byte_is_read_differently() -> None:
     step = amount("changed_byte_step", test=3, prove=1)
     assert is_read_as_by_msgspec(WIDE_GOOD)

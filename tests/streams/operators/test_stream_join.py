@@ -20,7 +20,7 @@ from moldau.streams.columnar.batch import TIME
 from moldau.streams.state import sorted_rows
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.sorted_rows import CODE, SEQUENCE, ChunkCache, SortedRows, in_order
-from tests.support.scale import amount
+from tests.support.scale import amount, slow_after_first
 
 
 class Event(msgspec.Struct):
@@ -83,7 +83,7 @@ BOUNDS = [
 ]
 
 
-@pytest.mark.parametrize("seed", range(amount("join_seeds", test=4, prove=400)))
+@pytest.mark.parametrize("seed", slow_after_first(range(amount("join_seeds", test=4, prove=400))))
 def test_a_stream_join_equals_a_nested_loop(seed, monkeypatch):
     random_, app = random.Random(seed), App("app")
     monkeypatch.setattr(sorted_rows, "CHUNK_BYTES", random_.choice([400, 1 << 18]))
@@ -160,7 +160,7 @@ def test_a_table_without_windows_retracts_the_results_of_its_old_rows():
     assert [row[:2] for row in net(driver.read("out"))] == [(7, 10)]
 
 
-@pytest.mark.parametrize("how", ["inner", "outer"])
+@pytest.mark.parametrize("how", slow_after_first(["inner", "outer"]))
 def test_a_window_after_a_self_join_sees_every_result_and_only_its_fields_are_stored(how):
     app, random_ = App("app"), random.Random(1)
     events = app.stream("a", value=Event, timestamp="at", idle=None)
@@ -300,6 +300,7 @@ def test_mistakes_are_found_when_the_program_is_built(arguments, message):
         left.join(right, **{"on": "item", "prefix": "b_", **arguments})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keys", [3, 1 << 40])
 def test_a_lookup_in_many_chunks_reads_few_of_them(keys, monkeypatch):
     monkeypatch.setattr(sorted_rows, "CHUNK_BYTES", 24 * 40)

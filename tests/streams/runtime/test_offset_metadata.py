@@ -32,6 +32,7 @@ def test_an_offset_names_its_topic_and_its_state(topic: str) -> None:
         OffsetMetadataCodec(program().plan(), {**ids, topic: "c"}).times("in", known.metadata("in", "5,6"))
 
 
+@pytest.mark.slow
 def test_state_notices_a_recreated_input_whose_offsets_are_gone(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker:
         connection = Connection.build(f"127.0.0.1:{broker.port}", "")

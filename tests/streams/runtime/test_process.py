@@ -100,6 +100,7 @@ def has_some(address: str) -> bool:
     return 0 < len(share["partitions"]) < 4
 
 
+@pytest.mark.slow
 def test_a_program_serves_its_status_and_ends_on_sigterm(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path / "data") as broker:
         make_topic(f"127.0.0.1:{broker.port}", "lines", 1)

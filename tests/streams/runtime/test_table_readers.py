@@ -3,6 +3,7 @@
 import json
 
 import msgspec
+import pytest
 from confluent_kafka import Producer
 
 from moldau.client.config import Connection
@@ -22,6 +23,7 @@ def program():
     return app
 
 
+@pytest.mark.slow
 def test_each_record_gets_the_row_that_was_written_just_before_it(tmp_path):
     with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"

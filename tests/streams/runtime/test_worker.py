@@ -131,6 +131,7 @@ def test_each_record_counts_once(tmp_path: Path) -> None:
     assert len(windows) == len(set(windows)) == 5 * 2 * RECORDS // 100
 
 
+@pytest.mark.slow
 def test_a_client_that_does_not_come_back_costs_no_record(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     answer = threading.Event()
     stuck, limits = iter([True]), chain([0.1], repeat(60.0))
@@ -162,6 +163,7 @@ def test_a_client_that_does_not_come_back_costs_no_record(tmp_path: Path, monkey
     assert sum(row["n"] for row in results.rows) == 2 * RECORDS
 
 
+@pytest.mark.slow
 def test_a_piece_that_timed_out_is_repeated_in_single_records_and_counters_go_on(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -249,6 +251,7 @@ def joining_in_place() -> App:
     return app
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("build", "partitions"), [(joining, 2), (joining_in_place, 3)])
 def test_a_join_waits_for_its_table_and_goes_on_after_a_restart(
     build: Callable[[], App], partitions: int, tmp_path: Path
@@ -280,6 +283,7 @@ def test_a_join_waits_for_its_table_and_goes_on_after_a_restart(
         reader.close()
 
 
+@pytest.mark.slow
 def test_a_running_program_handles_added_partitions(tmp_path: Path) -> None:
     """The program's own topics say how many there are, and a join waits for so many."""
     with InProcessBroker(tmp_path) as broker:

@@ -58,6 +58,7 @@ def test_layered_frames_behave_like_a_dict(changes: list[tuple[bool, dict[int, i
             assert layers.get(frame({99: 0})).is_empty()
 
 
+@pytest.mark.slow
 def test_a_change_of_few_keys_costs_the_same_among_many(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(layered_frame, "_MIN_LAYER_ROWS", 100)
     layers = LayeredFrame(EMPTY, ["k"])
@@ -113,6 +114,7 @@ class Row(msgspec.Struct):
     number: int
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", [1 << 30, 20_000], ids=["memory", "spilled"])
 @pytest.mark.parametrize("seed", range(amount("store_seeds", test=1, prove=30)))
 def test_a_store_equals_a_dict(seed: int, limit: int, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

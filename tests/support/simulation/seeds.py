@@ -28,18 +28,18 @@ class Seeds:
     def __init__(self, name: str, *, test: int, prove: int, piece: int) -> None:
         self.name = name
         self.count = scale.amount(name, test=test, prove=prove)
-        self.piece = min(piece, self.count)
         self.first = last_end(name) if scale.proving() else 0
-        self._left = -(-self.count // self.piece)  # pieces that have not passed
+        in_check = min(max(test // 5, 1), self.count)
+        self._bounds = sorted({*range(0, self.count, piece), in_check, self.count})
+        self._left = len(self._bounds) - 1  # pieces that have not passed
 
     def pieces(self) -> list[Any]:
-        """Where each piece begins, to parametrize the test. All but the first are for `make test`."""
+        """Where each piece begins, to parametrize the test. `make check` runs the first: a fifth of `test` at most."""
         alone = os.environ.get("SEED")
         if alone:
             return [pytest.param(int(alone), id=alone)]
         return [
-            pytest.param(self.first + at, id=str(at), marks=pytest.mark.slow if at else ())
-            for at in range(0, self.count, self.piece)
+            pytest.param(self.first + at, id=str(at), marks=pytest.mark.slow if at else ()) for at in self._bounds[:-1]
         ]
 
     def run(self, first: int, world: Callable[[int], object], result: Callable[..., object] = dict) -> None:
@@ -48,7 +48,7 @@ class Seeds:
             world(first)
             return
         end = self.first + self.count
-        for seed in range(first, min(first + self.piece, end)):
+        for seed in range(first, self.first + self._bounds[self._bounds.index(first - self.first) + 1]):
             try:
                 world(seed)
             except AssertionError as error:

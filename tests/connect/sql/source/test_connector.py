@@ -218,6 +218,7 @@ def _write(url: str, writer: int, count: int, committed: list[int]) -> None:
                 committed.append(number)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("key", "rows"), [("PRIMARY KEY", "1000"), ("", "30")])  # without an index it reads ahead
 def test_rows_of_concurrent_writers_come_once_through_restarts(postgresql: Target, key: str, rows: str) -> None:
     postgresql.sql(f"CREATE TABLE t (id serial {key}, name text)")

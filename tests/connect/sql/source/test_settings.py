@@ -17,17 +17,16 @@ from moldau.connect.sql.source.time_fields import local_limit
 from moldau.connect.testing import MemoryTopics
 from tests.connect.sql.conftest import Target
 
-MARIADB = pytest.param("mariadb", marks=pytest.mark.slow)
 BY_TIME = {"mode": "timestamp", "timestamp.column.name": "at"}
 
 
-@pytest.fixture(params=["sqlite", "generic", "postgresql", MARIADB])
+@pytest.fixture(params=["sqlite", "generic", "postgresql", "mariadb"])
 def any_target(request: pytest.FixtureRequest) -> Target:
     found: Target = request.getfixturevalue(request.param)
     return found
 
 
-@pytest.fixture(params=["postgresql", MARIADB])
+@pytest.fixture(params=["postgresql", "mariadb"])
 def server(request: pytest.FixtureRequest) -> Target:
     found: Target = request.getfixturevalue(request.param)
     return found

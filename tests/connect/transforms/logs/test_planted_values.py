@@ -29,7 +29,7 @@ from moldau.connect.transforms.logs.parse import Parse
 from tests.support.apps.listener_rig import Listening
 from tests.support.apps.log_transforms import batches_of, chain_of_steps
 from tests.support.brokers.ports import free_port
-from tests.support.scale import amount
+from tests.support.scale import amount, slow_after_first
 
 LINES = amount("planted_lines", test=4, prove=40)
 ODD = ["", "", "-", " ", '"', "\\", "é", "😀", "/", "&", "'", ",", "%41", "=", "\t"]
@@ -174,7 +174,7 @@ def word(random: Random) -> str:
 
 
 @pytest.mark.parametrize("format_name", FORMATS)
-@pytest.mark.parametrize("source", SOURCES)
+@pytest.mark.parametrize("source", slow_after_first(SOURCES))
 def test_a_removed_value_is_nowhere_in_the_record(source: Any, format_name: str, tmp_path: Path) -> None:
     random, form = Random(f"{source.__name__} {format_name}"), FORMATS[format_name]
     words = [(word(random), word(random), word(random)) for _ in range(LINES)]

@@ -22,6 +22,7 @@ from moldau.core.base.backoff import Backoff
 from tests.support.apps.listener_rig import PATIENCE_S, connect
 from tests.support.apps.log_transforms import batches_of, chain_of, one_by_one, settings_of
 from tests.support.brokers.ports import free_port
+from tests.support.scale import slow_after_first
 
 MOST = 8192
 STEPS = [
@@ -141,7 +142,7 @@ def test_a_listener_removes_a_value_before_it_splits() -> None:
 
 
 @pytest.mark.parametrize(("kind", "own"), STEPS)
-@pytest.mark.parametrize("parser", ["json", "logfmt"])
+@pytest.mark.parametrize("parser", slow_after_first(["json", "logfmt"]))
 def test_a_value_is_followed_through_the_pieces_of_a_topic(parser: str, kind: str, own: Any, tmp_path: Path) -> None:
     random = Random(parser)
     # The cut in the middle moves through the name, the sign and the value.

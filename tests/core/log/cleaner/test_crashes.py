@@ -14,6 +14,7 @@ import pytest
 from moldau.core.log.file_names import CLEANED_SUFFIX, SWAP_SUFFIX
 from moldau.core.protocol.batch import Record
 from tests.support.log.compactor import Compactor
+from tests.support.scale import slow_after_first
 
 CHANGES = (
     *("open_write", "writev", "pwrite", "truncate", "sync_data", "sync_directory", "sync_filesystem"),
@@ -85,7 +86,9 @@ def kill(made: Compactor) -> None:
     made.restart_cleaner()
 
 
-@pytest.mark.parametrize("stop", [lose_power(None), lose_power(1), kill], ids=["power", "torn", "kill"])
+@pytest.mark.parametrize(
+    "stop", slow_after_first([lose_power(None), lose_power(1), kill]), ids=["power", "torn", "kill"]
+)
 def test_compaction_recovers_from_a_crash_at_every_point(stop: Callable[[Compactor], None]) -> None:
     made, before = filled()
     fuse = Fuse(made, None)

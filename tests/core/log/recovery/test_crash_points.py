@@ -163,6 +163,7 @@ def test_the_log_recovers_from_a_crash_at_every_point(how: str) -> None:
         check(life, power=how != "kill")
 
 
+@pytest.mark.slow
 def test_the_log_recovers_from_a_second_crash_during_recovery() -> None:
     """A start writes too: it may be stopped at any of its own points, and the next one finds the same."""
     points = count_points()
