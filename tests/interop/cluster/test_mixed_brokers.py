@@ -187,6 +187,9 @@ class Traffic:
         while len(self._read) < self.sent:
             message = self._consumer.poll(PATIENCE_S)
             assert message is not None, f"only {len(self._read)} of {self.sent} records came"
+            if message.error() is not None and message.error().code() == ErrorCode.NOT_COORDINATOR:
+                self.replace_the_consumer()  # the coordinator moved while a new member asked for its offsets
+                continue
             assert message.error() is None, message.error()
             self._read.append(int(message.value() or b""))
         assert self._read == list(range(self.sent))
