@@ -89,7 +89,8 @@ hash_of() { cat "$@" | cksum; }
 system_packages() {
     missing=
     for pair in cc:gcc ip:iproute2 kcat:kcat java:openjdk-17-jre-headless javac:openjdk-17-jdk-headless mvn:maven \
-        strace:strace logrotate:logrotate pgbouncer:pgbouncer chromium:chromium promtool:prometheus \
+        strace:strace logrotate:logrotate pgbouncer:pgbouncer promtool:prometheus \
+        chromium-headless-shell:chromium-headless-shell \
         amtool:prometheus-alertmanager mariadb-install-db:mariadb-server-core my_print_defaults:mariadb-client-core \
         rsyslogd:rsyslog journalctl:systemd; do
         command -v "${pair%%:*}" >/dev/null 2>&1 || missing="$missing ${pair##*:}"

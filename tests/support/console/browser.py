@@ -23,7 +23,8 @@ from tests.support import requirements
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
 
-EXECUTABLE = "/usr/bin/chromium"
+# The headless shell has the same engine without the browser's own windows, and takes half the CPU time.
+EXECUTABLE = shutil.which("chromium-headless-shell") or shutil.which("chromium")
 ARGUMENTS = ("--no-sandbox", "--disable-dev-shm-usage", "--disable-gpu", "--font-render-hinting=none")
 
 RULES = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22a", "wcag22aa"]
@@ -110,7 +111,7 @@ class Chromium:
         self._browser: Browser | None = None
 
     def __enter__(self) -> Self:
-        if not Path(EXECUTABLE).exists():
+        if EXECUTABLE is None:
             requirements.unavailable("chromium")
         self._playwright = sync_playwright().start()
         self._browser = self._playwright.chromium.launch(executable_path=EXECUTABLE, args=list(ARGUMENTS))
