@@ -217,18 +217,18 @@ class BulkReader:
             if self._failure is not None:
                 failure, self._failure = self._failure, None
                 raise failure
+            parts = []
             try:
                 self._send()
                 parts = self._receive(max(0.0, deadline - time.monotonic()))
                 if parts:
                     self.problem = ""
                     self._send()  # the next responses arrive while the caller works
-                    return parts
             except Unreachable as error:
                 self.problem = str(error)
                 self._retry_later()
-            if time.monotonic() >= deadline:
-                return []
+            if parts or time.monotonic() >= deadline:
+                return parts  # also if that send failed: the positions are after them
 
     def whole_topic(self, topic: str, timeout_s: float, *, with_open: bool = False) -> Iterator[tuple[int, Record]]:
         """(partition, record) from the start of a topic to its current end, for a reader with no other partitions.

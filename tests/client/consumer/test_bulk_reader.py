@@ -7,6 +7,7 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
+from typing import Any
 
 import pytest
 from confluent_kafka import Producer
@@ -14,7 +15,9 @@ from confluent_kafka.admin import AdminClient
 
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader, OffsetOutOfRange
+from moldau.client.errors import Unreachable
 from moldau.client.model import EARLIEST, LATEST
+from moldau.client.net.broker_connection import BrokerConnection
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.base.file_descriptors import raise_open_files_limit
 from tests.support.brokers.in_process import InProcessBroker
@@ -65,6 +68,24 @@ def test_every_record_of_every_partition_once_and_in_order(broker: InProcessBrok
         assert dict(reader.positions) == {("orders", 0): 500, ("orders", 1): 500}
         assert reader.drained() == {("orders", 0), ("orders", 1)}
         assert reader.read(0.0) == []
+
+
+def test_fetched_records_are_returned_although_the_next_request_fails(
+    broker: InProcessBroker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    make_topic(address(broker), "orders", 1)
+    produce(broker, "orders", ["a"])
+    send = BrokerConnection.send
+
+    def send_until_a_record_has_arrived(link: BrokerConnection, *request: Any) -> Any:
+        if reader.positions["orders", 0]:
+            raise Unreachable("the broker is down")
+        return send(link, *request)
+
+    monkeypatch.setattr(BrokerConnection, "send", send_until_a_record_has_arrived)
+    with BulkReader(connection(broker)) as reader:
+        reader.seek({("orders", 0): 0})
+        assert [record.value for part in reader.read(10.0) for record in part.records()] == [b"a"]
 
 
 def test_partitions_with_much_to_read_do_not_keep_others_waiting(broker: InProcessBroker) -> None:
