@@ -10,9 +10,10 @@ from dataclasses import dataclass
 
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition, OffsetOutOfRange
+from moldau.client.consumer.fingerprints import fetch_fingerprints, fingerprint
 from moldau.client.errors import Unreachable
 from moldau.client.model import EARLIEST, LATEST
-from moldau.core.base.errors import KafkaError
+from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.streams.columnar.records import columns
 from moldau.streams.engine.engine import Partition, StreamEngine
 from moldau.streams.runtime.registry_gate import RegistryGate
@@ -115,9 +116,13 @@ class GlobalTableReader:
         self._engine = engine
         self._registry = registry
         self._topics = engine.plan.global_topics
+        self._connection = connection
         self._reader = BulkReader(connection)
         self._parts: deque[FetchedPartition] = deque()
-        self._check_s = 0.0
+        self._last_offsets: dict[Partition, int] = {}  # of the records that were fed
+        self._fingerprints: dict[Partition, str] = {}  # of those last records
+        self._checked_interruptions = 0
+        self._check_s = self._retry_s = 0.0
 
     def load(self, stopping: ShutdownFlag) -> None:
         """Read the topics up to their present ends, unless a stop is requested."""
@@ -146,7 +151,14 @@ class GlobalTableReader:
                 return
             self._engine.join_tables.feed_global(place[0], records)
             self._parts.popleft()
+            if len(records):
+                self._last_offsets[place] = int(records.offsets[-1])
+                self._fingerprints[place] = fingerprint(
+                    int(records.timestamps[-1]), records.keys[-1], records.values[-1]
+                )
         unread = {part[:2]: part.position for part in reversed(self._parts)}
+        if self._checked_interruptions != self._reader.interruptions:
+            unread = dict.fromkeys(self._reader.positions, -1)  # joins wait, because the rows may be lost ones
         self._engine.join_tables.reached_global({**self._reader.positions, **unread})
 
     def close(self) -> None:
@@ -165,6 +177,27 @@ class GlobalTableReader:
             if gone.offset >= starts[gone.key]:
                 raise  # the log went back, as after a restore: the next session loads the table without lost rows
             self._reader.seek(starts)
+        if self._checked_interruptions != self._reader.interruptions:
+            # New records may also have replaced the aborted ones after the last that was fed.
+            self._reader.seek({place: self._last_offsets.get(place, -1) + 1 for place in self._reader.positions})
+            self._parts.clear()
+            if time.monotonic() >= self._retry_s:
+                self._check_history()
+
+    def _check_history(self) -> None:
+        """Raise KafkaError if a record that was fed is lost, although the log may have grown again."""
+        try:
+            ends = self._reader.offsets(self._last_offsets, LATEST, with_open=True)
+            lost = [place for place, offset in self._last_offsets.items() if offset >= ends[place]]
+            current = {} if lost else fetch_fingerprints(self._connection, self._last_offsets)
+        except (KafkaError, Unreachable) as error:  # the reader reports what a retry cannot fix
+            logger.debug("the last records of global tables are unknown: %s", error)
+            self._retry_s = time.monotonic() + _RETRY_S
+            return
+        if lost := lost or [place for place in current if current[place] != self._fingerprints[place]]:
+            reason = f"the global table {lost[0][0]} has rows that its topic has lost, as after a restore from a backup"
+            raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE, reason)
+        self._checked_interruptions = self._reader.interruptions
 
     def _add_partitions(self) -> None:
         self._check_s = time.monotonic() + _PARTITIONS_S

@@ -54,12 +54,13 @@ class Node:
     def back_up(self) -> None:
         shutil.copytree(self._folder / "data", self._folder / "backup")
 
-    def restore(self, visits_before_return: int = 0) -> None:
-        if visits_before_return:
+    def restore(self, *before_return: tuple[str, bytes | None, bytes]) -> None:
+        """`before_return`: the topic, key and value of records that it gets before the program reconnects."""
+        if before_return:
             elsewhere = {**self._settings, "listeners": "PLAINTEXT://127.0.0.1:0"}
             with InProcessBroker(self._folder / "backup", elsewhere) as broker:
-                for _ in range(visits_before_return):
-                    produce_form.send(Connection.build(f"127.0.0.1:{broker.port}", ""), "in", None, VISIT, [])
+                for record in before_return:
+                    produce_form.send(Connection.build(f"127.0.0.1:{broker.port}", ""), *record, [])
         self.start("backup")
 
     def start(self, directory: str) -> None:
@@ -123,7 +124,7 @@ def test_a_running_program_drops_lost_state_although_the_log_has_grown_again(nod
         node.visit(1)
         wait_until("it is counted", node.results)
         first_session = worker.session
-        node.restore(visits_before_return=2)
+        node.restore(("in", None, VISIT), ("in", None, VISIT))
         wait_until("both are counted", lambda: 2 in node.results())
         assert worker.session is not first_session
         assert node.results()[-1] == 2
@@ -150,12 +151,41 @@ def test_a_restart_of_the_node_keeps_the_state_in_memory(node: Node, monkeypatch
         assert not errors
 
 
-def test_a_global_table_drops_lost_rows(node: Node) -> None:
+def titles() -> App:
     app = App("titles")
     app.stream("in", value=Visit).join(app.global_table("other", value=Page), on="page", how="left").to("out")
+    return app
+
+
+@pytest.mark.parametrize("new_keys", [[b"a"], [b"a", b"b"]], ids=["to its offset", "past its offset"])
+def test_a_global_table_drops_lost_rows_although_the_log_has_grown_again(node: Node, new_keys: list[bytes]) -> None:
+    with node.running(titles()) as worker:
+        node.visit(1)
+        wait_until("it is joined", lambda: node.results("title"))
+        node.back_up()
+        produce_form.send(node.connection, "other", b"a", b'{"title": "lost"}', [])
+        wait_until("it has the row", lambda: worker.session._global_tables._reader.positions["other", 0])
+        node.restore(*(("other", key, b'{"title": "new"}') for key in new_keys), ("in", None, VISIT))
+        wait_until("it is joined", lambda: len(node.results("title")) == 2)
+        assert node.results("title") == ["new", None]  # sorted
+
+
+def test_a_restart_of_the_node_keeps_a_global_table(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("moldau.streams.runtime.membership._SESSION_TIMEOUT_MS", 60_000)  # for a slow restart
+    produce_form.send(node.connection, "other", b"a", b'{"title": "kept"}', [])
+    with node.running(titles()) as worker:
+        first_session = worker.session
+        node.start("data")
+        node.visit(1)
+        wait_until("it is joined", lambda: node.results("title"))
+        assert node.results("title") == ["kept"]
+        assert worker.session is first_session
+
+
+def test_a_global_table_drops_lost_rows(node: Node) -> None:
     node.back_up()
     produce_form.send(node.connection, "other", b"a", b'{"title": "lost"}', [])
-    with node.running(app) as worker:
+    with node.running(titles()) as worker:
         first_session = worker.session
         node.restore()
         wait_until("it notices", lambda: worker.session is not first_session)
