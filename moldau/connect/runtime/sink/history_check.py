@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from confluent_kafka import KafkaException, Message
@@ -32,7 +32,7 @@ class SinkHistoryLost(ConnectorTaskFailed):
 
 
 class SinkLogWentBack(MoldauError):
-    """A running task got offsets that it had read before. Its restart checks the stored offsets."""
+    """A partition has lost records that a running task has read. Its restart checks the stored offsets."""
 
 
 def last_records(messages: Sequence[Any], *, is_one_partition: bool) -> dict[TopicPartition, LastRecord]:
@@ -57,20 +57,36 @@ class SinkHistoryCheck:
         self._group = group
         self._read_committed = read_committed
         self._next_offsets: dict[TopicPartition, int] = {}
+        self._last_read: dict[TopicPartition, LastRecord] = {}
+        self._is_supported = True
+        self.unchecked: set[TopicPartition] = set()  # since the consumer has lost a connection
 
     def assign(self, sink: FingerprintingSink, offsets: Offsets) -> None:
         """Check the offsets that `open` has returned. Raises SinkHistoryLost, Unreachable, KafkaError."""
         self._next_offsets = {place: offset for place, offset in offsets.items() if offset > 0}
-        try:
-            lost = self._lost(sink)
-        except (UnsupportedApi, CorruptData, TlsFailed) as error:
-            # librdkafka supports older brokers and message formats, and may trust other certificates.
-            logger.warning("%s cannot notice a topic that was restored from a backup: %s", sink.name, error)
-            self._next_offsets.clear()
-            return
-        if lost:
-            sink.mark_lost(lost)  # the log grows, and retention or compaction may remove the evidence
-            raise SinkHistoryLost(self._explanation(sink.name, lost))
+        stored = sink.stored_fingerprints()
+        self._last_read = {place: LastRecord(offsets[place] - 1, stored[place]) for place in offsets.keys() & stored}
+        with self._if_supported(sink.name):
+            if lost := self._lost(sink):
+                sink.mark_lost(lost)  # the log grows, and retention or compaction may remove the evidence
+                raise SinkHistoryLost(self._explanation(sink.name, lost))
+
+    def read(self, name: str, messages: Sequence[Message]) -> None:
+        """Take note of a poll. After a lost connection, raises SinkLogWentBack if the records before it are lost."""
+        last = last_records(messages, is_one_partition=False)
+        if self._is_supported and (places := self.unchecked & last.keys() & self._last_read.keys()):
+            before = {place: self._last_read[place] for place in places}
+            # The other offsets may be after the log's end. `advance` rejects them.
+            wanted: dict[PartitionKey, int] = {
+                place: record.offset for place, record in before.items() if record.offset < last[place].offset
+            }
+            with self._if_supported(name):
+                current = fetch_fingerprints(self._connection, wanted, read_committed=self._read_committed)
+                for place, record in before.items():
+                    if current.get(place, record.fingerprint) != record.fingerprint:
+                        raise SinkLogWentBack(f"{place.topic}-{place.partition} has lost offset {record.offset}")
+        self.unchecked.difference_update(last)
+        self._last_read |= last
 
     def advance(self, first: Mapping[PartitionKey, int], after: Offsets) -> None:
         """Take note of a poll's first offsets and those after it. Raises SinkLogWentBack."""
@@ -79,12 +95,23 @@ class SinkHistoryCheck:
                 raise SinkLogWentBack(f"{topic}-{partition} went back to offset {offset}")
         self._next_offsets.update(after)
 
+    @contextmanager
+    def _if_supported(self, name: str) -> Iterator[None]:
+        """librdkafka supports older brokers and message formats, and may trust other certificates."""
+        try:
+            yield
+            self._is_supported = True
+        except (UnsupportedApi, CorruptData, TlsFailed) as error:
+            logger.warning("%s cannot notice a topic that was restored from a backup: %s", name, error)
+            self._next_offsets.clear()
+            self._is_supported = False
+
     def _lost(self, sink: FingerprintingSink) -> Offsets:
         offsets, stored = dict(self._next_offsets), sink.stored_fingerprints()
-        if not offsets:
-            return {}
         if not can_log_in(self._connection.settings):
             raise UnsupportedApi("the check does not support its login or key store")
+        if not offsets:
+            return {}
         with BulkReader(self._connection) as reader:
             ends = reader.offsets(offsets, LATEST, with_open=True)
         lost = {place for place, offset in offsets.items() if offset > ends[place] or stored.get(place) == LOST}
