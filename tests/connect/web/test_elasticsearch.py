@@ -258,6 +258,8 @@ OUTAGES = [
     failure(403, "index_create_block_exception", "blocked by: [FORBIDDEN/10/cluster create-index blocked (api)]"),
     failure(403, "cluster_block_exception", "blocked by: [FORBIDDEN/6/cluster read-only (api)]"),
     failure(400, "script_exception", "runtime error", caused_by={"type": "circuit_breaking_exception"}),
+    failure(400, "task_cancelled_exception", "task cancelled before starting [by user request]"),
+    failure(400, "general_script_exception", "[script] Too many dynamic script compilations within, max: [75/5m]"),
     failure(500, "translog_exception", "failed to write", caused_by={"type": "null_pointer_exception"}),
     failure(500, "node_not_connected_exception", "Node not connected", header={"processor_type": "enrich"}),
 ]

@@ -23,9 +23,13 @@ _OUTAGE_TYPES = frozenset(
         *("circuit_breaking_exception", "es_rejected_execution_exception", "rejected_execution_exception"),
         *("node_not_connected_exception", "node_disconnected_exception", "node_closed_exception"),
         *("connect_transport_exception", "receive_timeout_transport_exception", "no_shard_available_action_exception"),
+        "task_cancelled_exception",
     }
 )
-_NO_SHARDS_LEFT = re.compile(r"Validation Failed: \d+: this action would add \[\d+\] [\w ]*shards")
+_LIMIT_REACHED = re.compile(
+    r"Validation Failed: \d+: this action would add \[\d+\] [\w ]*shards"
+    r"|\[script\] Too many dynamic script compilations"
+)
 # Errors of ingest processors and scripts, which repeat for the same document although their status is 500.
 _DOCUMENT_TYPES = frozenset(
     {
@@ -119,7 +123,7 @@ def request_error(response: HttpResponse) -> Result:
 
 def is_outage(result: Result) -> bool:
     """Return whether the cluster takes no writes for now, whatever the status says."""
-    return any(cause.type in _OUTAGE_TYPES or _NO_SHARDS_LEFT.match(cause.reason or "") for cause in result.causes())
+    return any(cause.type in _OUTAGE_TYPES or _LIMIT_REACHED.match(cause.reason or "") for cause in result.causes())
 
 
 def setup_advice(result: Result) -> str | None:
