@@ -11,6 +11,7 @@ import operator
 import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
+from itertools import takewhile
 from typing import Any, ClassVar, NoReturn
 
 Expression = Callable[[Any, Any], Any]  # of a record's value, and the record
@@ -114,6 +115,14 @@ class ExpressionCompiler(ABC):
     def _reject_at(self, line: int, column: int, why: str) -> NoReturn:
         place = f"line {line}, column {column}" if len(self._lines) > 1 else f"column {column}"
         raise self._error(f"at {place}: {why}") from None
+
+
+def written_name(text: str, node: ast.Name | ast.Attribute) -> str:
+    """Return a name as `text` spells it. Python's parser normalizes names (NFKC): a micro sign becomes a Greek mu."""
+    if text.isascii():
+        return node.id if isinstance(node, ast.Name) else node.attr
+    backwards = reversed(ast.get_source_segment(text, node) or "")
+    return "".join(takewhile(lambda character: f"_{character}".isidentifier(), backwards))[::-1]
 
 
 def applied(function: Callable[..., Any], first: Expression, second: Expression | None = None) -> Expression:

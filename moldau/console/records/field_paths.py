@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 from moldau.console.records.display import DisplayContent, DisplayRecord
 from moldau.console.records.filter_expressions import InvalidFilter
+from moldau.worker.expressions import written_name
 
 ROOTS = ("value", "key", "headers")
 LITERAL_MAX = 500  # characters of a value that can be clicked; a whole filter has 2,000
@@ -71,14 +72,18 @@ def parse_path(text: str) -> RecordPath:
         node = ast.Constant(None)
     while not isinstance(node, ast.Name):
         match node:
-            case ast.Attribute(value=node, attr=name) | ast.Subscript(value=node, slice=ast.Constant(value=str(name))):
+            case ast.Attribute():
+                steps.append(written_name(text.strip(), node))
+                node = node.value
+            case ast.Subscript(value=node, slice=ast.Constant(value=str(name))):
                 steps.append(name)
             case ast.Subscript(value=node, slice=ast.Constant(value=int(index))):
                 steps.append(index)
             case _:
                 raise InvalidFilter(f'{text[:60]!r} is not a field such as user.id or value["user"]["id"]')
     steps.reverse()
-    return RecordPath(node.id, tuple(steps)) if node.id in ROOTS else RecordPath("value", (node.id, *steps))
+    first = written_name(text.strip(), node)
+    return RecordPath(node.id, tuple(steps)) if node.id in ROOTS else RecordPath("value", (first, *steps))
 
 
 def subscript(step: str | int) -> str:

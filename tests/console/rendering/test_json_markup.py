@@ -124,3 +124,8 @@ def test_paths_have_a_short_form() -> None:
     for text in ("len(value)", "a[", "a[b]", "1"):
         with pytest.raises(InvalidFilter, match="is not a field"):
             parse_path(text)
+
+
+def test_a_short_path_keeps_characters_that_python_normalizes() -> None:
+    name = "\N{MICRO SIGN}s"
+    assert parse_path(f" {name}.{name}") == RecordPath("value", (name, name))

@@ -13,8 +13,16 @@ from moldau.connect.settings import BadSettings
 from moldau.connect.transforms.base import NamedField
 from moldau.connect.transforms.logs import operations
 from moldau.connect.transforms.logs.operations import as_level, as_severity, severity_rank
-from moldau.connect.transforms.logs.paths import field_of, field_or_parts, readable
-from moldau.worker.expressions import CONSTANTS, Binary, Expression, ExpressionCompiler, applied, first_with_truth
+from moldau.connect.transforms.logs.paths import field_of, field_or_parts, path_of, readable
+from moldau.worker.expressions import (
+    CONSTANTS,
+    Binary,
+    Expression,
+    ExpressionCompiler,
+    applied,
+    first_with_truth,
+    written_name,
+)
 
 _OTHER_LEVELS = [name for name in ALL_LEVELS if name != "severity"]
 _ROOTS: dict[str, Expression] = {
@@ -69,32 +77,42 @@ class _LogCompiler(ExpressionCompiler):
                     )
         return super()._value(node)
 
-    def _reference(self, node: ast.expr) -> tuple[Expression | None, str]:
-        """What has the field, which is None for the record's value, and the field's dotted name."""
-        names: list[str] = []
+    def _reference(self, node: ast.expr) -> tuple[Expression | None, str, str]:
+        """What has the field, which is None for the record's value, and its dotted name: as written, and normalized."""
+        names: list[tuple[str, str]] = []
+        owner = None
         while True:
             match node:
-                case ast.Attribute(value=node, attr=name):
-                    names.insert(0, name)
+                case ast.Attribute():
+                    names.insert(0, (written_name(self.text, node), node.attr))
+                    node = node.value
+                    continue
                 case ast.Subscript(value=node, slice=ast.Constant(value=str(name))):
-                    names.insert(0, name)
+                    names.insert(0, (name, name))
+                    continue
                 case ast.Name(id=name) if name not in CONSTANTS and name not in _ROOTS:
-                    return None, ".".join([name, *names])
-                case ast.Name(id="value") if names:
-                    return None, ".".join(names)
-                case _ if names:
-                    return self.compile(node), ".".join(names)
-                case _:
+                    names.insert(0, (written_name(self.text, node), name))
+                case _ if not names:
                     self._reject(node, "expected a field, such as user.name, value['user-agent'] or tags[0]")
+                case ast.Name(id="value"):
+                    pass
+                case _:
+                    owner = self.compile(node)
+            written, normalized = map(".".join, zip(*names, strict=True))
+            return owner, written, normalized
 
     def _field(self, node: ast.expr) -> Expression:
-        owner, name = self._reference(node)
-        if owner is None and name == "level":
+        owner, name, normalized = self._reference(node)
+        if owner is None and normalized == "level":
             return lambda value, _: _level_of(value)
-        if owner is None:
-            self._named_fields.append(NamedField(name, is_nested=True, has_parts=True))
+        if owner is not None:
+            return applied(
+                lambda data: field_of(data, _name_in(data, name, normalized)) if isinstance(data, dict) else None, owner
+            )
+        self._named_fields.append(NamedField(name, is_nested=True, has_parts=True))
+        if name == normalized:
             return lambda value, _: field_or_parts(value, name)
-        return applied(lambda data: field_of(data, name) if isinstance(data, dict) else None, owner)
+        return lambda value, _: field_or_parts(value, _name_in(value, name, normalized))
 
     def _comparison(self, left: ast.expr, sign: ast.cmpop, right: ast.expr) -> Binary:
         names = [side.id if isinstance(side, ast.Name) else "" for side in (left, right)]
@@ -123,8 +141,11 @@ class _LogCompiler(ExpressionCompiler):
 
     def _arguments(self, function: str, arguments: list[ast.expr]) -> list[Expression]:
         if function == "exists":
-            owner, name = self._reference(arguments[0])
-            return [owner or _ROOTS["value"], lambda _value, _record: name]
+            owner, name, normalized = self._reference(arguments[0])
+            owner = owner or _ROOTS["value"]
+            if name == normalized:
+                return [owner, lambda _value, _record: name]
+            return [owner, applied(lambda data: _name_in(data, name, normalized), owner)]
         if function == "matches":
             pattern = self._pattern(arguments[1])
             return [self.compile(arguments[0]), lambda _value, _record: pattern]
@@ -139,6 +160,12 @@ class _LogCompiler(ExpressionCompiler):
             return Pattern(self._setting, node.value, self._timeout_ms)
         except BadSettings as bad:
             self._reject(node, bad.problems[self._setting])
+
+
+def _name_in(data: Any, written: str, normalized: str) -> str:
+    """The name as it is written if the data has that field, or else the normalized one, which looks the same."""
+    is_written = written == normalized or path_of(data, written) or field_or_parts(data, written) is not None
+    return written if is_written else normalized
 
 
 def _level_of(value: Any) -> Any:

@@ -203,3 +203,11 @@ def test_a_flattened_object_is_a_field(condition: str) -> None:
 def test_a_time_in_milliseconds_is_compared_with_one_in_text(start: str) -> None:
     before, after = {"timestamp": 1_767_225_599_999}, {"timestamp": 1_767_225_600_000}
     assert as_batch(chain_of("Keep", {"condition": f"timestamp >= '{start}'"}), [before, after]) == [after]
+
+
+@pytest.mark.parametrize("stored", ["\N{MICRO SIGN}s", "\N{GREEK SMALL LETTER MU}s"])
+@pytest.mark.parametrize("source", ["NAME == 7", "'é' and\n(a) . NAME == 7", "key.NAME == 7", "exists(a.NAME)"])
+def test_a_name_that_python_normalizes_finds_its_field(source: str, stored: str) -> None:
+    value = {stored: 7, "a": {stored: 7}}
+    test = compile_expression("e", source.replace("NAME", "\N{MICRO SIGN}s"), 1000)
+    assert test(value, Record("logs", value, value)) is True
