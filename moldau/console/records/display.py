@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 import msgspec
@@ -45,6 +46,7 @@ class DisplayContent(NamedTuple):
     problem: str = ""
     is_decoded: bool = False
     warning: str = ""  # why the decoded value may be wrong
+    string: str | None = None  # a second reading for filters: "3" beside the number 3, or a JSON string without quotes
 
     @property
     def structured(self) -> bool:
@@ -120,7 +122,10 @@ class DisplayDecoder:
         instead = self._mask.headers.get(name.lower()) if self._mask.headers else None
         if value is None:
             return NULL
-        return plain(value) if instead is None else DisplayContent("masked", instead, instead, None)
+        if instead is not None:
+            return DisplayContent("masked", instead, instead, None)
+        content = plain(value)
+        return content._replace(string=content.text) if content.structured else content
 
     def _content(self, data: Any, headers: Headers, parts: Sequence[FieldMask], *, is_key: bool) -> DisplayContent:
         if data is None:
@@ -192,9 +197,15 @@ def plain(data: bytes) -> DisplayContent:
     if start and start[0] in NUMBERS_FROM:
         try:
             value = FORMATS["json"].to_json(data)
-            return DisplayContent("json" if isinstance(value, dict | list) else "text", value, text, data)
         except InvalidData:
             pass
+        else:
+            if isinstance(value, dict | list):
+                return DisplayContent("json", value, text, data)
+            return DisplayContent("text", value, text, data, string=text)
+    elif start == b'"':
+        with suppress(InvalidData):
+            return DisplayContent("text", text, text, data, string=FORMATS["json"].to_json(data))
     return DisplayContent("text", text, text, data)
 
 

@@ -10,11 +10,12 @@ import ast
 import math
 import operator
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from decimal import Context, Decimal, localcontext
 from typing import Any
 
 from moldau.serialization.schemas.exact_json import ExactNumber, number
-from moldau.worker.expressions import CONSTANTS, Binary, Expression, ExpressionCompiler, applied
+from moldau.worker.expressions import CONSTANTS, Binary, Expression, ExpressionCompiler, applied, written_name
 
 LENGTH_MAX = 2000
 STEPS_MAX = 200
@@ -26,6 +27,33 @@ FilterVariables = Mapping[str, Any]
 
 class InvalidFilter(ValueError):
     """An invalid filter expression."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Readings:
+    """Data without a type, such as the header `3`, which is both a number and a string.
+
+    Comparisons and functions try both readings. Arithmetic, fields, truth and `is` use the first.
+    """
+
+    first: Any
+    second: Any
+
+    def __eq__(self, other: object) -> bool:  # as an item of a list or of `headers`
+        return any(_exact(mine) == _exact(theirs) for mine in _both(self) for theirs in _both(other))
+
+    __hash__ = None  # type: ignore[assignment]
+
+    def __bool__(self) -> bool:
+        return bool(self.first)
+
+
+def _first(value: Any) -> Any:
+    return value.first if type(value) is Readings else value
+
+
+def _both(value: Any) -> tuple[Any, ...]:
+    return (value.first, value.second) if type(value) is Readings else (value,)
 
 
 def compile_expression(text: str) -> Callable[[FilterVariables], bool]:
@@ -45,11 +73,21 @@ def _guarded(function: Callable[..., Any], default: Any = None) -> Callable[...,
 
     def guarded(*operands: Any) -> Any:
         try:
-            return function(*operands)
+            return function(*map(_first, operands))
         except (TypeError, ValueError, AttributeError, LookupError, ArithmeticError, RecursionError):
             return default
 
     return guarded
+
+
+def _on_readings(function: Callable[[Any], Any]) -> Callable[[Any], Any]:
+    def call(value: Any) -> Any:
+        if type(value) is Readings and (second := function(value.second)) is not None:
+            first = function(value.first)
+            return second if first is None else Readings(first, second)
+        return function(value)
+
+    return call
 
 
 def _arithmetic(calculate: Binary) -> Binary:
@@ -88,6 +126,18 @@ def _within(one: Any, other: Any) -> bool:
     return isinstance(other, (str | dict | list) if isinstance(one, str) else (dict | list)) and one in other
 
 
+def _dotted(whole: Any, name: str) -> Any:
+    """The field `user.id`: flattened, as parsers write it, or else nested. A flattened object has its parts."""
+    if not isinstance(whole := _first(whole), dict):
+        return None
+    if name in whole:
+        return whole[name]
+    for dot in (at for at, character in enumerate(name) if character == "." and name[:at] in whole):
+        if (field := _dotted(whole[name[:dot]], name[dot + 1 :])) is not None:
+            return field
+    return {key[len(name) + 1 :]: whole[key] for key in whole if str(key).startswith(f"{name}.")} or None
+
+
 _item = _guarded(lambda whole, index: whole[index] if isinstance(whole, dict | list) else None)
 _COMPARISONS: dict[type, Binary] = {
     ast.Eq: operator.eq,
@@ -107,7 +157,7 @@ _OPERATORS: dict[type, Callable[..., Any]] = {
     ast.Mult: _arithmetic(operator.mul),
     ast.Div: _arithmetic(operator.truediv),
     ast.Mod: _arithmetic(operator.mod),
-    ast.USub: _negative,
+    ast.USub: _guarded(_negative),
 }
 _FUNCTIONS: dict[str, Callable[[Any], Any]] = {
     "len": len,
@@ -121,7 +171,7 @@ _FUNCTIONS: dict[str, Callable[[Any], Any]] = {
 class _FilterCompiler(ExpressionCompiler):
     example = 'value.status == "failed" and partition == 3'
     depth_max = STEPS_MAX
-    functions, operators = {name: (1, _guarded(function)) for name, function in _FUNCTIONS.items()}, _OPERATORS
+    functions, operators = {name: (1, _on_readings(_guarded(call))) for name, call in _FUNCTIONS.items()}, _OPERATORS
 
     def _value(self, node: ast.expr) -> Expression:
         match node:
@@ -130,7 +180,11 @@ class _FilterCompiler(ExpressionCompiler):
             case ast.Name(id=name) if name not in CONSTANTS:
                 self._reject(node, f"{name} is not a record field: use {', '.join(NAMES)}, or put a string in quotes")
             case ast.Attribute():
-                return applied(_item, self.compile(node.value), self._value(ast.Constant(node.attr)))
+                steps: list[str] = []
+                while isinstance(node, ast.Attribute):
+                    steps.insert(0, written_name(self.text, node))
+                    node = node.value
+                return applied(_dotted, self.compile(node), self._value(ast.Constant(".".join(steps))))
             case ast.Subscript():
                 return applied(_item, self.compile(node.value), self.compile(node.slice))
             case ast.BoolOp():
@@ -148,4 +202,17 @@ class _FilterCompiler(ExpressionCompiler):
             has_no_number = isinstance(one, str | None) or isinstance(other, str | None)
             return compare(one, other) if has_no_number else compare(_exact(one), _exact(other))
 
-        return _guarded(compared, False)
+        holds = _guarded(compared, False)
+        if isinstance(sign, ast.Is | ast.IsNot):
+            return holds
+        combine = all if isinstance(sign, ast.NotEq | ast.NotIn) else any
+        is_order = isinstance(sign, ast.Lt | ast.LtE | ast.Gt | ast.GtE)
+
+        def on_readings(one: Any, other: Any) -> Any:
+            if type(one) is not Readings and type(other) is not Readings:
+                return holds(one, other)
+            if is_order and isinstance(_first(one), int | float) and isinstance(_first(other), int | float):
+                return holds(one, other)  # as strings, 10 would be less than 9
+            return combine(holds(left, right) for left in _both(one) for right in _both(other))
+
+        return on_readings

@@ -16,8 +16,8 @@ from typing import NamedTuple
 
 from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition, OffsetOutOfRange
 from moldau.client.model import EARLIEST, LATEST
-from moldau.console.records.display import DisplayDecoder, DisplayRecord
-from moldau.console.records.filter_expressions import FilterVariables
+from moldau.console.records.display import DisplayContent, DisplayDecoder, DisplayRecord
+from moldau.console.records.filter_expressions import FilterVariables, Readings
 
 Key = tuple[str, int]
 
@@ -346,13 +346,17 @@ def _newest(times: Mapping[Key, float], keys: list[Key]) -> list[Key]:
 
 def filter_variables(record: DisplayRecord) -> FilterVariables:
     return {
-        "key": record.key.value,
-        "value": record.value.value,
-        "headers": {name: content.value for name, content in record.headers},
+        "key": _readings(record.key),
+        "value": _readings(record.value),
+        "headers": {name: _readings(content) for name, content in record.headers},
         "partition": record.partition,
         "offset": record.offset,
         "timestamp": record.timestamp,
     }
+
+
+def _readings(content: DisplayContent) -> object:
+    return content.value if content.string is None else Readings(content.value, content.string)
 
 
 def _age(record: DisplayRecord) -> tuple[int, int, int]:

@@ -90,3 +90,15 @@ def test_operators_cannot_build_huge_strings() -> None:
 def test_numbers_compare_with_all_their_digits(text: str) -> None:
     value = exact_json.loads("[0.10000000000000000001, 12345678901234567890.12, 1e999, 0.50]")
     assert compile_expression(text)({"value": value})
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "value.user.id == 2 and value.k8s.pod.name == 'web' and value['k8s'].pod.name == 'web'",
+        "value.user['id'] == 2 and value.user.name is None and value.use is None and value['user']['id'] is None",
+        "value.\N{MICRO SIGN}s == 5",
+    ],
+)
+def test_dotted_names_find_fields_as_they_are_written(text: str) -> None:
+    assert compile_expression(text)({"value": {"user.id": 2, "k8s": {"pod.name": "web"}, "\N{MICRO SIGN}s": 5}})

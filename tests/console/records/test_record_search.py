@@ -20,6 +20,7 @@ from moldau.console.records.record_search import (
     SearchProgress,
     SearchRequest,
     SearchRows,
+    filter_variables,
 )
 from moldau.core.protocol.batch import Record
 
@@ -212,3 +213,24 @@ def test_a_busy_partition_does_not_hide_the_others() -> None:
     search = RecordSearch(SearchRequest("t", "live"), log, DisplayDecoder("t", TopicMask()), Event())  # type: ignore[arg-type]
     rows = search._newest_of(log.read(0), 12)
     assert sorted(row.partition for row in rows) == [0] * 5 + [1] * 2 + [2] * 5
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        'headers["n"] == "10" and headers["n"] == 10 and "1" in headers["n"] and headers.n in ["10"]',
+        'not (headers["n"] != "10" or headers["n"] != 10 or headers.n not in ["10"]) and headers.n != "1"',
+        'headers.flag == "false" and headers.flag is False and not headers.flag and upper(headers.flag) == "FALSE"',
+        "headers.n > headers.m and not headers.n < headers.m and headers.n + 1 == 11 and -headers.m == -9.1",
+        'len(headers.n) == 2 and 9.1 in [headers.m] and "10" in [headers.n] and [headers.n] == [10]',
+        """headers.json == '{"a":1}' and headers.json["a"] == 1 and headers.json.a == 1 and len(headers.json) == 1""",
+        """key == "q" and key == '"q"' and not key != "q" and upper(key) == "Q" and key != 'x'""",
+        'value == 7 and value == "7" and headers.none is None and headers.none == "null"',
+        'headers.secret == "***" and headers.secret != "42" and headers.secret != 42',
+    ],
+)
+def test_data_without_a_type_matches_as_json_and_as_a_string(text: str) -> None:
+    headers = {"n": b"10", "m": b"9.1", "flag": b"false", "json": b'{"a":1}', "none": b"null", "secret": b"42"}
+    decoder = DisplayDecoder("t", TopicMask(headers={"secret": "***"}))
+    record = decoder.shown(0, Record(0, 0, b'"q"', b"7", list(headers.items())))
+    assert compile_expression(text)(filter_variables(record)) is True
