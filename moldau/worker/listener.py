@@ -44,6 +44,13 @@ class ListenerSecurity:
         )
 
 
+class CannotListen(OSError):
+    """The HTTP address, which is in `filename`, cannot be bound."""
+
+    def __str__(self) -> str:
+        return f"cannot listen on {self.filename}: {self.strerror}; --http HOST:PORT selects another address"
+
+
 def open_listener(
     host: str,
     port: int,
@@ -54,7 +61,7 @@ def open_listener(
     exposure: str,
     json_depth_max: int = JSON_DEPTH_MAX,
 ) -> RestServer:
-    """A server that is ready to `start`. Raises ConfigError, and OSError if it cannot listen.
+    """A server that is ready to `start`. Raises ConfigError, and CannotListen.
 
     `exposure` completes the warning "anyone who reaches it can ...". For the routes' rules see `moldau.worker.access`.
     """
@@ -70,7 +77,10 @@ def open_listener(
     key_password = security.key_password or connection.settings.get("ssl.key.password", "")
     tls = ReloadingCertificate(security.certificate, key_password).context if security.certificate else None
     names = ["*"] if security.login else security.names
-    server = RestServer(host, port, routes, names=names, tls=tls, json_depth_max=json_depth_max)
+    try:
+        server = RestServer(host, port, routes, names=names, tls=tls, json_depth_max=json_depth_max)
+    except OSError as error:
+        raise CannotListen(error.errno, error.strerror or str(error), f"{host}:{port}") from None
     if not is_loopback(split_address(server.address)[0]):
         if not security.login:
             logger.warning("warning: %s has no login: anyone who reaches it can %s. Add --login", server.url, exposure)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from pathlib import Path
 
 import pytest
@@ -82,3 +83,11 @@ def test_the_command_line_wins_over_the_program(
     monkeypatch.setattr(process, "run", lambda plan, attach, connection, http, **_: seen.append(connection))
     assert run(["streams", "run", "words_program:app", *words]) == Exit.OK
     assert (seen[0].settings["bootstrap.servers"], seen[0].settings["metadata.max.age.ms"]) == (server, age)
+
+
+def test_a_used_http_port_is_named_with_its_option(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    with InProcessBroker(tmp_path / "broker") as broker, socket.create_server(("127.0.0.1", 0)) as taken:
+        address = f"127.0.0.1:{taken.getsockname()[1]}"
+        flags = ["-b", f"127.0.0.1:{broker.port}", "-X", f"state.dir={tmp_path}", "--http", address]
+        assert run(["streams", "run", "words_program:app", *flags]) == Exit.ERROR
+    assert f"error: cannot listen on {address}: Address already in use; --http" in capsys.readouterr().err
