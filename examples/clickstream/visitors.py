@@ -47,7 +47,7 @@ def main(producer: Producer) -> None:
 
 
 if __name__ == "__main__":
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped early" if os.environ.get("MOLDAU_ONCE") else 0))
     producer = Producer({**CLUSTER, "partitioner": "murmur2_random"})
     try:
         main(producer)

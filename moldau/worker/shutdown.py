@@ -17,9 +17,15 @@ class ShutdownFlag:
 
     def __init__(self) -> None:
         self._requested = threading.Event()
+        self.was_interrupted = False  # the first request came from a signal, so work may be left
 
     def request(self) -> None:
         self._requested.set()
+
+    def interrupt(self) -> None:
+        """Request shutdown because of a signal."""
+        self.was_interrupted |= not self.is_requested
+        self.request()
 
     @property
     def is_requested(self) -> bool:
@@ -36,7 +42,7 @@ def shutdown_on_signals(stopping: ShutdownFlag) -> AbstractContextManager[None]:
     def ask(number: int, _frame: FrameType | None) -> None:
         if stopping.is_requested and number == signal.SIGINT:
             raise KeyboardInterrupt
-        stopping.request()
+        stopping.interrupt()
 
     return signal_handler(ask, (signal.SIGINT, signal.SIGTERM))
 

@@ -10,6 +10,7 @@ from functools import cache
 from moldau.core.server.process.systemd_notify import READY, SystemdNotifier, notifier
 
 SOURCES_STOPPED = "STATUS=sources stopped"
+INTERRUPTED = "STATUS=stopped by a signal"  # the exit code is 0, as at the end of the input
 
 _POLL_S = 0.02
 
@@ -22,6 +23,10 @@ def service_manager() -> SystemdNotifier:
 
 def notify_ready() -> None:
     service_manager().send(READY)
+
+
+def notify_interrupted() -> None:
+    service_manager().send(INTERRUPTED)
 
 
 def notify_ready_when(is_ready: Callable[[], bool]) -> None:

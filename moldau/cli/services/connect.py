@@ -62,7 +62,7 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
       moldau connect run logs.json -b localhost:9092
     """
     sys.path.insert(0, os.getcwd())  # for the user's own connector classes
-    from moldau.cli.common.readiness import notify_ready
+    from moldau.cli.common.readiness import notify_interrupted, notify_ready
     from moldau.connect.runtime import config_files
     from moldau.connect.runtime.api.rest import RestApi
     from moldau.connect.runtime.worker import ConnectWorker
@@ -121,6 +121,8 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
                 cluster.request_stop()
             late = worker.close() + ([] if cluster is None else cluster.leave())
             listener.close()
+    if stopping.was_interrupted:
+        notify_interrupted()
     if failures:
         raise _first_failure(failures, redactors)
     return Exit.ERROR if late else Exit.OK

@@ -69,7 +69,7 @@ def run(
         app = load(program)
         require_streams_extra()
         plan = app.plan()
-    from moldau.cli.common.readiness import notify_ready_when
+    from moldau.cli.common.readiness import notify_interrupted, notify_ready_when
     from moldau.streams.runtime.process import run as run_app
     from moldau.streams.runtime.process_pool import ProcessPool
 
@@ -78,7 +78,8 @@ def run(
     child = [sys.executable, "-P", "-m", "moldau.cli.services.stream_child", program]
     pool = ProcessPool(child, processes) if processes > 1 else None
     notify_ready_when(lambda: app.is_running and (pool is None or pool.is_ready))
-    run_app(plan, app.attach, connection, http, once=once, security=security, pool=pool)
+    if run_app(plan, app.attach, connection, http, once=once, security=security, pool=pool):
+        notify_interrupted()
     return Exit.OK
 
 

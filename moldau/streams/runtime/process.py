@@ -51,10 +51,11 @@ def run(
     security: ListenerSecurity | None = None,
     pool: ProcessPool | None = None,
     parent: ParentLink | None = None,
-) -> None:
+) -> bool:
     """Implements `App.run`; `attach` is `App.attach`. Raises OSError if the `http` address cannot be bound.
 
     With `--processes`, the first process has the `pool` of the others, and each of those has its `parent`.
+    Returns whether a signal has stopped one of them.
     """
     keep_freed_memory()  # else a sixth of the CPU goes into mapping memory for each batch again
     reduce_gc_frequency()
@@ -103,6 +104,7 @@ def run(
         purging.close()
         if listener is not None:
             listener.close()
+    return stopping.was_interrupted
 
 
 def _with_port(address: str, port: int) -> str:

@@ -126,7 +126,7 @@ class _WorkerSupervisor(ProcessSupervisor):
         del delay_s
         code = self._record_failure()
         if code == 0:  # it was told to stop
-            self._stopping.request()
+            self._stopping.interrupt()
         elif not self._stopping.is_requested and (deaths := self._backoff.tries) == _QUICK_DEATHS_MAX:
             self._fail(reported_error(f"a worker process was killed {deaths} times in a row, by signal {-code}"))
         if self._stopping.is_requested:

@@ -5,12 +5,14 @@ import os
 import pty
 import re
 import signal
+import sqlite3
 import ssl
 import subprocess
 import sys
 import urllib.error
 import urllib.request
 from base64 import b64encode
+from contextlib import closing
 
 import pytest
 
@@ -112,6 +114,48 @@ def test_once_runs_all_stages_in_the_order_of_the_flow(tmp_path):
     assert project.stored() == list(range(500))
     assert project.query("views.db", "select cents from payments") == [(5,), (7,)]
     assert project.processes() == {}
+
+
+STOPS_ITSELF = """
+import os, signal, sys, time
+
+def stop_first_run():
+    is_chosen = os.environ["STOPPED"] in " ".join(sys.orig_argv)
+    if not os.path.exists("stopped"):
+        if is_chosen:
+            open("stopped", "w").close()
+            os.kill(os.getpid(), signal.SIGTERM)
+        time.sleep(0.01)
+    return True
+"""
+
+
+@pytest.mark.parametrize(
+    ("processes", "stopped"), [(1, "part_main"), pytest.param(2, "stream_child", marks=pytest.mark.prove)]
+)
+def test_once_runs_a_stage_again_that_a_signal_has_stopped(tmp_path, processes, stopped):
+    program = PROGRAM.replace(".filter(", ".filter(lambda _: stop_first_run()).filter(")
+    pipeline = PIPELINE.replace('"jobs:app"', f'"jobs:app"\nprocesses = {processes}')
+    project = Project(tmp_path, BROKER + pipeline, jobs=STOPS_ITSELF + program)
+    project.append(1500)
+    assert project.run("--once", STOPPED=stopped) == 0, project.output
+    assert "streams.errors has ended: stopped by a signal" in project.output
+    assert project.stored() == list(range(1500))
+
+
+def test_once_runs_a_sink_again_that_a_signal_has_stopped(tmp_path):
+    project = Project(tmp_path, BROKER + PIPELINE, jobs=PROGRAM)
+    project.append(10)
+    with project.cleaned_up():
+        with closing(sqlite3.connect(tmp_path / "errors.db")) as database:
+            database.execute("begin exclusive")  # so that the sink cannot finish
+            process = project.launch("--once")
+            log = tmp_path / ".moldau" / "logs" / "connect.log"
+            project.wait_for("start of the sink", lambda: log.exists() and "connectors: database" in log.read_text())
+            os.kill(project.pid_of("connect"), signal.SIGTERM)
+        assert process.wait(PATIENCE_S) == 0, project.output
+    assert "connect (database) has ended: stopped by a signal" in project.output
+    assert set(project.stored()) == set(range(10))
 
 
 def test_once_fails_with_the_error_of_its_stage(tmp_path):

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import signal
 from collections.abc import Awaitable, Callable
 from enum import StrEnum
 
+from moldau.cli.common.readiness import INTERRUPTED, SOURCES_STOPPED
 from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest
 from moldau.cli.platform.parts.part_process import PartProcess
 from moldau.cli.platform.platform_file import SupervisorConfig
@@ -67,12 +69,16 @@ class SupervisedPart(ProcessSupervisor):
         return self._checked
 
     async def run_to_end(self, request: StartRequest) -> int:
-        """For --once: run it, without a restart, and return its exit code."""
+        """For --once: run it, without a restart, and return its exit code, which is negative after a signal."""
         if self.state is PartState.WAITING or await self._replace_process():
             self.state = PartState.RUNNING
             await self.process.start(request)
             await self.process.until()
             self.error = self.process.describe_exit() if self.process.exit_code else ""
+            is_partial = self.process.status in (INTERRUPTED, SOURCES_STOPPED)
+            if is_partial and not self.error and self.spec.kind is not PartKind.SERVICES:  # a script decides itself
+                self.state, self.error = PartState.STOPPED, "stopped by a signal before the end of its input"
+                return -signal.SIGTERM
         self.state = PartState.STOPPED if self.error else PartState.FINISHED
         return (self.process.exit_code or 1) if self.error else 0
 

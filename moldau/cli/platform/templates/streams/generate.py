@@ -29,7 +29,7 @@ def send(producer: Producer, product: str, cents: int, at_s: float) -> None:
 
 
 if __name__ == "__main__":
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped early" if os.environ.get("MOLDAU_ONCE") else 0))
     producer = Producer({**CLUSTER, "enable.idempotence": True})
     try:
         if is_empty("orders"):
