@@ -15,6 +15,7 @@ import org.apache.kafka.common.utils.Exit;
 
 public final class Tools {
     private static final long PATIENCE_MS = 60_000;
+    private static final long PAUSE_MS = 250;
 
     private static final ByteArrayOutputStream printed = new ByteArrayOutputStream();
     // What was printed when the tool wanted to end its process: some catch what keeps them from it, and go on.
@@ -37,10 +38,12 @@ public final class Tools {
             each.get("arguments").forEach(word -> words.add(word.asText()));
             Pattern until = Pattern.compile(each.get("until").asText(), Pattern.DOTALL);
             long deadline = System.currentTimeMillis() + PATIENCE_MS;
-            String said;
-            do {
-                said = run(words.get(0), words.subList(1, words.size()).toArray(new String[0]));
-            } while (!until.matcher(said).find() && System.currentTimeMillis() < deadline);
+            String[] given = words.subList(1, words.size()).toArray(new String[0]);
+            String said = run(words.get(0), given);
+            while (!until.matcher(said).find() && System.currentTimeMillis() < deadline) {
+                Thread.sleep(PAUSE_MS);
+                said = run(words.get(0), given);
+            }
             answers.add(said);
         }
         json.writeValue(out, answers);
