@@ -4,23 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from msgspec import structs
 
 from moldau.client.pipeline.model import NodeState, PipelineError, RecordPosition
 from moldau.client.pipeline.rates import RateTracker
-from moldau.client.pipeline.reports import STATUS_PATH, ProjectionReport
+from moldau.client.pipeline.reports import ProjectionReport
 from moldau.core.base.errors import MoldauError
-from moldau.core.base.prometheus import Gauges, Sample
 from moldau.core.protocol.event_records import RECEIPT_PREFIX
 from moldau.eventstore.logs.log import EventLog
+from moldau.eventstore.status_routes import status_routes
 from moldau.eventstore.store import Store
-from moldau.security.acl import AclOperation
-from moldau.worker.access import FORBIDDEN, any_user, anyone, metrics_route
-from moldau.worker.failures import LastFailure, readable_errors, reported_error
-from moldau.worker.rest import RestError, RestRequest, RestRoute, route
+from moldau.worker.failures import LastFailure, reported_error
+from moldau.worker.rest import RestRoute
 
 _END_EVERY_S = 1.0
 _COUNTED_OFFSETS_MAX = 5000  # counting reads the backlog a second time, which must not slow down a rebuild
@@ -90,22 +88,14 @@ class ProjectionStatus:
         )
 
     def routes(self) -> list[RestRoute]:
-        def status(request: RestRequest) -> ProjectionReport:
-            if not request.caller.allowed_topics(AclOperation.DESCRIBE, [self._described.topic]):
-                raise RestError(FORBIDDEN, "You need DESCRIBE on the event store's topic for this")
-            report = self.last_failure.added_to(self.report(), self._is_past)
-            return structs.replace(report, errors=readable_errors(report.errors, [report.topic], request.caller))
+        gauges = {
+            "events": "Events that were read and committed since the process began.",
+            "lag": "Events after the checkpoint; an upper bound in a large backlog.",
+        }
+        return status_routes("projection", self._described.topic, self.report, self._with_last_failure, gauges)
 
-        def health(_request: RestRequest) -> dict[str, str]:
-            if self.report().state is not NodeState.RUNNING:
-                raise RestError(503, f"the projection is not running; {STATUS_PATH} says why")
-            return {"status": "healthy"}
-
-        return [
-            route("GET", STATUS_PATH, status, any_user),
-            route("GET", "/health", health, anyone),
-            metrics_route(self._metrics()),
-        ]
+    def _with_last_failure(self) -> ProjectionReport:
+        return self.last_failure.added_to(self.report(), self._is_past)
 
     def _is_past(self, record: RecordPosition | None) -> bool:
         position = self._position
@@ -113,23 +103,6 @@ class ProjectionStatus:
             return bool(position)
         # Without lag the record is gone: the topic was recreated.
         return position[record.partition] > record.offset or self.report().lag == 0
-
-    def _metrics(self) -> Gauges:
-        def of(read: Callable[[ProjectionReport], int | None]) -> Callable[[], Iterator[Sample]]:
-            def samples() -> Iterator[Sample]:
-                if (value := read(self.report())) is not None:
-                    yield Sample({"projection": self._described.name, "topic": self._described.topic}, value)
-
-            return samples
-
-        metrics = Gauges()
-        for name, text, read in (
-            ("events", "Events that were read and committed since the process began.", lambda report: report.events),
-            ("lag", "Events after the checkpoint; an upper bound in a large backlog.", lambda report: report.lag),
-            ("running", "1 while the projection runs.", lambda report: int(report.state is NodeState.RUNNING)),
-        ):
-            metrics.add(f"moldau_projection_{name}", text, of(read))
-        return metrics
 
 
 def _offsets_between(position: Sequence[int], end: Sequence[int]) -> int | None:

@@ -2,18 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from functools import partial
-
 import msgspec
 
 from moldau.client.pipeline.model import NodeState, PipelineError
-from moldau.client.pipeline.reports import STATUS_PATH
-from moldau.core.base.prometheus import Gauges, Sample
-from moldau.security.acl import AclOperation
-from moldau.worker.access import FORBIDDEN, any_user, anyone, metrics_route
-from moldau.worker.failures import RECENT_MAX, readable_errors
-from moldau.worker.rest import RestError, RestRequest, RestRoute, route
+from moldau.eventstore.status_routes import status_routes
+from moldau.worker.failures import RECENT_MAX
+from moldau.worker.rest import RestRoute
 
 
 class PartitionReport(msgspec.Struct, frozen=True):
@@ -67,31 +61,10 @@ class SubscriptionStatus:
         )
 
     def routes(self) -> list[RestRoute]:
-        def status(request: RestRequest) -> SubscriptionReport:
-            if not request.caller.allowed_topics(AclOperation.DESCRIBE, [self._topic]):
-                raise RestError(FORBIDDEN, "You need DESCRIBE on the event store's topic for this")
-            report = self.report()
-            return msgspec.structs.replace(report, errors=readable_errors(report.errors, [self._topic], request.caller))
-
-        def health(_request: RestRequest) -> dict[str, str]:
-            if self.report().state is not NodeState.RUNNING:
-                raise RestError(503, f"the subscription is not running; {STATUS_PATH} says why")
-            return {"status": "healthy"}
-
-        metrics = Gauges()
-        for name, text, read in (
-            ("events", "Events and timeouts that were handled since the process began.", lambda it: it.events),
-            ("failures", "Calls of handlers that failed since the process began.", lambda it: it.failures),
-            ("lag", "Offsets after the oldest unfinished event, in this process's partitions.", lambda it: it.lag),
-            ("parked", "Parked events in this process's partitions.", lambda it: it.parked),
-            ("running", "1 while the subscription runs.", lambda it: int(it.state is NodeState.RUNNING)),
-        ):
-            metrics.add(f"moldau_subscription_{name}", text, partial(self._samples, read))
-        return [
-            route("GET", STATUS_PATH, status, any_user),
-            route("GET", "/health", health, anyone),
-            metrics_route(metrics),
-        ]
-
-    def _samples(self, read: Callable[[SubscriptionReport], int]) -> Iterator[Sample]:
-        yield Sample({"subscription": self._name, "topic": self._topic}, read(self.report()))
+        gauges = {
+            "events": "Events and timeouts that were handled since the process began.",
+            "failures": "Calls of handlers that failed since the process began.",
+            "lag": "Offsets after the oldest unfinished event, in this process's partitions.",
+            "parked": "Parked events in this process's partitions.",
+        }
+        return status_routes("subscription", self._topic, self.report, self.report, gauges)
