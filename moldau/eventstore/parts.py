@@ -4,15 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from moldau.eventstore.errors import ForeignPosition
 from moldau.eventstore.events.codec import EventCodec
 from moldau.eventstore.logs.log import EncodedEvent, EventLog, StoredEvent
 from moldau.eventstore.positions import Position
-from moldau.eventstore.privacy.privacy import Privacy
 from moldau.eventstore.records import Recorded
 from moldau.worker.tracing import Tracer
+
+if TYPE_CHECKING:
+    from moldau.eventstore.privacy.field_encryption import FieldEncryption
 
 
 @dataclass(slots=True)
@@ -20,7 +22,7 @@ class StoreParts:
     topic: str
     log: EventLog
     codec: EventCodec
-    privacy: Privacy | None = None
+    privacy: FieldEncryption | None = None
     tracer: Tracer | None = None
     is_open: bool = False
 
@@ -42,19 +44,19 @@ class StoreParts:
         return stored, read_back
 
     async def reveal(self, events: Sequence[StoredEvent], subjects: set[str] | None = None) -> Sequence[StoredEvent]:
-        """As `Privacy.reveal`."""
+        """As `FieldEncryption.reveal`."""
         return events if self.privacy is None or not events else await self.privacy.reveal(events, subjects)
 
     @property
     def generation(self) -> int:
-        return 0 if self.privacy is None else self.privacy.generation
+        return 0 if self.privacy is None else self.privacy.keyring.generation
 
     async def forgot_since(self, generation: int) -> bool:
-        """Whether values that were revealed at this `Privacy.generation` may be outdated."""
+        """Whether values that were revealed at this `generation` may be outdated."""
         if self.privacy is None:
             return False
-        await self.privacy.refresh()
-        return self.privacy.generation != generation
+        await self.privacy.keyring.refresh()
+        return self.privacy.keyring.generation != generation
 
     def recorded(self, revealed: StoredEvent, position: Position) -> Recorded:
         """Raises UnknownEvent."""

@@ -6,6 +6,7 @@ import os
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing
 from datetime import datetime
+from functools import partial
 from typing import Any, Self, TypeVar
 from uuid import UUID
 
@@ -116,26 +117,23 @@ class Store:
         if concurrent_commits < 1:
             raise ValueError("concurrent_commits must be at least 1")
         self.topic = topic
-        self._concurrent_commits = concurrent_commits
-        self._partitions = partitions
-        self._replication_factor = replication_factor
-        self._index_path = "" if index is None else os.fspath(index)
+        self._topic_log = partial(
+            TopicLog,
+            partitions=partitions,
+            replication_factor=replication_factor,
+            index="" if index is None else os.fspath(index),
+            producers_max=concurrent_commits,
+        )
         self._conflict_timeout_s = conflict_timeout
         self._command_receipts = command_receipts
         self._cache_bytes = cache_bytes
         if log is None:
             given = from_java(dict(settings or {}))
-            log = self._topic_log(Connection.build(bootstrap_servers, DEFAULT_SERVER, overrides=given))
+            log = self._topic_log(Connection.build(bootstrap_servers, DEFAULT_SERVER, overrides=given), topic)
         privacy = privacy_for(codec, keys, topic, cache_size=keys_cache_size, timeout_s=keys_timeout)
         self.parts = StoreParts(topic, log, codec, privacy)  # not for users
         self._feed = EventFeed(self.parts)
         self._start_empty()
-
-    def _topic_log(self, connection: Connection) -> TopicLog:
-        factor, index, limit = self._replication_factor, self._index_path, self._concurrent_commits
-        return TopicLog(
-            connection, self.topic, self._partitions, replication_factor=factor, index=index, producers_max=limit
-        )
 
     def _start_empty(self) -> None:
         """Caches and locks belong to one opening: the next may find another topic, or run on another event loop."""
@@ -173,14 +171,14 @@ class Store:
         """
         if self.parts.is_open:
             raise RuntimeError("the store is already open")
-        self.parts.log = self._topic_log(connection)
+        self.parts.log = self._topic_log(connection, self.topic)
 
     async def __aenter__(self) -> Self:
         parts = self.parts
         try:
             await parts.log.open()
             if parts.privacy is not None:
-                await parts.privacy.open(parts.log)
+                await parts.privacy.keyring.open(parts.log)
         except BaseException:
             await self._close()
             raise
@@ -198,7 +196,7 @@ class Store:
         async with AsyncExitStack() as closing:  # in reverse order, and each even if another fails
             closing.push_async_callback(parts.log.close)
             if parts.privacy is not None:
-                closing.push_async_callback(parts.privacy.close)
+                closing.push_async_callback(parts.privacy.keyring.close)
             await self._loader.snapshots.close()
 
     # -- writing
@@ -355,7 +353,7 @@ class Store:
         self._require_writable()
         if self.parts.privacy is None:
             raise StoreError('forget needs the key database: pass keys="sqlite:///keys.db" to the store')
-        await self.parts.privacy.forget(subject)
+        await self.parts.privacy.keyring.forget(subject)
 
     def _require_writable(self) -> None:
         self.parts.require_open()

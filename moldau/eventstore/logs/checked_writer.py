@@ -14,6 +14,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
@@ -49,33 +50,27 @@ class _CommitInDoubt(MoldauError):
         self.ends = ends
 
 
+@dataclass(eq=False, repr=False)
 class CheckedWriter:
     """`append` and `commit` are those of `EventLog`. `admit` is passed to the transactional producers."""
 
-    def __init__(
-        self,
-        log: EventLog,
-        topic: AsyncTopic,
-        connection: Connection,
-        *,
-        admit: Admit | None = None,
-        producers_max: int = PRODUCERS_MAX,
-    ) -> None:
-        self._log = log
-        self._topic = topic
-        self._admit = admit
-        self._producers_max = producers_max
-        self._connection = connection
-        self._broker = BrokerChecks(topic)
+    log: EventLog
+    topic: AsyncTopic
+    connection: Connection
+    admit: Admit | None = None
+    producers_max: int = PRODUCERS_MAX
+
+    def __post_init__(self) -> None:
+        self._broker = BrokerChecks(self.topic)
         self._producers: ProducerPool | None = None
         self._warned = False
 
     async def append(self, stream: str, events: Sequence[EncodedEvent], expected: int, id: str, trace: str = "") -> int:
-        partition, begun, failure = self._log.partition_of(stream), time.monotonic(), None
+        partition, begun, failure = self.log.partition_of(stream), time.monotonic(), None
         data = encode_append(stream, expected, events, id, time.time_ns() // 1_000_000, trace)
         if self._broker.checks_versions:
             try:  # the usual case, without the cost of the retry wrappers
-                return await self._topic.append(partition, data)
+                return await self.topic.append(partition, data)
             except (Unreachable, NotFound, KafkaError) as error:
                 failure = error
         batch = CheckedBatch(partition, [StreamWrite(stream, expected, events)], {}, data)
@@ -88,14 +83,14 @@ class CheckedWriter:
             if first is not None:
                 raise (batch.conflict(first) if isinstance(first, KafkaError) else None) or first
             await self._broker.require_versions(batch.partition)
-            return await self._send(batch, self._topic.append)
+            return await self._send(batch, self.topic.append)
 
         return await self._with_retries(attempt, spent_s)
 
     async def commit(
         self, writes: Sequence[StreamWrite], checks: Mapping[str, int], id: str, trace: str = ""
     ) -> Mapping[int, int]:
-        plan = plan_commit(writes, checks, id, trace, self._log.partition_of if self._log.partitions > 1 else None)
+        plan = plan_commit(writes, checks, id, trace, self.log.partition_of if self.log.partitions > 1 else None)
         try:
             if len(plan.writes) == 1 and not plan.checks:
                 return await self._commit_batch(plan)
@@ -108,7 +103,7 @@ class CheckedWriter:
         if not self._warned:
             self._warned = True
             logger.warning("Until the brokers are upgraded, the ids of commands without events are not remembered")
-        return {partition: await self._log.end(partition)}
+        return {partition: await self.log.end(partition)}
 
     async def _commit_batch(self, plan: CommitPlan) -> Mapping[int, int]:
         (batch,), sent = plan.writes, 0
@@ -123,7 +118,7 @@ class CheckedWriter:
                 raise
             sent += 1
             try:
-                return await self._send(batch, self._topic.append)
+                return await self._send(batch, self.topic.append)
             except Conflict as conflict:
                 # An earlier copy that is still on its way could be accepted once the stream is released.
                 if sent > 1 and isinstance(conflict, PendingConflict):
@@ -141,9 +136,9 @@ class CheckedWriter:
 
     async def _commit_transaction(self, plan: CommitPlan) -> Mapping[int, int]:
         if self._producers is None:
-            self._producers = ProducerPool(self._connection, self._topic, admit=self._admit, size=self._producers_max)
+            self._producers = ProducerPool(self.connection, self.topic, admit=self.admit, size=self.producers_max)
         producers, loop = self._producers, asyncio.get_running_loop()
-        deadline = loop.time() + self._connection.timeout_s
+        deadline = loop.time() + self.connection.timeout_s
 
         async def attempt() -> Mapping[int, int] | Conflict | _CommitInDoubt:
             for batch in (*plan.writes, *plan.checks):
@@ -183,15 +178,15 @@ class CheckedWriter:
 
     async def _settled_receipt(self, name: str) -> StoredEvent | None:
         """The receipt once it is readable, or None once no write of it is open or unreplicated. Raises Unreachable."""
-        absent = check_only_batch(self._log.partition_of(name), {name: 0})
+        absent = check_only_batch(self.log.partition_of(name), {name: 0})
 
         async def attempt() -> StoredEvent | None:
             try:
-                (page,) = await self._log.read_streams([StreamQuery(name, limit=1)])
+                (page,) = await self.log.read_streams([StreamQuery(name, limit=1)])
                 if page.events:
                     return page.events[0]
                 await self._broker.require_expect(absent.partition)
-                await self._send(absent, self._topic.append)
+                await self._send(absent, self.topic.append)
             except StoreError as error:
                 raise Unreachable("the outcome of a transaction is not known yet: retry with the same id") from error
             return None
@@ -209,12 +204,12 @@ class CheckedWriter:
 
     async def _with_retries(self, call: Callable[[], Awaitable[T]], spent_s: float = 0) -> T:
         try:
-            return await with_retries(call, self._connection.timeout_s - spent_s)
+            return await with_retries(call, self.connection.timeout_s - spent_s)
         except KafkaError as error:
-            name = self._topic.name
+            name = self.topic.name
             for right in RequiredAcl("write", TOPIC, name), RequiredAcl("write", TRANSACTIONAL_ID, name, prefix=name):
                 if error.code is CODES[right.kind]:
-                    raise KafkaError(error.code, explanation(self._connection, [right])) from None
+                    raise KafkaError(error.code, explanation(self.connection, [right])) from None
             raise
 
     async def close(self) -> None:

@@ -76,7 +76,7 @@ class StreamIndex:
         if self._offsets(partition) == (page.next_offset, page.start_offset):
             return  # the common case: a reader's fetch found nothing new
         run("BEGIN IMMEDIATE")
-        try:
+        with self._database:  # commits, or rolls back
             known, start = self._offsets(partition)
             if page.start_offset > start:
                 run("DELETE FROM events WHERE partition = ? AND offset < ?", (partition, page.start_offset))
@@ -90,10 +90,6 @@ class StreamIndex:
             )
             values = (partition, max(known, page.next_offset), page.start_offset)
             run("INSERT OR REPLACE INTO positions VALUES (?, ?, ?)", values)
-        except BaseException:
-            run("ROLLBACK")
-            raise
-        run("COMMIT")
 
     def _continuing(self, events: list[StoredEvent], partition_of: Callable[[str], int] | None) -> list[StoredEvent]:
         """The events that continue their streams. Exact copies are skipped, because mirrors deliver at least once."""

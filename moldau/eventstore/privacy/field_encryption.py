@@ -14,37 +14,21 @@ from moldau.eventstore.events.event_types import WRAPPED
 from moldau.eventstore.events.personal import FORGOTTEN_TYPE, Forgotten
 from moldau.eventstore.events.personal_fields import PersonalValue, personal_values
 from moldau.eventstore.events.typed_json import JsonMismatch, parse_exactly
-from moldau.eventstore.logs.log import EncodedEvent, EventLog, StoredEvent
+from moldau.eventstore.logs.log import EncodedEvent, StoredEvent
 from moldau.eventstore.privacy import envelope
 from moldau.eventstore.privacy.envelope import Entry, Key
 from moldau.eventstore.privacy.keyring import SUBJECT_RULE, Keyring, is_subject
 
 
 class FieldEncryption:
-    """The `Privacy` of a store with `keys`. Methods raise KeyMissing and KeysUnavailable."""
+    """Only a store with `keys` has one. It works on stored JSON. Methods raise KeyMissing and KeysUnavailable."""
 
     def __init__(self, codec: EventCodec, keyring: Keyring) -> None:
         self._codec = codec
-        self._keyring = keyring
-
-    @property
-    def generation(self) -> int:
-        return self._keyring.generation
-
-    async def open(self, log: EventLog) -> None:
-        await self._keyring.open(log)
-
-    async def close(self) -> None:
-        await self._keyring.close()
-
-    async def refresh(self) -> None:
-        await self._keyring.refresh()
-
-    async def forget(self, subject: str) -> None:
-        await self._keyring.forget(subject)
+        self.keyring = keyring
 
     async def protect(self, stream: str, event: Any, encoded: EncodedEvent) -> EncodedEvent:
-        """Raises InvalidEvent, SubjectForgotten."""
+        """The event with its personal fields encrypted. Raises InvalidEvent, SubjectForgotten."""
         if type(event) not in self._codec.personal_types:
             return encoded
         name = type(event).__name__
@@ -61,7 +45,7 @@ class FieldEncryption:
         for subject in dict.fromkeys(each.subject for each in values):
             if not is_subject(subject):
                 raise InvalidEvent(f"{name} was not appended: {SUBJECT_RULE}")
-            key = await self._keyring.key_for_writing(subject)
+            key = await self.keyring.key_for_writing(subject)
             if key is not None:
                 keys[subject] = key  # also for a value that equals its mask: a plain False would betray each True
             elif any(each.subject == subject and each.value != each.mask for each in values):
@@ -87,15 +71,18 @@ class FieldEncryption:
                 ) from None
 
     async def reveal(self, events: Sequence[StoredEvent], subjects: set[str] | None = None) -> Sequence[StoredEvent]:
-        """Raises StoreError for an event whose encrypted part was changed."""
+        """The events with plain values, or masks for forgotten subjects. Adds the others to `subjects`.
+
+        Raises StoreError for an event whose encrypted part was changed.
+        """
         if any(each.type == FORGOTTEN_TYPE and self._is_news(each) for each in events):
-            await self._keyring.refresh(force=True)
+            await self.keyring.refresh(force=True)
         revealed, used = list(events), set[str]()
         encrypted = {at: _entries(each) for at, each in enumerate(events) if is_encrypted(each.data)}
         if encrypted:
-            rows = await self._keyring.rows({entry.subject for entries in encrypted.values() for entry in entries})
+            rows = await self.keyring.rows({entry.subject for entries in encrypted.values() for entry in entries})
             for at, entries in encrypted.items():
-                keys = {e.subject: self._keyring.key_in(rows.get(e.subject), e.subject, e.key) for e in entries}
+                keys = {e.subject: self.keyring.key_in(rows.get(e.subject), e.subject, e.key) for e in entries}
                 used.update(subject for subject, key in keys.items() if key is not None)
                 try:
                     revealed[at] = events[at]._replace(data=envelope.decrypt_event(events[at], entries, keys))
@@ -109,7 +96,7 @@ class FieldEncryption:
 
     def _is_news(self, stored: StoredEvent) -> bool:
         with contextlib.suppress(msgspec.MsgspecError, UnicodeError):  # decoding it will say what is wrong
-            return not self._keyring.knows_forgotten(msgspec.json.decode(stored.data, type=Forgotten).subject)
+            return not self.keyring.knows_forgotten(msgspec.json.decode(stored.data, type=Forgotten).subject)
         return False
 
     async def _mask_unencrypted(self, events: list[StoredEvent]) -> set[str]:
@@ -134,32 +121,36 @@ class FieldEncryption:
                     raise StoreError(f"{place_of(stored)}: {error}") from None
         subjects = {each.subject for _, _, values in found.values() for each in values if each.value != each.mask}
         subjects = set(filter(is_subject, subjects))
-        forgotten = await self._keyring.forgotten_among(subjects) if subjects else set()
+        forgotten = await self.keyring.forgotten_among(subjects) if subjects else set()
         for at, (name, tree, values) in found.items() if forgotten else ():
             if any(each.subject in forgotten for each in values):
                 events[at] = events[at]._replace(type=name, data=_masked(tree, values, forgotten))
         return subjects - forgotten
 
     async def seal(self, subjects: Collection[str], data: bytes) -> bytes | None:
-        await self._keyring.rows(subjects)  # one query for all
+        """Encrypt derived data so that it needs the keys of all `subjects`. None if one of them is forgotten."""
+        await self.keyring.rows(subjects)  # one query for all
         keys: dict[str, Key] = {}
         for subject in subjects:
-            key = await self._keyring.key_for_writing(subject)
+            key = await self.keyring.key_for_writing(subject)
             if key is None:
                 return None
             keys[subject] = key
         return envelope.seal(data, keys)
 
     async def unseal(self, sealed: bytes) -> tuple[bytes, frozenset[str]] | None:
-        """Raises StoreError for data that `seal` did not return."""
+        """The data and its subjects. None if one of them is forgotten.
+
+        Raises StoreError for data that `seal` did not return.
+        """
         damaged = StoreError("a snapshot or a process state cannot be decrypted: it is damaged, or was never encrypted")
         try:
             ids = envelope.key_ids_of(sealed)
         except envelope.DAMAGED:
             raise damaged from None
-        rows, keys = await self._keyring.rows(ids), {}
+        rows, keys = await self.keyring.rows(ids), {}
         for subject, id in ids.items():
-            key = self._keyring.key_in(rows.get(subject), subject, id)
+            key = self.keyring.key_in(rows.get(subject), subject, id)
             if key is None:
                 return None
             keys[subject] = key

@@ -50,7 +50,7 @@ class Keyring:
         timeout_s: float = 15.0,
         now: Callable[[], float] = time.monotonic,
     ) -> None:
-        self.generation = 0  # rises whenever the cache is dropped
+        self.generation = 0  # rises whenever the cache is dropped: plain copies may be outdated then
         self._database = KeyDatabase(url, topic, wait_s=timeout_s * _LOCK_SHARE)
         self._cache_size = cache_size
         self._timeout_s = timeout_s
@@ -95,7 +95,10 @@ class Keyring:
             await self._ledger.log.close()
 
     async def refresh(self, *, force: bool = False) -> None:
-        """Drop the cache if keys were destroyed. Without `force`, a recent response of the database will do."""
+        """Drop the cache if keys were destroyed. Without `force`, a recent response of the database will do.
+
+        That is cheap: call it before using a cache of plain values.
+        """
         if not force and self._now() - self._checked_at < REFRESH_S:
             return
         try:
@@ -169,7 +172,10 @@ class Keyring:
         return key
 
     async def forget(self, subject: str, *, key_lost: bool = False) -> bool:
-        """Returns whether the subject ever had a key. Raises KeyMissing if that is elsewhere, unless `key_lost`."""
+        """Destroy the subject's key, and append a `Forgotten` event. Safe to repeat.
+
+        Returns whether the subject ever had a key. Raises KeyMissing if that is elsewhere, unless `key_lost`.
+        """
         if not is_subject(subject):
             raise ValueError(f"forget: {SUBJECT_RULE}")
         await self._bind(replace=key_lost)

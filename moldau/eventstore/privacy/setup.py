@@ -1,16 +1,20 @@
-"""Chooses a store's `Privacy`. SQLAlchemy and cryptography are imported only for a store with `keys`."""
+"""Creates a store's `FieldEncryption`. SQLAlchemy and cryptography are imported only for a store with `keys`."""
 
 from __future__ import annotations
+
+from typing import TYPE_CHECKING
 
 from moldau.core.base.extras import install_command
 from moldau.eventstore.errors import StoreError
 from moldau.eventstore.events.codec import EventCodec
-from moldau.eventstore.privacy.privacy import Privacy
+
+if TYPE_CHECKING:
+    from moldau.eventstore.privacy.field_encryption import FieldEncryption
 
 
 def privacy_for(
     codec: EventCodec, keys: str | None, topic: str, *, cache_size: int, timeout_s: float
-) -> Privacy | None:
+) -> FieldEncryption | None:
     """`keys` is an SQLAlchemy URL. Raises ValueError if it is None although a type has personal fields."""
     if keys is None:
         if codec.personal_types:

@@ -112,7 +112,7 @@ class StateLoader:
         """
         parts = self._parts
         if parts.privacy is not None:
-            await parts.privacy.refresh()
+            await parts.privacy.keyring.refresh()
         generation, cached = self._current_generation(), True
         while True:
             kept = self._states.get(decider, stream) if cached else None
@@ -201,7 +201,7 @@ class StateLoader:
             )
 
         if self._parts.privacy is not None:
-            await self._parts.privacy.refresh()
+            await self._parts.privacy.keyring.refresh()
         start: Restored | None = None
         if decider.snapshots is not None:
             start = await self.snapshots.latest_that(decider.snapshots, stream, fits)
@@ -216,6 +216,6 @@ class StateLoader:
 
     def _current_generation(self) -> int:
         privacy = self._parts.privacy
-        if privacy is not None and privacy.generation != self._generation:
-            self._generation, self._states = privacy.generation, StateCache()
+        if privacy is not None and privacy.keyring.generation != self._generation:
+            self._generation, self._states = privacy.keyring.generation, StateCache()
         return self._generation

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from moldau.core.protocol.event_records import receipt_name
@@ -21,23 +22,15 @@ from moldau.worker.user_code import sync_result
 T = TypeVar("T")
 
 
+@dataclass(eq=False)
 class StreamWriter:
     """The methods are those of `Store`, with checked arguments. An empty `id` means that the caller gave none."""
 
-    def __init__(
-        self,
-        parts: StoreParts,
-        loader: StateLoader,
-        queues: WriteQueues,
-        conflict_timeout_s: float,
-        *,
-        writes_receipts: bool,
-    ) -> None:
-        self._writes_receipts = writes_receipts
-        self._parts = parts
-        self._loader = loader
-        self._queues = queues
-        self._conflict_timeout_s = conflict_timeout_s
+    parts: StoreParts
+    loader: StateLoader
+    queues: WriteQueues
+    conflict_timeout_s: float
+    writes_receipts: bool
 
     def append(self, stream: str, events: Sequence[EncodedEvent], expected: int | None, id: str) -> Awaitable[Appended]:
         if expected is None or (id and expected):
@@ -52,8 +45,8 @@ class StreamWriter:
             # A restarted caller reads the version first, and so expects the one that this very append produced.
             found = (await self._head(stream, id)).found
             return await self._append(stream, events, expected, own) if found is None else self._earlier(stream, found)
-        retries = ConflictRetries(self._conflict_timeout_s)
-        async with self._queues.take(stream):
+        retries = ConflictRetries(self.conflict_timeout_s)
+        async with self.queues.take(stream):
             while True:
                 head = await self._head(stream, id)
                 if head.found is not None:
@@ -64,8 +57,8 @@ class StreamWriter:
                     await retries.pause(conflict)
 
     async def handle(self, decider: Decider[Any, Any], stream: str, command: Any, id: str, metadata: bytes) -> Appended:
-        own, retries = id or new_id(), ConflictRetries(self._conflict_timeout_s)
-        async with self._queues.take(stream):
+        own, retries = id or new_id(), ConflictRetries(self.conflict_timeout_s)
+        async with self.queues.take(stream):
             while True:
                 outcome = await self._try_command(decider, stream, command, id, own, metadata)
                 if not isinstance(outcome, Conflict):
@@ -76,9 +69,9 @@ class StreamWriter:
         self, decider: Decider[Any, Any], stream: str, command: Any, id: str, own: str, metadata: bytes
     ) -> Appended | Conflict:
         """A conflict is returned, so that one that `decide` raises is not retried."""
-        parts = self._parts
+        parts = self.parts
         receipt = [StreamQuery(receipt_name(parts.log.partition_of(stream), id, stream), limit=1)] if id else []
-        loaded = await self._loader.load(decider, stream, id=id, others=receipt, rebuilds=1)
+        loaded = await self.loader.load(decider, stream, id=id, others=receipt, rebuilds=1)
         if loaded.page.found is not None:
             return self._earlier(stream, loaded.page.found)
         if id and loaded.others[0].events:
@@ -93,22 +86,22 @@ class StreamWriter:
             return conflict
         # With a caller's id, the stored events may be those of another attempt. Personal fields may read as masks.
         if not id and parts.privacy is None:
-            self._loader.remember(decider, stream, state, appended.version, loaded)
-        self._loader.snapshots.reached(decider, stream, appended.version)
+            self.loader.remember(decider, stream, state, appended.version, loaded)
+        self.loader.snapshots.reached(decider, stream, appended.version)
         return appended
 
     async def _without_events(
         self, stream: str, loaded: LoadedState, receipt: Sequence[StreamQuery], id: str
     ) -> Appended:
         """Remember the id, so that a repeated command is not decided on a later state."""
-        parts, end = self._parts, loaded.page.end_offset
-        if receipt and self._writes_receipts:
+        parts, end = self.parts, loaded.page.end_offset
+        if receipt and self.writes_receipts:
             versions = {stream: loaded.version}
             (end,) = (await parts.log.commit([receipt_write(receipt[0].stream, versions)], versions, id)).values()
         return Appended(loaded.version, parts.position_after(stream, end))
 
     async def _append(self, stream: str, events: Sequence[EncodedEvent], expected: int, id: str) -> Appended:
-        parts = self._parts
+        parts = self.parts
         try:
             if parts.tracer is None:
                 offset = await parts.log.append(stream, events, expected, id)
@@ -123,10 +116,10 @@ class StreamWriter:
         return Appended(expected + len(events), parts.position_after(stream, offset + len(events)))
 
     async def _head(self, stream: str, id: str) -> StreamPage:
-        return (await self._parts.log.read_streams([StreamQuery(stream, limit=0, id=id)]))[0]
+        return (await self.parts.log.read_streams([StreamQuery(stream, limit=0, id=id)]))[0]
 
     def _earlier(self, stream: str, found: IdMatch) -> Appended:
-        return Appended(found.version, self._parts.position_after(stream, found.offset + 1))
+        return Appended(found.version, self.parts.position_after(stream, found.offset + 1))
 
 
 async def decide(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
@@ -52,7 +53,7 @@ class Transaction:
         self._parts = parts
         self._loader = loader
         self._metadata = metadata or {}
-        self._locks: dict[str, asyncio.Lock] = {}  # the function may run its calls concurrently
+        self._locks: dict[str, asyncio.Lock] = defaultdict(asyncio.Lock)  # the function may run its calls concurrently
         self._touched: dict[str, TouchedStream] = {}
         self._cache = cache
         self._may_guess = may_guess
@@ -154,10 +155,7 @@ class Transaction:
 
     def _lock(self, stream: str) -> asyncio.Lock:
         self._require_running()
-        lock = self._locks.get(stream)
-        if lock is None:
-            lock = self._locks[stream] = asyncio.Lock()
-        return lock
+        return self._locks[stream]
 
     def _stored(self, metadata: Mapping[str, Any] | None) -> bytes:
         return encode_metadata({**self._metadata, **metadata} if metadata else self._metadata)

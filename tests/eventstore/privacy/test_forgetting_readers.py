@@ -68,7 +68,9 @@ def test_forgotten_is_handled_after_the_handlers_that_have_the_values(tmp_path: 
             await store.append("b", [Closed()])
             await passed.wait()
             assert store.parts.privacy is not None
-            await store.parts.privacy.forget("a")  # queues behind the subscription's own call of the key database
+            await store.parts.privacy.keyring.forget(
+                "a"
+            )  # queues behind the subscription's own call of the key database
             proceed.set()
             await until(lambda: len(handled) == 2)
             running.cancel()

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
+from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, NamedTuple
 
@@ -41,25 +42,19 @@ class _Overtaken(Exception):
     """Another host has appended to the process's stream."""
 
 
+@dataclass(eq=False)
 class ProcessSteps:
-    def __init__(
-        self,
-        name: str,
-        rules: ProcessRules[Any],
-        parts: StoreParts,
-        log: EventLog,
-        sender: CommandSender,
-        clock: Callable[[], datetime],
-    ) -> None:
-        self.rules = rules
-        self.log = log
-        self.clock = clock
-        self.prefix = f"{name}/{parts.log.identity}"
-        self._name = name
-        self._parts = parts
-        self._sender = sender
+    name: str
+    rules: ProcessRules[Any]
+    parts: StoreParts
+    log: EventLog
+    sender: CommandSender
+    clock: Callable[[], datetime]
+
+    def __post_init__(self) -> None:
+        self.prefix = f"{self.name}/{self.parts.log.identity}"
         self._queues = WriteQueues()
-        markers = personal_markers(rules.event_rules.keys() & parts.codec.personal_types)
+        markers = personal_markers(self.rules.event_rules.keys() & self.parts.codec.personal_types)
         self._markers = digest(markers)[:16] if markers else ""
 
     async def run(self, id: str, trigger: Trigger, event: Revealed | None, schedule: Schedule) -> None:
@@ -125,7 +120,7 @@ class ProcessSteps:
         cause = await self._trigger(process, step, event, subjects)
         self.rules.encode_state(process.state)  # what is sure to fail does so before any effect
         for sent in process.commands:
-            self._sender.store_of(sent)
+            self.sender.store_of(sent)
         # A timeout is scheduled before its step is done. If it is due at once, its check must find that step.
         if not is_stored and (process.commands or _timeouts(process, step, cause)[1]):
             version = await self._append(id, step, version)
@@ -134,8 +129,8 @@ class ProcessSteps:
         timeouts, added = _timeouts(process, step, cause)
         await schedule(id, added, {})
         plain, sealed = self.rules.encode_state(process.state), b""
-        if subjects and self._parts.privacy is not None:
-            plain, sealed = b"", await self._parts.privacy.seal(subjects, plain) or b""
+        if subjects and self.parts.privacy is not None:
+            plain, sealed = b"", await self.parts.privacy.seal(subjects, plain) or b""
         done = structs.replace(
             step,
             done=True,
@@ -156,7 +151,7 @@ class ProcessSteps:
         if trigger.timeout:
             process.timeouts.setdefault(trigger.timeout, step.now)  # in a rebuild, the handlers may have changed
             self.rules.expire(process, trigger.timeout)
-            own = f"{self._name}/{process.id}/{trigger.timeout}"
+            own = f"{self.name}/{process.id}/{trigger.timeout}"
             timeout = step.timeouts.get(trigger.timeout)
             return {CORRELATION_ID: timeout.correlation_id if timeout else own, CAUSATION_ID: own}
         recorded, used = event or await self._read_event(trigger)
@@ -167,16 +162,16 @@ class ProcessSteps:
     async def _send_commands(self, process: Process[Any], step: Step, version: int) -> tuple[Step, int]:
         for key, sent in keyed_commands(process, self._step_key(process.id, step)):
             if key not in step.rejections:
-                error = await self._sender.send(key, sent)
+                error = await self.sender.send(key, sent)
                 if error is None:
                     continue
                 if not self.rules.handles(sent, error):
                     raise error
                 # Stored first: a host to which the confirmed rejection looks like a success then fails to append.
-                reason = (type(error).__name__, "" if self._sender.is_private else printable(str(error)))
+                reason = (type(error).__name__, "" if self.sender.is_private else printable(str(error)))
                 step = structs.replace(step, rejections={**step.rejections, key: reason})
                 version = await self._append(process.id, step, version)
-            if await self._sender.confirm_rejection(key, sent):
+            if await self.sender.confirm_rejection(key, sent):
                 self.rules.apply_rejection(process, Rejection(sent.command, sent.stream, *step.rejections[key]))
             else:
                 step = structs.replace(step, rejections={k: v for k, v in step.rejections.items() if k != key})
@@ -185,9 +180,9 @@ class ProcessSteps:
     async def _state(self, id: str, step: Step, number: int) -> tuple[Any, set[str]]:
         """The state that a record holds, which is the one after step `number`, and its subjects."""
         data, subjects = step.state.encode(), frozenset[str]()
-        if step.sealed and self._parts.privacy is not None:
-            await self._parts.privacy.refresh()
-            data, subjects = await self._parts.privacy.unseal(step.sealed) or (b"", subjects)
+        if step.sealed and self.parts.privacy is not None:
+            await self.parts.privacy.keyring.refresh()
+            data, subjects = await self.parts.privacy.unseal(step.sealed) or (b"", subjects)
         if data and step.markers == self._markers:
             with suppress(ValueError):  # the state's type has changed
                 return self.rules.decode_state(data), set(subjects)
@@ -212,7 +207,7 @@ class ProcessSteps:
         return process.state, subjects
 
     async def _read_event(self, trigger: Trigger) -> Revealed:
-        parts, subjects = self._parts, set[str]()
+        parts, subjects = self.parts, set[str]()
         (page,) = await parts.log.read_streams([StreamQuery(trigger.stream, trigger.version - 1, trigger.version)])
         if not page.events:
             raise EventsDeleted(
