@@ -14,7 +14,7 @@ from moldau.streams.dsl.values.expression_types import inferred
 from moldau.streams.dsl.values.expressions import Expr, FieldExpr, as_expr, fields_of
 from moldau.streams.dsl.values.field_annotations import annotation_of, has_plain_fields, is_plain, is_stored_field
 from moldau.streams.dsl.values.field_types import PRESENCE
-from moldau.streams.dsl.values.schema import PYTHON_TYPES, FieldType, FieldTypes, ValueType, type_of
+from moldau.streams.dsl.values.schema import FieldType, FieldTypes, ValueType, type_of
 from moldau.worker.user_code import require_sync
 
 _PICKING = ("first", "last", "top", "bottom", "collect")  # their results are values of the input
@@ -165,7 +165,7 @@ class Aggregate:
             return value.type
         if self.passes_values and is_stored_field(self.of, value):
             return annotation_of(value, self.of.name)
-        return PYTHON_TYPES[type_of(self.of, value.schema)]
+        return type_of(self.of, value.schema).python
 
     def annotation(self, value: ValueType) -> Any:
         """Return the Python type of the aggregate's result.
@@ -184,7 +184,7 @@ class Aggregate:
         for expr in self.by:
             _require_ordered(self, expr, value.schema)
         if not self.passes_values:
-            return PYTHON_TYPES[self.result(value.schema)]
+            return self.result(value.schema).python
         each = self.value_annotation(value)
         if self.accumulator is not None:
             return return_type(self.accumulator, "result")

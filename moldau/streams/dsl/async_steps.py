@@ -41,9 +41,7 @@ class AsyncNode(OperatorNode):
     timeout_ms: int
     retries: int
 
-    @property
-    def shape(self) -> str:
-        return "records that wait for an async function"
+    shape = "records that wait for an async function"
 
     def __str__(self) -> str:
         return f"{self.kind} {function_name(self.function)}: async, {self.concurrency} at a time"

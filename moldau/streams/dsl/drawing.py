@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from moldau.streams.dsl.plan import ExecutionPlan
-from moldau.streams.dsl.topology import AggregationNode, InputNode, JoinNode, OperatorNode, SinkNode, SourceNode, Step
+from moldau.streams.dsl.topology import InputNode, JoinNode, OperatorNode, SinkNode, SourceNode, Step
 
 
 class GraphNode(NamedTuple):
@@ -43,7 +43,7 @@ def as_text(plan: ExecutionPlan) -> str:
         following = [each for each, node in enumerate(nodes) if node.inputs == [at]]
         yield f"{first}{step.what}{f' ──> {targets[at]}' if at in targets else ''}"
         notes = [f"input {number}: {nodes[each].step.label}" for number, each in enumerate(nodes[at].inputs, 1)]
-        for note in [*(notes if len(notes) > 1 else ()), *_topics(plan, step)]:
+        for note in [*(notes if len(notes) > 1 else ()), *plan.topic_notes(step)]:
             yield f"{indent}{'│' if following else ' '} ({note})"
         for each in following:
             branch, below = ("└─ ", "   ") if each == following[-1] else ("├─ ", "│  ")
@@ -89,16 +89,3 @@ def _shapes(plan: ExecutionPlan) -> tuple[list[tuple[str, bool]], list[tuple[int
 def _label(step: Step) -> str:
     text = str(step.what)
     return text.rpartition(" for ")[0] if isinstance(step.what, InputNode) else text
-
-
-def _topics(plan: ExecutionPlan, step: Step) -> Sequence[str]:
-    what = step.what
-    if isinstance(what, AggregationNode | OperatorNode):
-        stage = plan.tables[what.name] if isinstance(what, AggregationNode) else plan.operators[what.name]
-        repartition, kept = stage.repartition, f"state in {stage.changelog}"
-    elif isinstance(what, JoinNode):
-        join = plan.joins[what.name]
-        repartition, kept = join.repartition, f"the {'global ' * what.table.is_global}table in {join.table}"
-    else:
-        return []
-    return [f"through {repartition}, {kept}" if repartition else kept]

@@ -19,9 +19,7 @@ from moldau.streams.dsl.windows import milliseconds
 
 @dataclass(frozen=True, eq=False)
 class MergeNode(OperatorNode):
-    @property
-    def shape(self) -> str:
-        return "records to merge"
+    shape = "records to merge"
 
     def __str__(self) -> str:
         return f"merge {self.name}"

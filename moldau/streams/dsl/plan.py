@@ -238,17 +238,18 @@ class ExecutionPlan:
         lines = [f"{self.app}:"]
         for depth, step in steps([root for roots in self.sources.values() for root in roots]):
             lines.append(f"{'  ' * (depth + 1)}{step.what}")
-            if isinstance(step.what, AggregationNode):
-                table = self.tables[step.what.name]
-                kept = [f"through {table.repartition}"] if table.repartition else []
-                lines.append(f"{'  ' * (depth + 2)}({', '.join([*kept, f'state in {table.changelog}'])})")
-            elif isinstance(step.what, JoinNode):
-                join = self.joins[step.what.name]
-                through = f"through {join.repartition}, " if join.repartition else ""
-                lines.append(
-                    f"{'  ' * (depth + 2)}({through}the {'global ' * join.what.table.is_global}table in {join.table})"
-                )
-            elif isinstance(step.what, OperatorNode):
-                operator = self.operators[step.what.name]
-                lines.append(f"{'  ' * (depth + 2)}(through {operator.repartition}, state in {operator.changelog})")
+            lines += [f"{'  ' * (depth + 2)}({note})" for note in self.topic_notes(step)]
         return "\n".join(lines)
+
+    def topic_notes(self, step: Step) -> Sequence[str]:
+        """A text that names the internal topics of a stateful step; none for other steps."""
+        what = step.what
+        if isinstance(what, AggregationNode | OperatorNode):
+            stage = self.tables[what.name] if isinstance(what, AggregationNode) else self.operators[what.name]
+            repartition, kept = stage.repartition, f"state in {stage.changelog}"
+        elif isinstance(what, JoinNode):
+            join = self.joins[what.name]
+            repartition, kept = join.repartition, f"the {'global ' * what.table.is_global}table in {join.table}"
+        else:
+            return []
+        return [f"through {repartition}, {kept}" if repartition else kept]

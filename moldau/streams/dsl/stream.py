@@ -55,7 +55,7 @@ from moldau.streams.dsl.topology import (
 )
 from moldau.streams.dsl.values.expression_types import inferred
 from moldau.streams.dsl.values.expressions import Expr, as_expr, lit
-from moldau.streams.dsl.values.schema import PYTHON_TYPES, FieldType, ValueType, column_name, type_of, value_type
+from moldau.streams.dsl.values.schema import FieldType, ValueType, column_name, type_of, value_type
 from moldau.streams.dsl.windowing import late_step, split_ttl, window_step, windowed, with_ttl
 from moldau.streams.dsl.windows import ON_CLOSE, Tumbling, Window
 from moldau.worker.user_code import require_sync
@@ -721,7 +721,7 @@ class Grouped:
         fields = dict(self._group.kinds)
         if self._group.window is not None:
             fields |= {WINDOW_START: FieldType.INT, WINDOW_END: FieldType.INT}
-        columns = [(column, PYTHON_TYPES[kind] | None) for column, kind in fields.items()]
+        columns = [(column, kind.python | None) for column, kind in fields.items()]
         columns += [(column, kind | None) for column, kind in kinds.items()]
         row = msgspec.defstruct(name, columns, namespace={shapes.SCHEMA_DEFAULTS: dict.fromkeys(kinds)})
         return self._table(AggregationNode(name, group, aggregates, self._step.value), value_type(row))

@@ -60,9 +60,7 @@ class TableLookupNode(OperatorNode):
     history_rows: int
     combine: Callable[[Any, Any], Any]
 
-    @property
-    def shape(self) -> str:
-        return "the versions of a table's rows"
+    shape = "the versions of a table's rows"
 
     def awaits_table(self, input: int, step: Step) -> bool:  # noqa: ARG002
         return input == 1
@@ -80,9 +78,7 @@ class JoinedRowsNode(OperatorNode):
     becomes_final: bool
     history_ms: int
 
-    @property
-    def shape(self) -> str:
-        return "joined results that may be retracted"
+    shape = "joined results that may be retracted"
 
     def __str__(self) -> str:
         return f"keep {self.name} for retractions"

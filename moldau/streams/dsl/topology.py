@@ -218,16 +218,11 @@ class AggregationNode:
 class StatelessNode:
     """Base class of the steps in `stateless`."""
 
+    keeps_key = True
+    is_filter = False
+
     @property
     def calls_functions(self) -> bool:
-        return False
-
-    @property
-    def keeps_key(self) -> bool:
-        return True
-
-    @property
-    def is_filter(self) -> bool:
         return False
 
     def fields_read(self, _given: ValueType, _result: ValueType, later: list[str] | None, /) -> list[str] | None:

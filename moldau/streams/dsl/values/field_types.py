@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import types
 import typing
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import date, datetime
 from decimal import Decimal
@@ -236,17 +236,3 @@ class FieldSchema(dict[str, FieldType]):
                 raise ValueError(f"there is no field {'.'.join(path[: depth + 1])!r}; {known}")
             fields = dict(kind.fields)
         return kind
-
-
-class _PythonTypes(Mapping[FieldType, Any]):
-    def __getitem__(self, kind: FieldType) -> Any:
-        return kind.python
-
-    def __iter__(self) -> Iterator[FieldType]:
-        return iter(_NAMED[: len(_EXACT)])
-
-    def __len__(self) -> int:
-        return len(_EXACT)
-
-
-PYTHON_TYPES: Mapping[FieldType, Any] = _PythonTypes()

@@ -13,11 +13,10 @@ import msgspec
 
 from moldau.serialization.structs import shapes
 from moldau.streams.dsl.values.expression_types import type_of
-from moldau.streams.dsl.values.field_types import PYTHON_TYPES, FieldSchema, FieldType, FieldTypes, field_type
+from moldau.streams.dsl.values.field_types import FieldSchema, FieldType, FieldTypes, field_type
 from moldau.streams.dsl.values.value_classes import ValueField, constructor, fields_of_class, is_typed_dict
 
 __all__ = [
-    "PYTHON_TYPES",
     "TEXT_FIELD",
     "CombinedType",
     "FieldType",
