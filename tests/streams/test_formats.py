@@ -66,7 +66,7 @@ def test_a_windowed_count_over_two_versions_in_one_batch(
     form: str, kind: Any, whole: bool, numba: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if not numba:
-        monkeypatch.setattr(avro_projection, "_kernels", lambda: None)
+        monkeypatch.setattr(avro_projection, "load_kernels", lambda _: None)
     elif form == "avro":
         monkeypatch.delattr("moldau.streams.columnar.value_decoders.RecordDecoder.decode")
     driver = TestDriver(counting(form, kind, whole=whole))

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from datetime import UTC
-from functools import cache
 from types import ModuleType
 from typing import Any
 
@@ -18,7 +17,7 @@ from msgspec import inspect as mi
 from moldau.serialization.schemas.avro.types import AvroType
 from moldau.serialization.structs import shapes
 from moldau.streams.columnar.avro_plan import AvroPlans, is_plain
-from moldau.streams.columnar.records import RecordColumns
+from moldau.streams.columnar.records import RecordColumns, load_kernels
 
 WriterTypes = Callable[[int], AvroType | None]  # by schema id; None if it is not that of an Avro schema
 
@@ -104,7 +103,7 @@ def avro_projection(kind: Any, needed: Iterable[str] | None, writers: WriterType
     if needed is None and (not kinds or tuple(kinds) != kind.__match_args__):  # keyword-only fields
         return None
     chosen = {name: kinds[name] for name in (kinds if needed is None else needed)}
-    if not all(each in _COLUMN_TYPES for each in chosen.values()) or (kernels := _kernels()) is None:
+    if not all(each in _COLUMN_TYPES for each in chosen.values()) or (kernels := load_kernels("avro_kernels")) is None:
         return None
     return AvroProjection(reader, chosen, writers, kernels)
 
@@ -112,12 +111,3 @@ def avro_projection(kind: Any, needed: Iterable[str] | None, writers: WriterType
 def _column_type(info: mi.Type) -> type:
     others, _ = shapes.alternatives(info)
     return type(shapes.bare(others[0])) if len(others) == 1 else object
-
-
-@cache
-def _kernels() -> ModuleType | None:
-    try:
-        from moldau.streams.columnar import avro_kernels
-    except ImportError:
-        return None
-    return avro_kernels

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.records import Numbers, record_kernels
+from moldau.streams.columnar.records import Numbers, load_kernels
 
 ROWS_MIN = 2048  # so that a small test does not wait for the kernel to compile
 _INLINE_BYTES = 12  # Arrow keeps a string of this size in the 16 bytes of its view, and pads it with zeros
@@ -45,7 +45,7 @@ class Groups(NamedTuple):
 def groups_of(keys: Sequence[pl.Series]) -> Groups | None:
     """None if polars has to group these columns."""
     count = len(keys[0])
-    if count < ROWS_MIN or (kernels := record_kernels()) is None:
+    if count < ROWS_MIN or (kernels := load_kernels()) is None:
         return None
     if any(column.null_count() or column.dtype not in (pl.Int64, pl.String, pl.Binary) for column in keys):
         return None

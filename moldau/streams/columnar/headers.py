@@ -9,6 +9,8 @@ from collections.abc import Iterable, Sequence
 
 import polars as pl
 
+from moldau.core.protocol.primitives import read_zigzag, zigzag
+
 Header = tuple[str, bytes | None]
 
 
@@ -19,18 +21,18 @@ def pack_headers(headers: Iterable[tuple[str, str | bytes | None]]) -> bytes | N
         if not isinstance(name, str) or not isinstance(value, str | bytes | None):
             raise TypeError(f"a header is a str and a str, bytes or None, not {name!r} and {type(value).__name__}")
         parts.append(_sized(name.encode()) + _sized(value.encode() if isinstance(value, str) else value))
-    return _varint(len(parts)) + b"".join(parts) if parts else None
+    return zigzag(len(parts)) + b"".join(parts) if parts else None
 
 
 def unpack_headers(cell: bytes | None) -> list[Header]:
     if cell is None:
         return []
-    count, at = _read_varint(cell, 0)
+    count, at = read_zigzag(cell, 0)
     found = []
     for _ in range(count):
-        size, at = _read_varint(cell, at)
+        size, at = read_zigzag(cell, at)
         name = cell[at : at + size].decode(errors="replace")
-        size, at = _read_varint(cell, at + size)
+        size, at = read_zigzag(cell, at + size)
         found.append((name, None if size < 0 else cell[at : at + size]))
         at += max(size, 0)
     return found
@@ -49,21 +51,4 @@ def last_values(headers: pl.Series, name: str) -> pl.Series:
 
 
 def _sized(data: bytes | None) -> bytes:
-    return b"\1" if data is None else _varint(len(data)) + data
-
-
-def _varint(number: int) -> bytes:
-    rest, found = number << 1, bytearray()
-    while rest >= 0x80:
-        found.append(rest & 0x7F | 0x80)
-        rest >>= 7
-    return bytes([*found, rest])
-
-
-def _read_varint(data: bytes, at: int) -> tuple[int, int]:
-    number = shift = 0
-    while data[at] >= 0x80:
-        number |= (data[at] & 0x7F) << shift
-        shift, at = shift + 7, at + 1
-    number |= data[at] << shift
-    return number >> 1 ^ -(number & 1), at + 1
+    return b"\1" if data is None else zigzag(len(data)) + data

@@ -5,9 +5,8 @@ The columns equal those from decoding whole values. Anything the kernels do not 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from datetime import datetime
-from functools import cache
 from types import ModuleType
 from typing import Any
 
@@ -16,7 +15,7 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.columns import DTYPES
-from moldau.streams.columnar.records import ValueSpans
+from moldau.streams.columnar.records import ValueSpans, load_kernels
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.topology import JSON, FilterNode, InputNode, SourceNode, Step, fields_read_after
 from moldau.streams.dsl.values.expressions import Expr, fields_of
@@ -102,7 +101,7 @@ class JsonProjection:
 
 def projection_of(root: Step) -> JsonProjection | None:
     """The projection for a source's steps; None if they need whole values, or the values are not flat."""
-    kernels = _kernels()
+    kernels = load_kernels("json_kernels")
     needed = needed_fields(root)
     if kernels is None or needed is None or not _is_flat(root.value):
         return None
@@ -152,19 +151,9 @@ def _is_flat(value: ValueType) -> bool:
         return False
     config, fields = value.type.__struct_config__, msgspec.structs.fields(value.type)
     plain = not (config.tag or config.array_like or config.forbid_unknown_fields)
-    hooks: tuple[Callable[..., Any] | None, ...] = (getattr(value.type, "__post_init__", None),)
     return (
         plain
-        and not any(hooks)
+        and not getattr(value.type, "__post_init__", None)
         and 0 < len(fields) <= _MAX_FIELDS
         and all(without_none(field.type) in _CLASSES for field in fields)
     )
-
-
-@cache
-def _kernels() -> ModuleType | None:
-    try:
-        from moldau.streams.columnar import json_kernels
-    except ImportError:
-        return None
-    return json_kernels

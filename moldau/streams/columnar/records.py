@@ -8,6 +8,7 @@ from __future__ import annotations
 import builtins
 from collections.abc import Iterable, Sequence
 from functools import cache
+from importlib import import_module
 from types import ModuleType
 from typing import Any, NamedTuple
 
@@ -56,7 +57,7 @@ class ValueSpans(NamedTuple):
 
     def concatenated(self) -> PackedValues:
         """The values without anything between them; and 0, then the end of each. It needs the kernels."""
-        kernels = record_kernels()
+        kernels = load_kernels()
         assert kernels is not None
         data, ends = np.empty(int(np.maximum(self.sizes, 0).sum()), np.uint8), np.empty(len(self.sizes) + 1, np.int64)
         kernels.concatenate(self.data, self.begins, self.sizes, data, ends)
@@ -110,7 +111,7 @@ class RecordColumns:
         """All values, one on each line. None as for `spans`, and if a value has a line feed."""
         if self.spans is None:
             return None
-        data, kernels = self.packed()[0], None if self._spans is None else record_kernels()
+        data, kernels = self.packed()[0], None if self._spans is None else load_kernels()
         count = np.count_nonzero(data == _LINE) if kernels is None else kernels.count_lines(data)
         return data.data if count == len(self) else None
 
@@ -174,17 +175,17 @@ def from_lists(
 
 def columns(part: FetchedPartition) -> RecordColumns:
     """Raises CorruptData."""
-    kernels = record_kernels()
+    kernels = load_kernels()
     return _one_by_one(part) if kernels is None else _compiled(part, kernels)
 
 
 @cache
-def record_kernels() -> ModuleType | None:
+def load_kernels(module: str = "kernels") -> ModuleType | None:
+    """A module of compiled kernels in this package, or None without Numba."""
     try:
-        from moldau.streams.columnar import kernels
+        return import_module(f"{__package__}.{module}")
     except ImportError:
         return None
-    return kernels
 
 
 def _one_by_one(part: FetchedPartition) -> RecordColumns:
