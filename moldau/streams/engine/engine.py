@@ -194,7 +194,9 @@ class StreamEngine:
 
     def wait(self, topic: str, partition: int, now_ms: int | None) -> None:
         """A partition was read to its end. `now_ms`: the time of the last empty fetch at its high watermark."""
-        self._tasks[topic, partition].wait(now_ms)
+        task = self._tasks[topic, partition]
+        if isinstance(task, SourceTask) and now_ms is not None:  # the other tasks get their time from their senders
+            task.wait(now_ms)
 
     def reached(self, positions: Mapping[Partition, int]) -> None:
         """Before a commit: every record before these offsets was fed."""
@@ -243,7 +245,8 @@ class StreamEngine:
 
     def times(self, topic: str, partition: int) -> str:
         """The stream times to store with the partition's committed offset."""
-        return self._tasks[topic, partition].times()
+        task = self._tasks[topic, partition]
+        return task.times() if isinstance(task, SourceTask | JoinTask) else ""
 
     def _source(self, topic: str, partition: int, times: str, logs: Logs) -> SourceTask:
         known = times.split(",")

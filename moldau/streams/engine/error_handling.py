@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from typing import NamedTuple, Protocol, TypeVar
 
 import numpy as np
@@ -70,28 +71,20 @@ class OriginalRecord(NamedTuple):
     headers: bytes | None = None  # of `pack_headers`
 
 
+@dataclass(eq=False)
 class ErrorPolicy:
     """A stream's policy for records that fail."""
 
-    def __init__(
-        self,
-        source: SourceNode,
-        write: RecordWriter,
-        dropped: Counter[str],
-        clock: EngineClock,
-        recent: RecentDrops,
-        origins: OriginMarker | None = None,
-    ) -> None:
-        self.source = source
-        self.dropped = dropped
-        self._write = write
-        self._clock = clock
-        self._recent = recent
-        self.origins = origins
+    source: SourceNode
+    write: RecordWriter
+    dropped: Counter[str]
+    clock: EngineClock
+    recent: RecentDrops
+    origins: OriginMarker | None = None
 
     def remember(self, reason: str, place: tuple[str, int, int | None], message: str = "") -> None:
         """Keep the topic, partition and offset of a dropped record as an example."""
-        self._recent.add(reason, place, self._clock.now_ms, message)
+        self.recent.add(reason, place, self.clock.now_ms, message)
 
     def fail(self, record: OriginalRecord, error: Exception) -> None:
         """Raises TaskFailed unless the stream tolerates errors."""
@@ -119,9 +112,9 @@ class ErrorPolicy:
         if self.origins is not None and record.offset is not None:
             headers += self.origins.added_headers(record.topic, record.key, record.value, headers)
         # The timestamp may be the very reason why the broker rejected the record.
-        time = record.timestamp if 0 <= (record.timestamp or 0) <= self._clock.now_ms else None
+        time = record.timestamp if 0 <= (record.timestamp or 0) <= self.clock.now_ms else None
         try:
-            self._write(self.source.dead_letters, record.key, record.value, time, headers=headers)
+            self.write(self.source.dead_letters, record.key, record.value, time, headers=headers)
         except Unwritable as error:
             raise _task_failed(record, f"{message}; its dead letter was rejected: {error}") from error
 

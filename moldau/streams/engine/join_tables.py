@@ -140,13 +140,8 @@ class JoinTable:
     def feed(self, records: RecordColumns) -> None:
         self.put(list(zip(records.keys.to_list(), records.values, strict=True)), records.timestamps.tolist())
 
-    def wait(self, now_ms: int | None) -> None: ...
-
     def commit(self, now_ms: int) -> None:
         """`JoinTables.commit` prunes it, once all its joins have reported."""
-
-    def times(self) -> str:
-        return ""
 
     def close(self) -> None:
         self._store.close()

@@ -51,7 +51,7 @@ class OperatorTask:
         self.clock = clock
         self.has_idleness = any(policy.source.idle_ms is not None for policy in policies)
         self.store = KeyedStore(memory)
-        self._plan = self.plan = plan
+        self.plan = plan
         self.has_backlog = False  # the last commit's time was up before its work was done
         self.fed_bytes = 0  # since the last commit
         self.cancel_calls: Callable[[], None] | None = None  # while it waits for async calls
@@ -89,14 +89,14 @@ class OperatorTask:
             kept = log.saved.times
         for batch in log.batches():
             if any(key in (SHAPE_KEY, TIMES_KEY) for key, _ in batch):
-                reason = f"it holds partial aggregates, and the program {self._plan.what.shape}"
-                raise StateMismatch(self._plan.what.name, reason)
+                reason = f"it holds partial aggregates, and the program {self.plan.what.shape}"
+                raise StateMismatch(self.plan.what.name, reason)
             kept = next((value for key, value in reversed(batch) if key == CHECKPOINT_KEY), kept)
             self.store.restore(each for each in batch if each[0] != CHECKPOINT_KEY)
         return kept
 
     def snapshot(self) -> PendingSnapshot:
-        return self.store.snapshot(self.offset, self._plan.what.shape, self._kept or b"")
+        return self.store.snapshot(self.offset, self.plan.what.shape, self._kept or b"")
 
     def _reached(self, offset: int) -> None:
         self.offset = offset + 1
@@ -109,8 +109,8 @@ class OperatorTask:
             self.fed_bytes += len(value or b"")
             message = shuffle_format.decode_message(value or b"")
             sender = Sender(message.input, message.partition)
-            if sender.input not in self._plan.inputs:
-                raise StateMismatch(self._plan.what.name, "its repartition topic has records of an input that is gone")
+            if sender.input not in self.plan.inputs:
+                raise StateMismatch(self.plan.what.name, "its repartition topic has records of an input that is gone")
             if isinstance(message, ShuffleProgress):
                 # A sender may not have seen added partitions yet.
                 self._partitions[sender.input] = max(message.partitions, self._partitions.get(sender.input, 0))
@@ -120,28 +120,22 @@ class OperatorTask:
                 self._senders[sender] = TimeProgress(known.shown, known.shown)
             self.operator.add(sender, self._checked(sender.input, shuffle_format.frame_from_bytes(message.rows)))
 
-    def wait(self, now_ms: int | None) -> None:
-        """Time comes from the senders."""
-
     def commit(self, now_ms: int) -> None:
         self.has_backlog, self.cancel_calls, self.fed_bytes = False, None, 0
         progress = self.operator.advance(self._progress(), now_ms)
         self._flow.commit(progress, now_ms)
         changes = self.store.take_changes()
         for key, value in changes[:-1]:
-            self._write(self._plan.changelog, key, value, None, self.partition)
+            self._write(self.plan.changelog, key, value, None, self.partition)
         for key, value in changes[-1:]:
-            self._write(self._plan.changelog, key, value, None, self.partition, None, self._reached)
+            self._write(self.plan.changelog, key, value, None, self.partition, None, self._reached)
         senders = sorted((*sender, each.shown) for sender, each in self._senders.items())
         stored = shuffle_format.encode(
-            OperatorCheckpoint(self._plan.what.shape, self.watermark, self._partitions, senders, self._labels)
+            OperatorCheckpoint(self.plan.what.shape, self.watermark, self._partitions, senders, self._labels)
         )
         if self._is_used and stored != self._kept:
             self._kept = stored
-            self._write(self._plan.changelog, CHECKPOINT_KEY, stored, None, self.partition, None, self._reached)
-
-    def times(self) -> str:
-        return ""
+            self._write(self.plan.changelog, CHECKPOINT_KEY, stored, None, self.partition, None, self._reached)
 
     def close(self) -> None:
         if self.cancel_calls is not None:
@@ -149,11 +143,11 @@ class OperatorTask:
         self.store.close()
 
     def _checked(self, input: int, frame: pl.DataFrame) -> pl.DataFrame:
-        fields = self._plan.inputs[input].what.fields
+        fields = self.plan.inputs[input].what.fields
         if missing := set([VALUE] if fields is None else fields).difference(frame.columns):
             lacking = "whole values" if fields is None else ", ".join(sorted(missing))
             reason = f"records that an earlier version of the program has repartitioned lack {lacking}"
-            raise StateMismatch(self._plan.what.name, f"{reason}; run that version with --once first")
+            raise StateMismatch(self.plan.what.name, f"{reason}; run that version with --once first")
         return frame
 
     def _progress(self) -> InputProgress:
@@ -164,7 +158,7 @@ class OperatorTask:
         }
         inputs = [
             combined_progress([each for sender, each in senders.items() if sender.input == input] or [TimeProgress()])
-            for input in range(len(self._plan.inputs))
+            for input in range(len(self.plan.inputs))
         ]
         combined = combined_progress(inputs)
         self.watermark = max(self.watermark, combined.shown)
@@ -179,13 +173,13 @@ class OperatorTask:
             return self._serdes[input].decode(frame[VALUE].to_list()) if frame.height else []
         except Broken as error:
             raise StateMismatch(
-                self._plan.what.name, f"a stored or repartitioned value has another type: {error}"
+                self.plan.what.name, f"a stored or repartitioned value has another type: {error}"
             ) from None
 
     def emit(self, frame: pl.DataFrame, values: Sequence[Any] | None = None) -> None:
         if not frame.height:
             return
-        value, count = self._plan.step.value, frame.height
+        value, count = self.plan.step.value, frame.height
         has_places = OFFSET in frame.columns
         places = frame.select(TOPIC, PARTITION, OFFSET) if has_places else None
         own = frame.drop(GROUP_KEY, VALUE, TOPIC, PARTITION, OFFSET, strict=False).with_columns(
@@ -204,7 +198,7 @@ class OperatorTask:
                 row[VALUE] = ValueSerde(value).encode(batch.rows[at])
             except Exception:  # noqa: BLE001 - this may be the very failure that is reported
                 row[VALUE] = None
-            return original_record(row, self._plan.what.name, self.partition)
+            return original_record(row, self.plan.what.name, self.partition)
 
         rejections = DroppedRecords(self._flow.policy, count, original)
         if places is None:
@@ -239,8 +233,8 @@ class OperatorTask:
         policy = self._flow.policy
         policy.dropped[reason] += frame.height
         for row in frame.tail(_EXAMPLES).iter_rows(named=True):
-            policy.remember(reason, original_record(row, self._plan.what.name, self.partition)[:3])
+            policy.remember(reason, original_record(row, self.plan.what.name, self.partition)[:3])
 
     def fail(self, input: int, row: Mapping[str, Any], error: Exception) -> None:
-        self._policies[input].fail(original_record(row, self._plan.what.name, self.partition), error)
+        self._policies[input].fail(original_record(row, self.plan.what.name, self.partition), error)
         self._policies[input].dropped[BROKEN] += 1

@@ -72,13 +72,7 @@ class StreamTask(Protocol):
     def feed(self, records: RecordColumns) -> None:
         """Raises TaskFailed, and WriteFailed as `write` does."""
 
-    def wait(self, now_ms: int | None) -> None:
-        """Everything was read. `now_ms`: the time of the last empty fetch at the high watermark, if any."""
-
     def commit(self, now_ms: int) -> None: ...
-
-    def times(self) -> str:
-        """The stream time to store with the committed offset."""
 
 
 Target = AggregateRepartitioner | TablePartition | JoinRepartitioner | StreamTableJoin | ShuffleWriter
@@ -287,10 +281,9 @@ class SourceTask:
         for stream in self._streams:
             stream.feed(records)
 
-    def wait(self, now_ms: int | None) -> None:
-        if now_ms is not None:
-            for stream in self._streams:
-                stream.time.wait(now_ms)
+    def wait(self, fetched_ms: int) -> None:
+        for stream in self._streams:
+            stream.time.wait(fetched_ms)
 
     def reached(self, offset: int) -> None:
         for copy in self._copies:
@@ -322,14 +315,8 @@ class MergeTask:
             raise self._table.mismatch(f"a value in its repartition topic has another type: {error}") from None
         self._table.add(parts)
 
-    def wait(self, now_ms: int | None) -> None:
-        """Time comes from the source partitions."""
-
     def commit(self, now_ms: int) -> None:
         self._table.commit(self._table.times.progress(), now_ms)
-
-    def times(self) -> str:
-        return ""
 
 
 class JoinTask:
@@ -382,9 +369,6 @@ class JoinTask:
         offsets = np.asarray([each.offset for each in carried], np.int64)
         for matched in self._joining.matched(batch, rejections):
             self._flow.run(matched, rejections, partitions, offsets)
-
-    def wait(self, now_ms: int | None) -> None:
-        """Time comes from the source partitions."""
 
     def commit(self, now_ms: int) -> None:
         shown, closing, idle, ended = self._times.progress()

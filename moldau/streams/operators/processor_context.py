@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import InitVar, dataclass, field
 from datetime import date, datetime
 from decimal import Decimal
 from heapq import heappush
@@ -23,44 +24,33 @@ from moldau.streams.state.processor_state import KeyState
 _LAST_MS = 1 << 61
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class CallContext:
     """The operator sets `state`, `time` and the attributes from `group` to `stream_time` before each call."""
 
-    __slots__ = (
-        "_copy",
-        "_decode_key",
-        "_node",
-        "_serde",
-        "_type",
-        "due",
-        "entry",
-        "frame",
-        "group",
-        "now",
-        "outputs",
-        "row",
-        "state",
-        "stream_time",
-        "time",
-        "timer",
-    )
+    _node: ProcessNode
+    value: InitVar[ValueType]
+    state: Any = None
+    time: int = 0
+    now: int = 0
+    timer: str | None = None
+    group: bytes = b""
+    entry: KeyState[Any] = field(default_factory=KeyState)
+    row: int | None = None  # in `frame`; None for a timer
+    stream_time: int = 0
+    frame: pl.DataFrame = field(default_factory=pl.DataFrame)
+    due: list[tuple[int, bytes]] = field(default_factory=list)  # a heap of the keys' `timers_at`
+    outputs: list[tuple[Any, int | None, bytes | None, int, int, bytes | None]] = field(default_factory=list)
+    _decode_key: Callable[[bytes], Any] = field(init=False)
+    _serde: ValueSerde = field(init=False)
+    _type: Any = field(init=False)
+    _copy: Callable[[Any], Any] = field(init=False)
 
-    def __init__(self, node: ProcessNode, value: ValueType) -> None:
-        self.state: Any = None
-        self.time = self.now = 0
-        self.timer: str | None = None
-        self.group = b""
-        self.entry: KeyState[Any] = KeyState()
-        self.row: int | None = None  # in `frame`; None for a timer
-        self.stream_time = 0
-        self.frame = pl.DataFrame()
-        self.due: list[tuple[int, bytes]] = []  # a heap of the keys' `timers_at`
-        self._node = node
-        self._decode_key = key_decoder(node.kinds)
+    def __post_init__(self, value: ValueType) -> None:
+        self._decode_key = key_decoder(self._node.kinds)
         self._serde = ValueSerde(value)
-        self._type = value.type if node.emits and not value.is_nested else None  # if a shallow copy is enough
+        self._type = value.type if self._node.emits and not value.is_nested else None  # if a shallow copy is enough
         self._copy = value.type.__copy__ if value.is_struct else copy.copy
-        self.outputs: list[tuple[Any, int | None, bytes | None, int, int, bytes | None]] = []
 
     @property
     def key(self) -> Any:

@@ -103,12 +103,6 @@ class _KeyedTable(ABC):
         entries = CommittedStore(self._store.view).range(start, stop)
         return ((key, row) for key, stored in entries if (row := self._row(stored)) is not None)
 
-    def _put(self, key: bytes, stored: bytes | None) -> None:
-        if stored is None:
-            self._store.delete(key)
-        else:
-            self._store.put(key, stored)
-
 
 class LatestRows(_KeyedTable):
     """A result has the timestamp and the headers of the record that caused it."""
@@ -131,7 +125,7 @@ class LatestRows(_KeyedTable):
         )
         for (key, _), old, value in zip(changed, olds, news, strict=True):
             stored, time, headers = new[key]
-            self._put(key, stored)
+            self._store.put_or_delete(key, stored)
             self._results.add(key, time, old, value, headers)
         self._results.flush()
         return TimeProgress(idle=True)
@@ -193,7 +187,7 @@ class TableJoin(_Join):
         for key, stored in zip(keys, self._store.get_many(keys), strict=True):
             old = (None, None) if stored is None else _decode_pair(stored)
             if (new := (lefts.get(key, old[0]), rights.get(key, old[1]))) != old:
-                self._put(key, None if new == (None, None) else _encode(new))
+                self._store.put_or_delete(key, None if new == (None, None) else _encode(new))
                 changes.append((key, self._shown(old), self._shown(new)))
         return self._emit(changes, now_ms)
 
@@ -227,10 +221,7 @@ class MatchFinder:
         for key, value in rights.items():
             if store.get(_RIGHT + key) == value:
                 continue
-            if value is None:
-                store.delete(_RIGHT + key)
-            else:
-                store.put(_RIGHT + key, value)
+            store.put_or_delete(_RIGHT + key, value)
             prefix, match = _REFERRER + key_prefix(key), Match(key, value)
             for entry, _ in store.range(prefix, prefix_end(prefix)):
                 self._results.add(entry[len(prefix) :], now_ms, None, match)
@@ -292,7 +283,7 @@ class ForeignKeyJoin(_Join):
                 row.result = self._shown((row.left, None))
             elif row.foreign_key in row.matches:
                 row.result = self._shown((row.left, row.matches[row.foreign_key]))
-            self._put(key, _encode(row) if row.left is not None or row.matches else None)
+            self._store.put_or_delete(key, _encode(row) if row.left is not None or row.matches else None)
             changes.append((key, old, row.result))
         return self._emit(changes, now_ms)
 

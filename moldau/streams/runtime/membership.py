@@ -81,7 +81,7 @@ class GroupMembership:
         assignor: TaskAssignor,
     ) -> None:
         self._assignor = assignor
-        self._is_cooperative = assignor.is_cooperative
+        self.is_cooperative = assignor.is_cooperative
         self._app = app
         self._stopping = stopping
         self._snapshots = snapshots
@@ -138,10 +138,6 @@ class GroupMembership:
             return self._consumer.memberid() or ""
         except RuntimeError:  # it was closed
             return ""
-
-    @property
-    def is_cooperative(self) -> bool:
-        return self._is_cooperative
 
     @property
     def must_renew_offsets(self) -> bool:
@@ -213,13 +209,13 @@ class GroupMembership:
             raise KafkaError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, self.problem)
 
     def _assign(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
-        (consumer.incremental_assign if self._is_cooperative else consumer.assign)(partitions)
+        (consumer.incremental_assign if self.is_cooperative else consumer.assign)(partitions)
         joined_before, self._joined_as = self._joined_as, self.member
         self._identity.joined(self._joined_as)
         self.problem = ""
         consumer.pause(partitions)  # the bulk reader fetches them
         assigned = self._tasks(partitions)
-        if self._is_cooperative:
+        if self.is_cooperative:
             self._owned.update(assigned)
             self._runner.expect_work(0 if self._owned else _SECOND_ROUND_S)
             if assigned or not self._owned:  # a restore continues through the rounds that change nothing here
@@ -234,7 +230,7 @@ class GroupMembership:
         # No blocking call of the consumer here: confluent-kafka would abort the process at this poll's next callback.
         if self.owns_partitions:
             self._runner.commit()
-        if not self._is_cooperative:
+        if not self.is_cooperative:
             self.owns_partitions, self._is_revoked, self._assigned = False, True, None
             consumer.unassign()
             return
@@ -246,7 +242,7 @@ class GroupMembership:
 
     def _lose(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
         # Other members reprocess what was not committed, and may already have advanced.
-        if self._is_cooperative:
+        if self.is_cooperative:
             consumer.incremental_unassign(partitions)
         else:
             consumer.unassign()
@@ -267,10 +263,10 @@ class GroupMembership:
         # A joined table opens before its stream, which may work while later partitions are restored.
         new = sorted(set(self._assigned or ()) - self.open, key=lambda at: (not self._engine.is_replayed(at[0]), at))
         self._assigned = None
-        if self._is_cooperative and self._checked_as != self._joined_as:
+        if self.is_cooperative and self._checked_as != self._joined_as:
             self._assignor.check(describe_group(self._connection, self._app, CLASSIC).members)
             self._checked_as = self._joined_as
-        if self.open and not self.owns_partitions and not self._is_cooperative:
+        if self.open and not self.owns_partitions and not self.is_cooperative:
             self.check_offsets()
         if not new:
             self.owns_partitions = True

@@ -62,18 +62,10 @@ class StreamWorker:
     """Runs sessions until a stop is requested. Raises the errors that retrying cannot fix."""
 
     def __init__(
-        self,
-        plan: ExecutionPlan,
-        connection: Connection,
-        stopping: ShutdownFlag,
-        *,
-        commit_interval_ms: int | None = None,
-        once: bool = False,
+        self, plan: ExecutionPlan, connection: Connection, stopping: ShutdownFlag, *, once: bool = False
     ) -> None:
         """`once`: request a stop at the end of the input. Raises ConfigError."""
         self.options, self.connection = split_settings(connection)
-        if commit_interval_ms is not None:
-            self.options = replace(self.options, commit_interval_ms=commit_interval_ms)
         self._plan = plan
         self._strategy = checked_strategy(self.connection.settings)
         wait_s = self.options.registry_wait_ms / 1000 if once else math.inf
@@ -111,12 +103,10 @@ class StreamWorker:
     def purgeable_offsets(self) -> dict[Partition, int]:
         """The committed offsets in repartition topics. Records before them are never read again."""
         engine, session = self.engine, self.session
-        committed = {} if session is None else session.committed
-        return (
-            {}
-            if engine is None
-            else {place: committed[place] for place in engine.repartition_partitions() if place in committed}
-        )
+        if engine is None or session is None:
+            return {}
+        committed = session.committed
+        return {place: committed[place] for place in engine.repartition_partitions() if place in committed}
 
     def run(self) -> None:
         """Raises TaskFailed, StateMismatch, MissingSourceTopic, LoginFailed, CorruptData; with `once` also outages."""
@@ -189,12 +179,11 @@ class StreamWorker:
                     self._plan,
                     partitions,
                     session.writer.write,
-                    EngineClock(once=self._once),
+                    EngineClock(once=self._once, budget=self._budget, user_loop=self._user_loop),
                     ids,
                     self._registry.formats,
                     memory,
                 )
-                engine.clock.budget, engine.clock.user_loop = self._budget, self._user_loop
                 engine.formats.topic_exists = RouteTargets(self.connection).exists
                 engine.origins = OriginMarker(self.connection, ids)
                 engine.fed.update(session.fed)

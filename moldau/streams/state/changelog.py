@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import chain
+from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
 from moldau.streams.state.snapshot_file import LoadedSnapshot
@@ -22,7 +21,3 @@ class Changelog(NamedTuple):
     end: int = 0
     saved: LoadedSnapshot | None = None
     timed_batches: Callable[[], Iterable[TimedPairs]] = tuple  # the same with the records' timestamps
-
-    @property
-    def pairs(self) -> Iterator[Pair]:
-        return chain.from_iterable(self.batches())

@@ -48,18 +48,13 @@ class MemoryBudget:
         self._numbers = count()
         self._stores: dict[Spillable, None] = {}
         self._disks: dict[Spillable, DiskStore] = {}
-        self._is_tight = limit_bytes < _TRANSACTION_BYTES
+        self.is_tight = limit_bytes < _TRANSACTION_BYTES  # a large transaction could exceed the budget
         self._failure: Exception | None = None
         self._remove: weakref.finalize | None = None  # type: ignore[type-arg]
 
     @property
     def used_bytes(self) -> int:
         return sum(store.memory_bytes for store in list(self._stores))
-
-    @property
-    def is_tight(self) -> bool:
-        """Whether a large transaction could exceed the budget."""
-        return self._is_tight
 
     def add(self, store: Spillable) -> None:
         self._stores[store] = None
@@ -82,7 +77,7 @@ class MemoryBudget:
         for gone in self._disks.keys() - self._stores.keys():
             self._disks.pop(gone).close()
         used = self.used_bytes
-        self._is_tight = bool(self._disks) or used + _TRANSACTION_BYTES > self.limit_bytes
+        self.is_tight = bool(self._disks) or used + _TRANSACTION_BYTES > self.limit_bytes
         if used > self._room:
             for store in sorted(self._stores, key=lambda each: each.memory_bytes, reverse=True):
                 store.spill()

@@ -130,13 +130,9 @@ class RowQueue:
             self._store.put(self._key(at.end_chunk), frame_to_bytes(self._new.popleft()))
             at.end_chunk += 1
         position = msgspec.msgpack.encode(at) if len(self) else None
-        if position == self._saved:
-            return
-        self._saved = position
-        if position is None:
-            self._store.delete(_POSITION + self._name)
-        else:
-            self._store.put(_POSITION + self._name, position)
+        if position != self._saved:
+            self._saved = position
+            self._store.put_or_delete(_POSITION + self._name, position)
 
     def _chunk(self, index: int) -> pl.DataFrame:
         """The unconsumed rows of a stored chunk. `index` is at most one after the loaded ones."""

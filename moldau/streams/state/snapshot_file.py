@@ -28,7 +28,7 @@ import google_crc32c
 import msgspec
 import polars as pl
 
-from moldau.core.base.files import Buffer, Files, write_all
+from moldau.core.base.files import Buffer, Files, reading, write_all
 from moldau.streams.state.disk_store import DiskStore
 from moldau.streams.state.state_dir import TEMPORARY
 
@@ -142,8 +142,7 @@ def _write_block(files: Files, handle: int, data: Buffer, position: int) -> int:
 
 
 def _blocks(files: Files, path: str) -> Iterator[bytes]:
-    handle = files.open_read(path)
-    try:
+    with reading(files, path) as handle:
         if files.pread(handle, len(_MAGIC), 0) not in (_MAGIC, _SPILLED_MAGIC):
             raise CorruptStateSnapshot("its magic bytes are wrong")
         position, size = len(_MAGIC), files.size(handle)
@@ -160,5 +159,3 @@ def _blocks(files: Files, path: str) -> Iterator[bytes]:
                 raise CorruptStateSnapshot(f"the checksum at byte {position} does not match")
             yield data
             position += length
-    finally:
-        files.close(handle)

@@ -12,6 +12,7 @@ import shutil
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from dataclasses import dataclass
 from threading import Thread
 from typing import NamedTuple, Protocol
 
@@ -196,25 +197,25 @@ class StateSnapshotManager:
         return ""
 
 
+@dataclass(eq=False)
 class _SavedFrames:
     """Reads a verified snapshot a block at a time."""
 
-    def __init__(self, files: Files, path: str, header: SnapshotFileHeader) -> None:
-        self._files = files
-        self._path = path
-        self._header = header
+    files: Files
+    path: str
+    header: SnapshotFileHeader
 
     def __iter__(self) -> Iterator[pl.DataFrame]:
         """Raises SpillCorrupt, after which the next session looks for a snapshot again."""
         try:
-            header, frames = load(self._files, self._path)
-            if header != self._header:
-                raise SpillCorrupt(f"{self._path} was replaced while it was restored")
+            header, frames = load(self.files, self.path)
+            if header != self.header:
+                raise SpillCorrupt(f"{self.path} was replaced while it was restored")
             yield from frames
         except (CorruptStateSnapshot, OSError, pl.exceptions.PolarsError) as error:
             with suppress(OSError):
-                self._files.unlink(self._path)
-            raise SpillCorrupt(f"{self._path} cannot be read: {error}") from error
+                self.files.unlink(self.path)
+            raise SpillCorrupt(f"{self.path} cannot be read: {error}") from error
 
 
 def _why_unconfirmed(header: SnapshotFileHeader, extent: ChangelogExtent, fingerprints: FingerprintReader) -> str:

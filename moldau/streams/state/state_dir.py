@@ -16,7 +16,7 @@ import tempfile
 import uuid
 from contextlib import suppress
 
-from moldau.core.base.files import Files
+from moldau.core.base.files import Files, opened_directory
 
 MAX_SNAPSHOT_AGE_MS = 24 * 3_600_000  # no snapshot is used for longer
 _TEMPORARY_MS = 3_600_000  # a temporary file this old was left by a killed process
@@ -66,14 +66,11 @@ def remove_abandoned_spills(directory: str) -> bool:
     found = False
     for name in _names(directory):
         if name.startswith(_SPILL_PREFIX) and name.endswith(_SPILL):
-            with suppress(OSError):  # it is locked, or another process has removed it
-                lock = os.open(os.path.join(directory, name), os.O_RDONLY)
-                try:
-                    fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                    shutil.rmtree(os.path.join(directory, name))
-                    found = True
-                finally:
-                    os.close(lock)
+            path = os.path.join(directory, name)
+            with suppress(OSError), opened_directory(path) as lock:  # it is locked, or another process has removed it
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                shutil.rmtree(path)
+                found = True
     return found
 
 

@@ -43,7 +43,7 @@ def test_it_waits_for_a_broker_that_stalls_after_a_commit(tmp_path: Path, monkey
         producer.produce("words", "word")
         assert producer.flush(30) == 0
         worker = StreamWorker(
-            app.plan(), Connection.build(address, ""), ShutdownFlag(), commit_interval_ms=1, once=True
+            app.plan(), Connection.build(address, "", overrides={"commit.interval.ms": "1"}), ShutdownFlag(), once=True
         )
         worker.run()
     assert worker.session is not None

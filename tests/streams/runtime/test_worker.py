@@ -7,6 +7,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from datetime import timedelta
 from itertools import chain, repeat
 from pathlib import Path
@@ -199,9 +200,8 @@ def test_a_piece_that_timed_out_is_repeated_in_single_records_and_counters_go_on
         for number in range(60):
             producer.produce("words", "word" if number % 2 else None)
         assert producer.flush(30) == 0
-        running = StreamWorker(
-            app.plan(), Connection.build(address, ""), ShutdownFlag(), commit_interval_ms=0, once=True
-        )
+        running = StreamWorker(app.plan(), Connection.build(address, ""), ShutdownFlag(), once=True)
+        running.options = replace(running.options, commit_interval_ms=0)
         running.run()
     assert pieces_fed[: len(timed_out)] == [[offset] for offset in timed_out] != []
     assert running.engine is not None
@@ -229,7 +229,8 @@ def test_a_raised_transaction_timeout_returns_to_the_default(tmp_path: Path, mon
             producer.produce("words", "word")
         assert producer.flush(30) == 0
         connection = Connection.build(address, "")
-        running = StreamWorker(app.plan(), connection, ShutdownFlag(), commit_interval_ms=0, once=True)
+        running = StreamWorker(app.plan(), connection, ShutdownFlag(), once=True)
+        running.options = replace(running.options, commit_interval_ms=0)
         running._timeout.ms = 40_000
         running.run()
     assert timeouts == [40_000, 10_000]

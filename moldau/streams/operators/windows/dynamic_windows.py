@@ -89,6 +89,8 @@ class DynamicWindows(ABC):
     """`_END_OFFSET`: from a window's end to its last millisecond, which is the timestamp of its result."""
 
     _END_OFFSET: int
+    _final_delay_ms = 0  # how long after its close a window can be changed by a record that is not late
+    _entry_life_ms = 0  # how long after its time the last window that depends on an entry ends
 
     def __init__(self, node: DynamicWindowNode, context: OperatorContext) -> None:
         self._what = what = node.aggregation
@@ -131,16 +133,6 @@ class DynamicWindows(ABC):
     @abstractmethod
     def _stored(self, key: bytes, since: int, until: int) -> list[WindowResult]:
         """The windows of a key that end from `since` to `until`."""
-
-    @property
-    @abstractmethod
-    def _final_delay_ms(self) -> int:
-        """How long after its close a window can be changed by a record that is not late."""
-
-    @property
-    @abstractmethod
-    def _entry_life_ms(self) -> int:
-        """How long after its time the last window that depends on an entry ends."""
 
     # Queries. They change nothing.
 

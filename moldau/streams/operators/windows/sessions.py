@@ -16,9 +16,11 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.batch import ChangeKind
+from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.engine.stream_time import Timestamps
 from moldau.streams.engine.tables.result_headers import EARLY, revision_headers
 from moldau.streams.engine.tables.window_assignment import Mask
+from moldau.streams.operators.operator import OperatorContext
 from moldau.streams.operators.windows.dynamic_windows import ENTRY_BYTES, DynamicWindows, SortedRecords, WindowResult
 from moldau.streams.operators.windows.fragments import LAST
 from moldau.streams.operators.windows.timelines import (
@@ -41,13 +43,9 @@ _Join = tuple[bytes, Timeline, Entry, list[Entry]]  # a session, and those that 
 class Sessions(DynamicWindows):
     _END_OFFSET = -1
 
-    @property
-    def _final_delay_ms(self) -> int:
-        return self._window.reach_ms
-
-    @property
-    def _entry_life_ms(self) -> int:
-        return 0
+    def __init__(self, node: DynamicWindowNode, context: OperatorContext) -> None:
+        super().__init__(node, context)
+        self._final_delay_ms = self._window.reach_ms
 
     def _is_expired(self, times: Timestamps) -> Mask:
         return times < self._retention.horizon

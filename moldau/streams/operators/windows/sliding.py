@@ -37,14 +37,7 @@ class SlidingWindows(DynamicWindows):
         super().__init__(node, context)
         assert isinstance(self._window, Sliding)
         self._size_ms, self._per_record = self._window.size_ms, self._window.per_record
-
-    @property
-    def _final_delay_ms(self) -> int:
-        return 0
-
-    @property
-    def _entry_life_ms(self) -> int:
-        return self._size_ms + 1
+        self._entry_life_ms = self._size_ms + 1
 
     def _is_expired(self, times: Timestamps) -> Mask:
         return times + self._size_ms <= self._retention.horizon

@@ -71,7 +71,7 @@ class JoinRecord(msgspec.Struct, array_like=True):
 _encode = msgspec.msgpack.encode
 _checkpoint = msgspec.msgpack.Decoder(TableCheckpoint | tuple[int, dict[int, int | None]])
 _closing = msgspec.msgpack.Decoder(ClosedWindow)
-_carried = msgspec.msgpack.Decoder(JoinRecord)
+decode_join_record = msgspec.msgpack.Decoder(JoinRecord).decode
 
 
 class ChangelogFormat:
@@ -212,7 +212,3 @@ def encode_time(partition: int, partitions: int, progress: TimeProgress) -> byte
 
 def encode_join_record(record: JoinRecord) -> bytes:
     return _encode(record if record.headers or record.change != 1 else msgspec.structs.astuple(record)[:-2])
-
-
-def decode_join_record(value: bytes) -> JoinRecord:
-    return _carried.decode(value)
