@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from types import TracebackType
 from typing import Any, NamedTuple, Protocol, Self, TypeVar, cast
 
 from moldau.core.base.errors import ErrorCode
@@ -71,7 +70,7 @@ class Fault:
         self.hits = 0
         self._client_id = client_id
         self._met = threading.Condition()
-        self._end: Callable[[Fault], None] = _ended
+        self._end: Callable[[Fault], None] = lambda _: None  # until it is set on a broker
 
     def wait(self, hits: int = 1, timeout_s: float = 10.0) -> None:
         """Block until the fault has affected a number of requests. Do not call it on the broker's event loop.
@@ -94,9 +93,7 @@ class Fault:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.cancel()
 
     def meets(self, asked: InterceptedRequest) -> bool:
@@ -237,9 +234,7 @@ class Frozen:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.thaw()
 
     def thaw_on_loop(self) -> None:
@@ -281,7 +276,7 @@ class Faults:
 
     def __init__(self, broker: Broker, run: RunOnLoop | None = None) -> None:
         self._broker = broker
-        self._run = run or _here
+        self._run: RunOnLoop = run or (lambda call: call())
         self._interceptors: dict[int, _Interceptor] = {}
         self._frozen: list[Frozen] = []
 
@@ -543,14 +538,6 @@ def _metadata(answer: Any, ctx: RequestContext, code: ErrorCode) -> MetadataResp
     answer.brokers = [MetadataResponseBroker(ctx.config.node_id, host, port)]
     answer.cluster_id, answer.controller_id = ctx.image.cluster_id, ctx.config.node_id
     return cast("MetadataResponse", answer)
-
-
-def _here(call: Callable[[], T]) -> T:
-    return call()
-
-
-def _ended(_fault: Fault) -> None:
-    """Cancelling a fault that was never installed does nothing."""
 
 
 def _api(name: str | int) -> ApiSpec:

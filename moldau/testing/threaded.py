@@ -10,7 +10,6 @@ import itertools
 import os
 import threading
 from collections.abc import Callable, Coroutine, Mapping
-from types import TracebackType
 from typing import Any, Self, TypeVar
 
 from moldau.core.base.errors import KafkaError, Refusal, StorageError
@@ -190,9 +189,7 @@ class ThreadedBroker:
         self.start()
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.stop()
 
     # -- the thread
