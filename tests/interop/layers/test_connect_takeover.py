@@ -12,7 +12,6 @@ import pytest
 from moldau.client.config import Connection
 from tests.support import foreign
 from tests.support.apps.connect_cluster import CLUSTER, ConnectApi, WorkerProcess, committed_values, eventually
-from tests.support.apps.connectors import written
 from tests.support.brokers.broker_under_test import chosen
 from tests.support.brokers.ports import free_port
 from tests.support.wire.topic_admin import make_topic
@@ -58,7 +57,7 @@ def put(kafka: ConnectApi, config: dict[str, str]) -> None:
 
 
 def test_connectors_move_from_kafka_connect_and_back_without_loss(tmp_path: Path) -> None:
-    log, copy, ours = tmp_path / "in", tmp_path / "copy", tmp_path / "ours"
+    log, copy = tmp_path / "in", tmp_path / "copy"
     lines = [f"line {number:02}" for number in range(30)]
 
     def source(name: str, topic: str = "others") -> dict[str, str]:
@@ -92,10 +91,9 @@ def test_connectors_move_from_kafka_connect_and_back_without_loss(tmp_path: Path
             moldau.await_states("in", "RUNNING", "RUNNING")
             moldau.await_states("paused", "PAUSED", "PAUSED")
             moldau.await_states("stopped", "STOPPED")
-            moldau.await_states("out", "FAILED")  # Moldau has no file sink
+            moldau.await_states("out", "RUNNING", "RUNNING")
             assert moldau("GET", "/connectors/out/topics")[1] == {"out": {"topics": ["lines"]}}
-            moldau.put({**sink, "connector.class": "tests.support.apps.connectors:JsonLines", "file": str(ours)})
-            eventually("the sink continues", lambda: written(ours) == lines[10:20])
+            eventually("the sink continues", lambda: copied() == lines[:20])
 
             moldau("PUT", "/connectors/out/stop")
             # Moldau's file source keeps its offsets under partitions of its own, which Kafka's does not read.
@@ -117,7 +115,6 @@ def test_connectors_move_from_kafka_connect_and_back_without_loss(tmp_path: Path
             kafka("PUT", "/connectors/new/resume")  # only a running connector configures its tasks
             kafka.await_states("new", "RUNNING", "RUNNING")
             kafka.await_states("stopped", "STOPPED")
-            put(kafka, sink)
             kafka("PUT", "/connectors/out/resume")
-            eventually("the sink continues", lambda: copied() == lines[:10] + lines[20:])
+            eventually("the sink continues", lambda: copied() == lines)
         assert committed_values(Connection.build(broker.bootstrap, ""), "lines") == [line.encode() for line in lines]
