@@ -6,9 +6,20 @@ from collections.abc import Collection, Sequence
 
 from moldau.core.base.errors import MoldauError
 
+SUBJECT_DELETED = 40404
+SUBJECT_NOT_DELETED = 40405
+VERSION_DELETED = 40406
+VERSION_NOT_DELETED = 40407
+LEVEL_NOT_SET = 40408
+MODE_NOT_SET = 40409
 INCOMPATIBLE = 40901
 AMBIGUOUS_ID = 40990  # ours
 INVALID_SCHEMA = 42201
+INVALID_MODE = 42204
+TOO_LARGE = 42209
+CONTEXT_NOT_EMPTY = 42211
+TIMED_OUT = 50002
+FORWARDING_FAILED = 50003
 NO_LEADER = 50004
 HIDDEN_REASONS = "the reasons are not shown, because an earlier version refers to a subject that you may not read"
 
@@ -37,36 +48,6 @@ def schema_not_found(name: int | str | None = None) -> RegistryError:
     return RegistryError(40403, "Schema not found" if name is None else f"Schema {name} not found")
 
 
-def subject_deleted(subject: str) -> RegistryError:
-    return RegistryError(40404, f"Subject '{subject}' was soft deleted. Set permanent=true to delete permanently")
-
-
-def subject_not_deleted(subject: str) -> RegistryError:
-    return RegistryError(40405, f"Subject '{subject}' was not deleted first before being permanently deleted")
-
-
-def version_deleted(subject: str, version: int) -> RegistryError:
-    text = f"Subject '{subject}' Version {version} was soft deleted. Set permanent=true to delete permanently"
-    return RegistryError(40406, text)
-
-
-def version_not_deleted(subject: str, version: int) -> RegistryError:
-    text = f"Subject '{subject}' Version {version} was not deleted first before being permanently deleted"
-    return RegistryError(40407, text)
-
-
-def context_not_found(context: str) -> RegistryError:
-    return RegistryError(404, f"There is no context '{context}' that could be deleted")
-
-
-def level_not_set(subject: str) -> RegistryError:
-    return RegistryError(40408, f"Subject '{subject}' does not have subject-level compatibility configured")
-
-
-def mode_not_set(subject: str) -> RegistryError:
-    return RegistryError(40409, f"Subject '{subject}' does not have subject-level mode configured")
-
-
 def incompatible(subject: str, reasons: list[str]) -> RegistryError:
     text = f'Schema being registered is incompatible with an earlier schema for subject "{subject}"'
     return RegistryError(INCOMPATIBLE, f"{text}, details: [{', '.join(reasons)}]")
@@ -84,12 +65,6 @@ def invalid_version(version: object) -> RegistryError:
 def invalid_level(level: object) -> RegistryError:
     levels = "NONE, BACKWARD, FORWARD, FULL, BACKWARD_TRANSITIVE, FORWARD_TRANSITIVE and FULL_TRANSITIVE"
     return RegistryError(42203, f"Invalid compatibility level {level!r}. Valid values are {levels}")
-
-
-def invalid_mode(mode: object) -> RegistryError:
-    return RegistryError(
-        42204, f"Invalid mode {mode!r}. Valid values are READWRITE, READONLY, READONLY_OVERRIDE and IMPORT"
-    )
 
 
 def not_permitted(why: str) -> RegistryError:
@@ -117,29 +92,9 @@ def invalid_subject(subject: str) -> RegistryError:
     return RegistryError(42208, f"The specified subject {subject!r} is not a valid subject name")
 
 
-def too_large(why: str) -> RegistryError:
-    return RegistryError(42209, why)
-
-
 def invalid_rules(why: str) -> RegistryError:
     return RegistryError(42210, f"Invalid rule set: {why}")
 
 
-def context_not_empty(context: str) -> RegistryError:
-    return RegistryError(42211, f"Context '{context}' has subjects; delete them first, with permanent=true")
-
-
 def store_error(why: str) -> RegistryError:
     return RegistryError(50001, why)
-
-
-def timed_out(why: str) -> RegistryError:
-    return RegistryError(50002, why)
-
-
-def forwarding_failed(why: str) -> RegistryError:
-    return RegistryError(50003, why)
-
-
-def no_leader(why: str) -> RegistryError:
-    return RegistryError(NO_LEADER, why)

@@ -14,9 +14,9 @@ from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.net.http_client import cluster_cas
 from moldau.core.base.errors import ConfigError
 from moldau.registry.leader.election import LeaderElection
-from moldau.registry.rest.auth import CLIENT_ID, AllowAll, CallerAuthenticator
+from moldau.registry.rest.auth import CLIENT_ID, allow_all
 from moldau.registry.rest.routes import RegistryRestApi
-from moldau.registry.store.topic import SchemasTopic, ensure_topic, read_to_end
+from moldau.registry.store.topic import SchemasTopic, ensure_topic
 from moldau.registry.tenants.decisions import TenantSchemaLimits
 from moldau.registry.tenants.directory import TenantDirectory
 from moldau.worker.authentication import BrokerAuthenticator, uses_sasl
@@ -68,13 +68,12 @@ class RegistryServer:
         with BrokerPool(connection) as brokers:
             cluster_id = brokers.metadata().cluster_id or ""
         self._topic = SchemasTopic(connection, settings.topic)
-        self._leadership = LeaderElection(connection, self._topic, settings.group, settings.address)
+        self.leadership = LeaderElection(connection, self._topic, settings.group, settings.address)
         log_in = BrokerAuthenticator(connection, client_id=CLIENT_ID, cluster_id=cluster_id).log_in_any_tenant
-        access = CallerAuthenticator(log_in) if self.asks_for_login else AllowAll()
         self._api = RegistryRestApi(
             self._topic,
-            self._leadership,
-            access,
+            self.leadership,
+            log_in if self.asks_for_login else allow_all,
             cluster_id,
             cas=cluster_cas(connection.settings),
             tenants=TenantDirectory(connection) if self.asks_for_login else None,
@@ -97,26 +96,17 @@ class RegistryServer:
         self.url = f"{scheme}://{_bracketed(settings.host)}:{port}"  # where it listens
         if not settings.address:
             reached = socket.gethostname() if settings.host in ("0.0.0.0", "::", "") else settings.host
-            self._leadership.address = f"{scheme}://{_bracketed(reached)}:{port}"
-
-    @property
-    def leads(self) -> bool:
-        return self._leadership.leads
-
-    @property
-    def read_only(self) -> str:
-        """Why nothing can be written now."""
-        return self._leadership.read_only
+            self.leadership.address = f"{scheme}://{_bracketed(reached)}:{port}"
 
     def start(self) -> None:
         """Returns once the topic has been read to its end. Raises Unreachable, KafkaError."""
         self._topic.start()
-        read_to_end(self._topic, START_S)
+        self._topic.read_to_end(START_S)
         self._listener.start()
-        self._leadership.start()
+        self.leadership.start()
 
     def close(self) -> None:
-        self._leadership.close()
+        self.leadership.close()
         self._listener.close()
         self._api.close()
         self._topic.close()

@@ -59,6 +59,12 @@ class RestRequest(NamedTuple):
             raise too_deep
         return value
 
+    def json_object(self) -> dict[str, Any]:
+        """As `json`, for a body that must be an object."""
+        if not isinstance(body := self.json(), dict):
+            raise RestError(400, "the request's body is not a JSON object")
+        return body
+
 
 def _is_too_deep(value: Any, depth_max: int) -> bool:
     level = [value]

@@ -23,8 +23,8 @@ def test_schemas_survive_a_restart(connection: Connection) -> None:
         try:
             assert len(client.subjects()) == expected - 1
             assert client.register(f"s{expected}", f'{{"type":"int","x":{expected}}}') == expected
-            assert registry.leads
-            assert not registry.read_only
+            assert registry.leadership.leads
+            assert not registry.leadership.read_only
             assert not registry.asks_for_login
         finally:
             client.close()

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from moldau.registry.changes import compatibility_messages, data_contracts
+from moldau.registry.changes import data_contracts
+from moldau.registry.changes.compatibility_messages import difference, format_reason, old_schema, settings
 from moldau.registry.store.records import KeyType
 from moldau.registry.store.schema_parser import SchemaParser
 from moldau.registry.store.state import RegistryState, SchemaVersion
@@ -36,9 +37,9 @@ def incompatibilities(
     for version in reversed(others if level != "NONE" else ()):
         reasons = _differences(parser, schema, version, level, lenient=config.get("compatibilityPolicy") == "LENIENT")
         if reasons:
-            found += [*reasons, *compatibility_messages.old_schema(version.version, version.text)]
+            found += [*reasons, *old_schema(version.version, version.text)]
             break
-    return [*found, compatibility_messages.settings(level, validates_fields=validates)] if found else []
+    return [*found, settings(level, validates_fields=validates)] if found else []
 
 
 def _differences(
@@ -46,33 +47,21 @@ def _differences(
 ) -> list[str]:
     if version.kind != schema.kind:
         why = f"the old schema has the type {version.kind}, the new one {schema.kind}"
-        return [compatibility_messages.difference(schema.kind, "SCHEMA_TYPE_CHANGED", why)]
-    old = parser.of(version)
-    found: list[str] = []
-    if level.startswith(("BACKWARD", "FULL")):
-        reasons = schema.incompatibilities(old, lenient=lenient)
-        found += [
-            compatibility_messages.format_reason(schema.kind, each, reader="new", writer="old") for each in reasons
-        ]
-    if level.startswith(("FORWARD", "FULL")):
-        reasons = old.incompatibilities(schema, lenient=lenient)
-        found += [
-            compatibility_messages.format_reason(schema.kind, each, reader="old", writer="new") for each in reasons
-        ]
-    return found
+        return [difference(schema.kind, "SCHEMA_TYPE_CHANGED", why)]
+    schemas = {"new": schema, "old": parser.of(version)}
+    return [
+        format_reason(schema.kind, reason, reader=reader, writer=writer)
+        for direction, reader, writer in (("BACKWARD", "new", "old"), ("FORWARD", "old", "new"))
+        if level.startswith((direction, "FULL"))
+        for reason in schemas[reader].incompatibilities(schemas[writer], lenient=lenient)
+    ]
 
 
 def _reserved_field_violations(schema: ParsedSchema, metadata: Any, before: Any) -> list[str]:
     """A name reserved in the metadata must stay reserved, and no field may use it."""
     names = data_contracts.reserved_names(metadata)
-    lost, taken = data_contracts.reserved_names(before) - names, names.intersection(schema.fields)
+    lost, taken = sorted(data_contracts.reserved_names(before) - names), sorted(names.intersection(schema.fields))
     return [
-        *(
-            compatibility_messages.difference(schema.kind, "RESERVED_FIELD_REMOVED", f"{name} was reserved before")
-            for name in sorted(lost)
-        ),
-        *(
-            compatibility_messages.difference(schema.kind, "FIELD_CONFLICTS_WITH_RESERVED_FIELD", f"{name} is reserved")
-            for name in sorted(taken)
-        ),
+        *(difference(schema.kind, "RESERVED_FIELD_REMOVED", f"{name} was reserved before") for name in lost),
+        *(difference(schema.kind, "FIELD_CONFLICTS_WITH_RESERVED_FIELD", f"{name} is reserved") for name in taken),
     ]

@@ -6,17 +6,18 @@ from collections.abc import Mapping
 from typing import Any
 
 from moldau.registry import errors, subjects
-from moldau.registry.changes import data_contracts
+from moldau.registry.changes import data_contracts, schema_changes
 from moldau.registry.changes.schema_changes import RegistryDecision, check_writable, set_records, unset_records
 from moldau.registry.errors import RegistryError
 from moldau.registry.store.records import KeyType, SchemasKey, SchemasRecord, encode
-from moldau.registry.store.state import RegistryState
+from moldau.registry.store.state import DEFAULT_LEVEL, RegistryState
 from moldau.registry.subjects import DEFAULT_CONTEXT, QualifiedSubject
 
 LEVELS = frozenset(
     {"NONE", "BACKWARD", "FORWARD", "FULL", "BACKWARD_TRANSITIVE", "FORWARD_TRANSITIVE", "FULL_TRANSITIVE"}
 )
-MODES = frozenset({"READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT"})
+MODES = ("READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT")
+_MODE_NAMES = f"{', '.join(MODES[:-1])} and {MODES[-1]}"
 _TYPES = {str: "a string", bool: "true or false", dict: "an object"}
 POLICIES = frozenset({"STRICT", "LENIENT"})
 
@@ -76,7 +77,8 @@ def delete_level(state: RegistryState, scope: str | None) -> RegistryDecision:
     found = state.setting(KeyType.CONFIG, scope)
     if found is None and scope is not None:
         raise errors.subject_not_found(scope)
-    return RegistryDecision(unset_records(state, KeyType.CONFIG, scope), config_of(found or {}))
+    deleted = {"compatibilityLevel": DEFAULT_LEVEL, **config_of(found or {})}
+    return RegistryDecision(unset_records(state, KeyType.CONFIG, scope), deleted)
 
 
 def config_of(fields: dict[str, Any]) -> dict[str, Any]:
@@ -91,7 +93,7 @@ def set_mode(state: RegistryState, scope: str | None, mode: Any, *, force: bool)
     if mode is None:
         return RegistryDecision(unset_records(state, KeyType.MODE, scope), {"mode": None})
     if not isinstance(mode, str) or mode.upper() not in MODES:
-        raise errors.invalid_mode(mode)
+        raise RegistryError(errors.INVALID_MODE, f"Invalid mode {mode!r}. Valid values are {_MODE_NAMES}")
     mode = mode.upper()
     records = []
     if mode == "IMPORT" and state.mode(scope) != "IMPORT" and not force:
@@ -120,11 +122,11 @@ def delete_mode(state: RegistryState, scope: str | None, *, recursive: bool = Fa
 def delete_context(state: RegistryState, context: str) -> RegistryDecision:
     """Delete an empty context with its level and mode."""
     if context == DEFAULT_CONTEXT or context not in state.contexts():
-        raise errors.context_not_found(context)
+        raise RegistryError(404, f"There is no context '{context}' that could be deleted")
     if any(subjects.context_of(name) == context for name in state.subjects(deleted=True)):
-        raise errors.context_not_empty(context)
-    scope = str(QualifiedSubject(context, ""))
-    settings = [record for kind in (KeyType.CONFIG, KeyType.MODE) for record in unset_records(state, kind, scope)]
+        why = f"Context '{context}' has subjects; delete them first, with permanent=true"
+        raise RegistryError(errors.CONTEXT_NOT_EMPTY, why)
+    settings = schema_changes.setting_tombstones(state, str(QualifiedSubject(context, "")))
     return RegistryDecision([SchemasRecord(SchemasKey(KeyType.CONTEXT, context).encode(), None), *settings], None)
 
 

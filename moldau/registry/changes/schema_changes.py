@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 from moldau.registry import errors, subjects
 from moldau.registry.changes import compatibility, data_contracts
+from moldau.registry.errors import RegistryError
 from moldau.registry.store.records import TENANT, KeyType, SchemasKey, SchemasRecord, encode
 from moldau.registry.store.schema_parser import SchemaParser
 from moldau.registry.store.state import RegistryState, SchemaVersion, digest_of
@@ -22,6 +23,8 @@ from moldau.serialization.schemas.errors import SchemaError
 
 INT32_MAX = 2**31 - 1
 ANY_VERSION = -1
+_SOFT_DELETED = "was soft deleted. Set permanent=true to delete permanently"
+_NOT_DELETED = "was not deleted first before being permanently deleted"
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +67,7 @@ def canonical(
     validates = strict and config.get("validateNewSchemas") is not False
     try:
         schema = parser.parse(subject, given.kind, given.text, references, strict=validates)
-    except errors.RegistryError:
+    except RegistryError:
         latest = state.latest(subject)
         if latest is None or not given.kind == latest.kind == "AVRO":
             raise
@@ -131,7 +134,7 @@ def _is_same(parser: SchemaParser, version: SchemaVersion, kind: str, wanted: Ca
         if version.text == wanted.text:
             return True
         return parser.of(version).formatted("comparable") == wanted.schema.formatted("comparable")
-    except (errors.RegistryError, SchemaError):
+    except (RegistryError, SchemaError):
         return False  # it cannot be read
 
 
@@ -245,16 +248,16 @@ def delete_version(state: RegistryState, subject: str, number: int, *, permanent
         known = state.versions(subject, deleted=True)
         raise errors.version_not_found(number) if known else errors.subject_not_found(subject)
     if permanent and not version.is_deleted:
-        raise errors.version_not_deleted(subject, number)
+        raise RegistryError(errors.VERSION_NOT_DELETED, f"Subject '{subject}' Version {number} {_NOT_DELETED}")
     if not permanent and version.is_deleted:
-        raise errors.version_deleted(subject, number)
+        raise RegistryError(errors.VERSION_DELETED, f"Subject '{subject}' Version {number} {_SOFT_DELETED}")
     _check_unreferenced(state, [version], permanent=permanent)
     key = SchemasKey(KeyType.SCHEMA, subject, number)
     if permanent:
         return RegistryDecision([SchemasRecord(each, None) for each in state.keys(key)], number)
     records = _put(state, key, {**version.fields, "deleted": True})
     if len(state.versions(subject)) == 1:
-        records += _setting_tombstones(state, subject)
+        records += setting_tombstones(state, subject)
     return RegistryDecision(records, number)
 
 
@@ -266,9 +269,9 @@ def delete_subject(state: RegistryState, subject: str, *, permanent: bool) -> Re
     if not every:
         raise errors.subject_not_found(subject)
     if permanent and left:
-        raise errors.subject_not_deleted(subject)
+        raise RegistryError(errors.SUBJECT_NOT_DELETED, f"Subject '{subject}' {_NOT_DELETED}")
     if not permanent and not left:
-        raise errors.subject_deleted(subject)
+        raise RegistryError(errors.SUBJECT_DELETED, f"Subject '{subject}' {_SOFT_DELETED}")
     chosen = every if permanent else left
     _check_unreferenced(state, chosen, permanent=permanent)
     numbers = [each.version for each in chosen]
@@ -277,7 +280,7 @@ def delete_subject(state: RegistryState, subject: str, *, permanent: bool) -> Re
         return RegistryDecision([SchemasRecord(each, None) for each in keys], numbers)
     value = encode({"subject": subject, "version": numbers[-1]})
     deletion = SchemasRecord(SchemasKey(KeyType.DELETE_SUBJECT, subject).encode(), value)
-    return RegistryDecision([deletion, *_setting_tombstones(state, subject)], numbers)
+    return RegistryDecision([deletion, *setting_tombstones(state, subject)], numbers)
 
 
 def _check_unreferenced(state: RegistryState, versions: Sequence[SchemaVersion], *, permanent: bool) -> None:
@@ -290,8 +293,8 @@ def _check_unreferenced(state: RegistryState, versions: Sequence[SchemaVersion],
             )
 
 
-def _setting_tombstones(state: RegistryState, subject: str) -> list[SchemasRecord]:
-    """A subject's level and mode are deleted with it."""
+def setting_tombstones(state: RegistryState, subject: str) -> list[SchemasRecord]:
+    """The level and mode of a subject or a context are deleted with it."""
     return [record for kind in (KeyType.CONFIG, KeyType.MODE) for record in unset_records(state, kind, subject)]
 
 

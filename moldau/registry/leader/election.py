@@ -25,7 +25,7 @@ from moldau.registry import errors
 from moldau.registry.changes.schema_changes import RegistryDecision, leader_record
 from moldau.registry.errors import RegistryError
 from moldau.registry.leader.confluent_group import ConfluentGroup
-from moldau.registry.store.topic import RegistryView, SchemasTopic, read_to_end
+from moldau.registry.store.topic import RegistryView, SchemasTopic
 from moldau.registry.store.writer import NotWritten, SchemasWriter, WriteOutcomeUnknown
 
 logger = logging.getLogger("moldau.registry")
@@ -110,13 +110,9 @@ class LeaderElection:
 
     def _decide_and_store(self, writer: SchemasWriter, decide: Callable[[RegistryView], RegistryDecision]) -> Any:
         """Raises NotWritten, RegistryError."""
-        decision = decide(self._topic.view)
-        if decision.records:
-            self._store(writer, decision)
-        return decision.answer
-
-    def _store(self, writer: SchemasWriter, decision: RegistryDecision) -> None:
-        records = decision.records
+        records, response = decide(self._topic.view)
+        if not records:
+            return response
         if any(each.value is None for each in records):
             # A tombstone may remove the largest id, which must never be reused.
             records = [*records, leader_record(self._topic.view.state, self.address)]
@@ -124,11 +120,13 @@ class LeaderElection:
             last = writer.write(records)
         except WriteOutcomeUnknown as error:
             self._resign(str(error))
-            raise errors.timed_out(f"It is unknown whether the change was stored; retry the request: {error}") from None
+            why = f"It is unknown whether the change was stored; retry the request: {error}"
+            raise RegistryError(errors.TIMED_OUT, why) from None
         if not self._topic.wait_until(last + 1, self._connection.timeout_s):
             # No request may be decided against a state that lacks this write.
             self._resign("the written records could not be read back")
-            raise errors.timed_out("The change was stored but is not readable yet; retry the request")
+            raise RegistryError(errors.TIMED_OUT, "The change was stored but is not readable yet; retry the request")
+        return response
 
     def _resign(self, why: str) -> None:
         logger.log(logging.INFO if self._stops.is_set() else logging.WARNING, "no longer leading: %s", why)
@@ -143,11 +141,8 @@ class LeaderElection:
             except MoldauError as error:
                 raise errors.store_error(f"Nothing can be written now: {error}") from None
             self._confluent_checked_until_s = now_s + CONFLUENT_CHECK_S
-            self._set_read_only(
-                f"Confluent's registry is active on topic {self._topic.name} (group {self._confluent.name})"
-                if at_work
-                else ""
-            )
+            why = f"Confluent's registry is active on topic {self._topic.name} (group {self._confluent.name})"
+            self._set_read_only(why if at_work else "")
         if self.read_only:
             raise errors.not_permitted(f"This registry is read-only: {self.read_only}")
 
@@ -206,12 +201,10 @@ class LeaderElection:
                 consumer.pause(partitions)  # the records are read elsewhere
             self._is_assigned = bool(partitions)
 
-        consumer.subscribe(
-            [self._topic.name],
-            on_assign=assigned,
-            on_revoke=lambda *_: self._revoked(),
-            on_lost=lambda *_: self._revoked(),
-        )
+        def revoked(*_: object) -> None:
+            self._revoked()
+
+        consumer.subscribe([self._topic.name], on_assign=assigned, on_revoke=revoked, on_lost=revoked)
         return consumer
 
     def _revoked(self, why: str = "the partition was reassigned") -> None:
@@ -239,7 +232,7 @@ class LeaderElection:
 
     def _become_leader(self) -> SchemasWriter:
         writer = SchemasWriter(self._connection, self._topic.name, f"{self.group}-{self._topic.name}")
-        read_to_end(self._topic, READ_S)
+        self._topic.read_to_end(READ_S)
         last = writer.write([leader_record(self._topic.view.state, self.address)])
         if not self._topic.wait_until(last + 1, self._connection.timeout_s):
             raise NotWritten("the topic cannot be read")

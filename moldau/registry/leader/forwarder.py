@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 
 from moldau.client.net.http_client import TrustedCas
-from moldau.registry.errors import forwarding_failed
+from moldau.registry.errors import FORWARDING_FAILED, RegistryError
 from moldau.serialization.registry_client import (
     RegistryClient,
     RegistryNotListening,
@@ -19,6 +19,7 @@ OFFSET = "X-Moldau-Offset"  # the offset in the schemas topic at which the write
 NOT_LEADING = "X-Moldau-Not-Leading"
 FORWARDED_HEADERS = ("Authorization", "Accept", "Content-Type", "Confluent-Accept-Unknown-Properties")
 TIMEOUT_S = 30.0
+_FAILED = "Forwarding to the leader failed"
 
 
 class LeaderForwarder:
@@ -40,11 +41,11 @@ class LeaderForwarder:
         try:
             answer = self._to(address).exchange(request.method, request.target, request.body, headers)
         except RegistryUntrusted as error:
-            raise forwarding_failed(f"Forwarding to the leader failed: {error}") from None
+            raise RegistryError(FORWARDING_FAILED, f"{_FAILED}: {error}") from None
         except RegistryNotListening:
             return None
         except RegistryUnreachable as error:
-            raise forwarding_failed(f"Forwarding to the leader failed; retry the request: {error}") from None
+            raise RegistryError(FORWARDING_FAILED, f"{_FAILED}; retry the request: {error}") from None
         if NOT_LEADING in answer.headers:
             return None
         offset = answer.headers.get(OFFSET, "")

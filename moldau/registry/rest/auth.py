@@ -16,6 +16,7 @@ from moldau.worker.authentication import UNAUTHORIZED, foreign_cluster_id
 from moldau.worker.rest import RestError
 
 CLIENT_ID = "moldau-registry-caller"
+LogIn = Callable[[str | None], Permissions]  # authenticates the value of an `Authorization` header
 
 
 def _topic_of(subject: str) -> str:
@@ -58,23 +59,15 @@ class Caller:
             raise RegistryError(40301, f"You may not {operation.name.lower()} the cluster, which {why}")
 
 
-class CallerAuthenticator:
-    """`log_in` authenticates the value of an `Authorization` header."""
-
-    def __init__(self, log_in: Callable[[str | None], Permissions]) -> None:
-        self._log_in = log_in
-
-    def caller(self, authorization: str | None) -> Caller:
-        """Raises RegistryError."""
-        with _registry_errors():
-            return Caller(self._log_in(authorization))
+def authenticate(log_in: LogIn, authorization: str | None) -> Caller:
+    """Raises RegistryError."""
+    with _registry_errors():
+        return Caller(log_in(authorization))
 
 
-class AllowAll(CallerAuthenticator):
+def allow_all(_authorization: str | None) -> Permissions:
     """Allows everything, like a broker without SASL."""
-
-    def __init__(self) -> None:
-        super().__init__(lambda _: ALL_PERMISSIONS)
+    return ALL_PERMISSIONS
 
 
 @contextmanager

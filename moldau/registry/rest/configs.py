@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from moldau.registry import errors, subjects
+from moldau.registry import subjects
 from moldau.registry.changes import config_changes
+from moldau.registry.errors import LEVEL_NOT_SET, MODE_NOT_SET, RegistryError
 from moldau.registry.rest.request_context import RegistryRequest
 from moldau.registry.store.records import KeyType
 from moldau.security.acl import AclOperation
@@ -18,7 +19,7 @@ def level(asked: RegistryRequest) -> Any:
     if asked.flag("defaultToGlobal"):
         found = asked.state.effective_setting(KeyType.CONFIG, scope)
     elif found is None and scope is not None:
-        raise errors.level_not_set(scope)
+        raise RegistryError(LEVEL_NOT_SET, f"Subject '{scope}' does not have subject-level compatibility configured")
     return {"compatibilityLevel": asked.state.level(scope), **config_changes.config_of(found or {})}
 
 
@@ -28,7 +29,7 @@ def mode(asked: RegistryRequest) -> Any:
     found = asked.state.mode(scope)
     is_set = scope is None or asked.state.setting(KeyType.MODE, scope) is not None or found == "READONLY_OVERRIDE"
     if not is_set and not asked.flag("defaultToGlobal"):
-        raise errors.mode_not_set(scope or "")
+        raise RegistryError(MODE_NOT_SET, f"Subject '{scope}' does not have subject-level mode configured")
     return {"mode": found}
 
 
@@ -41,7 +42,7 @@ def _visible_contexts(asked: RegistryRequest) -> list[str]:
     """All for an administrator; for others the default context and those with a subject that they may read."""
     try:
         asked.caller.require_cluster(AclOperation.ALTER)
-    except errors.RegistryError:
+    except RegistryError:
         readable = asked.caller.allowed(AclOperation.READ, asked.state.subjects(deleted=True))
         return sorted({subjects.DEFAULT_CONTEXT, *map(subjects.context_of, readable)})
     return asked.state.contexts()

@@ -161,12 +161,9 @@ RegistryHandler = Callable[[RegistryRequest], Any]
 
 def json_body(request: RestRequest) -> dict[str, Any]:
     try:
-        body = request.json()
-    except RestError as refused:
-        raise RegistryError(refused.status, str(refused)) from None
-    if not isinstance(body, dict):
-        raise RegistryError(400, "the request's body is not a JSON object")
-    return body
+        return request.json_object()
+    except RestError as error:
+        raise RegistryError(error.status, str(error)) from None
 
 
 def submitted_schema(asked: RegistryRequest) -> SubmittedSchema:

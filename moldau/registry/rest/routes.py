@@ -12,18 +12,18 @@ This module has the route table, authentication, `/health` and `/metrics`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
 from moldau import __version__
 from moldau.client.net.http_client import TrustedCas
 from moldau.core.base.prometheus import CONTENT_TYPE as PROMETHEUS
-from moldau.core.base.prometheus import Gauges, Sample
+from moldau.core.base.prometheus import Metric
 from moldau.registry.errors import RegistryError
 from moldau.registry.leader.election import LeaderElection
-from moldau.registry.rest import compatibility_checks, configs, media_types, schema_ids, schema_json, versions
-from moldau.registry.rest.auth import CallerAuthenticator
+from moldau.registry.rest import compatibility_checks, configs, media_types, schema_ids, versions
+from moldau.registry.rest.auth import LogIn, authenticate
 from moldau.registry.rest.request_context import RegistryHandler, RegistryRequest
 from moldau.registry.rest.writes import WriteHandlers
 from moldau.registry.store.topic import SchemasTopic
@@ -37,31 +37,24 @@ from moldau.worker.rest import RestHandler, RestRequest, RestResponse, RestRoute
 CHALLENGE_HEADERS = {401: {"WWW-Authenticate": 'Basic realm="schema registry"'}}
 
 
+@dataclass
 class RegistryRestApi:
-    """`routes` are for a RestServer. `tenants` is None on a cluster without logins."""
+    """`routes` are for a RestServer."""
 
-    def __init__(
-        self,
-        topic: SchemasTopic,
-        leadership: LeaderElection,
-        access: CallerAuthenticator,
-        cluster_id: str = "",
-        *,
-        cas: TrustedCas | None = None,
-        tenants: TenantDirectory | None = None,
-        tenant_limits: TenantSchemaLimits | None = None,
-    ) -> None:
-        self._tenants = tenants
-        self._topic = topic
-        self._leadership = leadership
-        self._access = access
-        self._cluster_id = cluster_id
-        self._changes = WriteHandlers(topic, leadership, cas, tenant_limits)
-        self._metrics = self._new_metrics()
+    topic: SchemasTopic
+    leadership: LeaderElection
+    log_in: LogIn
+    cluster_id: str = ""
+    cas: TrustedCas | None = None  # of other registries that use https
+    tenants: TenantDirectory | None = None  # None on a cluster without logins
+    tenant_limits: TenantSchemaLimits = field(default_factory=TenantSchemaLimits)
+
+    def __post_init__(self) -> None:
+        self._changes = WriteHandlers(self.topic, self.leadership, self.cas, self.tenant_limits)
 
     def routes(self) -> list[RestRoute]:
         subject, version = "/subjects/{subject}", "/subjects/{subject}/versions/{version}"
-        reads: list[tuple[str, str, RegistryHandler]] = [
+        in_context: list[tuple[str, str, RegistryHandler]] = [
             ("GET", "/schemas/ids/{id}", schema_ids.schema),
             ("GET", "/schemas/ids/{id}/schema", schema_ids.text),
             ("GET", "/schemas/ids/{id}/subjects", schema_ids.subjects),
@@ -75,73 +68,55 @@ class RegistryRestApi:
             ("GET", f"{subject}/versions", versions.version_numbers),
             ("GET", f"{subject}/metadata", versions.by_metadata),
             ("GET", version, versions.version),
-            (
-                "GET",
-                f"{version}/schema",
-                lambda asked: schema_json.raw_response(versions.requested_version(asked), asked),
-            ),
+            ("GET", f"{version}/schema", versions.version_text),
             ("GET", f"{version}/referencedby", versions.referenced_by),
             ("POST", f"/compatibility{subject}/versions", compatibility_checks.against_all),
             ("POST", f"/compatibility{version}", compatibility_checks.against_one),
-            ("GET", "/config", configs.level),
-            ("GET", "/config/{subject}", configs.level),
-            ("GET", "/mode", configs.mode),
-            ("GET", "/mode/{subject}", configs.mode),
             ("GET", "/contexts", configs.contexts),
-        ]
-        writes: list[tuple[str, str, RegistryHandler]] = [
             ("POST", f"{subject}/versions", self._changes.register),
             ("DELETE", subject, self._changes.delete_subject),
             ("DELETE", version, self._changes.delete_version),
-            ("PUT", "/config", self._changes.set_level),
-            ("PUT", "/config/{subject}", self._changes.set_level),
-            ("DELETE", "/config", self._changes.delete_level),
-            ("DELETE", "/config/{subject}", self._changes.delete_level),
-            ("PUT", "/mode", self._changes.set_mode),
-            ("PUT", "/mode/{subject}", self._changes.set_mode),
-            ("DELETE", "/mode", self._changes.delete_mode),
-            ("DELETE", "/mode/{subject}", self._changes.delete_mode),
         ]
-        others: list[tuple[str, str, RegistryHandler]] = [
+        for path, read, put, delete in (
+            ("/config", configs.level, self._changes.set_level, self._changes.delete_level),
+            ("/mode", configs.mode, self._changes.set_mode, self._changes.delete_mode),
+        ):
+            for scope in (path, path + "/{subject}"):
+                in_context += [("GET", scope, read), ("PUT", scope, put), ("DELETE", scope, delete)]
+        every: list[tuple[str, str, RegistryHandler]] = [
+            *in_context,
             ("GET", "/", lambda _: {}),
             ("GET", "/v1/metadata/id", self._id),
             ("GET", "/v1/metadata/version", lambda _: {"version": __version__, "commitId": ""}),
         ]
-        in_context = [*reads, *writes, ("DELETE", "", self._changes.delete_context)]
-        every = [*reads, *writes, *others]
+        in_context.append(("DELETE", "", self._changes.delete_context))
         every += [(method, "/contexts/{context}" + path, answer) for method, path, answer in in_context]
-        if self._tenants is not None:
+        if self.tenants is not None:
             prefixes = ("/tenants/{tenant}", "/topics/{topic}")
             prefixable = [(method, path, answer) for method, path, answer in every if path != "/"]
             every += [(method, prefix + path, answer) for prefix in prefixes for method, path, answer in prefixable]
+            every += [
+                ("GET", "/tenants", partial(administration.usage, self.tenants)),
+                ("DELETE", "/tenants/{name}", partial(administration.purge_deleted, self.tenants, self._changes)),
+            ]
         return [
             route("GET", "/health", self._health),
-            route("GET", "/metrics", lambda _: RestResponse(self._metrics.text().encode(), content_type=PROMETHEUS)),
+            route("GET", "/metrics", self._metrics),
             *(route(method, path, self._handler(answer)) for method, path, answer in every),
-            *self._tenant_routes(),
-        ]
-
-    def _tenant_routes(self) -> list[RestRoute]:
-        if self._tenants is None:
-            return []
-        purge = partial(administration.purge_deleted, self._tenants, self._changes)
-        return [
-            route("GET", "/tenants", self._handler(partial(administration.usage, self._tenants))),
-            route("DELETE", "/tenants/{name}", self._handler(purge)),
         ]
 
     def close(self) -> None:
         self._changes.close()
-        if self._tenants is not None:
-            self._tenants.close()
+        if self.tenants is not None:
+            self.tenants.close()
 
     def _handler(self, answer: RegistryHandler) -> RestHandler:
         def handle(request: RestRequest) -> RestResponse:
             try:
                 media_types.check(request)
-                caller = self._access.caller(request.headers.get("Authorization"))
-                asked = RegistryRequest(request, caller, self._topic.view)
-                found = answer(asked if self._tenants is None else routed(self._tenants, asked))
+                caller = authenticate(self.log_in, request.headers.get("Authorization"))
+                asked = RegistryRequest(request, caller, self.topic.view)
+                found = answer(asked if self.tenants is None else routed(self.tenants, asked))
             except RegistryError as refusal:
                 body = {"error_code": refusal.code, "message": str(refusal)}
                 return RestResponse(
@@ -155,35 +130,29 @@ class RegistryRestApi:
 
     def _health(self, _request: RestRequest) -> RestResponse:
         """For load balancers and probes. It needs no login, so it shows no subject names."""
-        state = self._topic.view.state
-        leader = self._leadership.leads or bool(state.leader)
-        ok = leader and not self._topic.problem
+        state = self.topic.view.state
+        leader = self.leadership.leads or bool(state.leader)
+        ok = leader and not self.topic.problem
         body = {
             "status": "healthy" if ok else "unhealthy",
-            "leads": self._leadership.leads,
-            "read_only": self._leadership.read_only,
-            "problem": self._topic.problem or ("" if leader else "no registry leads yet"),
+            "leads": self.leadership.leads,
+            "read_only": self.leadership.read_only,
+            "problem": self.topic.problem or ("" if leader else "no registry leads yet"),
         }
         return RestResponse(body, 200 if ok else 503)
 
-    def _new_metrics(self) -> Gauges:
+    def _metrics(self, _request: RestRequest) -> RestResponse:
         """Served without a login, so they have no labels."""
-        metrics = Gauges()
-        gauges: list[tuple[str, str, Callable[[], int]]] = [
-            ("leads", "1 while this registry writes.", lambda: self._leadership.leads),
-            ("read_only", "1 while nothing can be written.", lambda: bool(self._leadership.read_only)),
-            ("subjects", "Subjects that are not deleted.", lambda: len(self._topic.view.state.subjects())),
-            ("position", "The offset up to which the topic was read.", lambda: self._topic.position),
+        gauges = [
+            ("leads", "1 while this registry writes.", int(self.leadership.leads)),
+            ("read_only", "1 while nothing can be written.", int(bool(self.leadership.read_only))),
+            ("subjects", "Subjects that are not deleted.", len(self.topic.view.state.subjects())),
+            ("position", "The offset up to which the topic was read.", self.topic.position),
         ]
-        for name, text, read in gauges:
-            metrics.add(f"moldau_registry_{name}", text, partial(_sample, read))
-        return metrics
+        lines = (Metric(f"moldau_registry_{name}", "gauge", (), text).alone(value) for name, text, value in gauges)
+        return RestResponse("".join(lines).encode(), content_type=PROMETHEUS)
 
     def _id(self, asked: RegistryRequest) -> Any:
-        cluster_id = self._cluster_id if asked.tenant is None else asked.tenant.id
-        clusters = {"kafka-cluster": cluster_id, "schema-registry-cluster": self._leadership.group}
+        cluster_id = self.cluster_id if asked.tenant is None else asked.tenant.id
+        clusters = {"kafka-cluster": cluster_id, "schema-registry-cluster": self.leadership.group}
         return {"id": "", "scope": {"path": [], "clusters": clusters}}
-
-
-def _sample(read: Callable[[], int]) -> Iterator[Sample]:
-    yield Sample({}, int(read()))

@@ -8,7 +8,7 @@ from typing import Any
 from moldau.registry import errors
 from moldau.registry.changes import data_contracts, schema_changes
 from moldau.registry.rest.request_context import RegistryRequest, submitted_schema
-from moldau.registry.rest.schema_json import version_json
+from moldau.registry.rest.schema_json import raw_response, version_json
 from moldau.registry.store.state import RegistryState, SchemaVersion
 from moldau.registry.subjects import ANY_CONTEXT, matches
 from moldau.security.acl import AclOperation
@@ -98,6 +98,10 @@ def requested_version(asked: RegistryRequest, *, deleted: bool = False) -> Schem
 
 def version(asked: RegistryRequest) -> Any:
     return version_json(requested_version(asked), asked)
+
+
+def version_text(asked: RegistryRequest) -> Any:
+    return raw_response(requested_version(asked), asked)
 
 
 def version_numbers(asked: RegistryRequest) -> Any:

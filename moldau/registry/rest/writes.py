@@ -39,13 +39,9 @@ class WriteHandlers:
     """Thread-safe. `cas`: the CAs of other registries that use https."""
 
     def __init__(
-        self,
-        topic: SchemasTopic,
-        leadership: LeaderElection,
-        cas: TrustedCas | None = None,
-        limits: TenantSchemaLimits | None = None,
+        self, topic: SchemasTopic, leadership: LeaderElection, cas: TrustedCas | None, limits: TenantSchemaLimits
     ) -> None:
-        self._limits = limits or TenantSchemaLimits()
+        self._limits = limits
         self._topic = topic
         self._leadership = leadership
         self._forwarder = LeaderForwarder(cas)
@@ -107,10 +103,7 @@ class WriteHandlers:
         scope = asked.scope
         configs.require_alter(asked, scope)
 
-        def show(stored: dict[str, Any]) -> Any:
-            return {"compatibilityLevel": "BACKWARD", **stored}
-
-        return self._write(asked, lambda view: config_changes.delete_level(view.state, scope), show)
+        return self._write(asked, lambda view: config_changes.delete_level(view.state, scope))
 
     def set_mode(self, asked: RegistryRequest) -> Any:
         scope, mode, force = asked.scope, json_body(asked.request).get("mode", ""), asked.flag("force")
@@ -167,7 +160,7 @@ class WriteHandlers:
     def _wait_for_leader(self, deadline: float) -> None:
         """Sleep briefly. Raises RegistryError after the deadline, or if so many wait that reads would be starved."""
         if time.monotonic() > deadline or not self._waiting.acquire(blocking=False):
-            raise errors.no_leader("There is currently no leader; retry the request")
+            raise RegistryError(errors.NO_LEADER, "There is currently no leader; retry the request")
         try:
             time.sleep(LEADER_POLL_S)
         finally:

@@ -70,11 +70,13 @@ class SchemasTopic:
         with self._moved:
             return self._moved.wait_for(lambda: self.position >= position, timeout_s)
 
-    def end(self) -> int:
-        """The topic's current end offset. Raises Unreachable, KafkaError."""
-        key = self.name, 0
+    def read_to_end(self, timeout_s: float) -> None:
+        """Wait until the topic is replayed up to its current end. Raises Unreachable, KafkaError."""
+        key, deadline = (self.name, 0), time.monotonic() + timeout_s
         with BulkReader(self._connection) as reader:
-            return reader.offsets([key], LATEST, with_open=True)[key]
+            end = reader.offsets([key], LATEST, with_open=True)[key]
+        if not self.wait_until(end, max(0.0, deadline - time.monotonic())):
+            raise Unreachable(f"topic {self.name} could not be read to its end in time: {self.problem or 'it is long'}")
 
     @staticmethod
     def _new_view() -> RegistryView:
@@ -126,11 +128,3 @@ class SchemasTopic:
             if position != self.position:
                 self.position = position
                 self._moved.notify_all()
-
-
-def read_to_end(topic: SchemasTopic, timeout_s: float) -> None:
-    """Wait until the topic is replayed up to its current end. Raises Unreachable, KafkaError."""
-    deadline = time.monotonic() + timeout_s
-    end = topic.end()
-    if not topic.wait_until(end, max(0.0, deadline - time.monotonic())):
-        raise Unreachable(f"topic {topic.name} could not be read to its end in time: {topic.problem or 'it is long'}")

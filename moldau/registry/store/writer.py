@@ -12,7 +12,7 @@ from confluent_kafka import KafkaError, KafkaException
 
 from moldau.client.config import Connection
 from moldau.core.base.errors import MoldauError
-from moldau.registry.errors import too_large
+from moldau.registry.errors import TOO_LARGE, RegistryError
 from moldau.registry.store.records import SchemasRecord
 
 TRANSACTION_MS = 10_000
@@ -84,5 +84,6 @@ class SchemasWriter:
                 raise NotWritten("the topic no longer has this writer's earlier records") from None
             raise WriteOutcomeUnknown(why) from None
         if error.code() == KafkaError.MSG_SIZE_TOO_LARGE:
-            raise too_large(f"The schema is larger than a record of topic {self._topic} may be: {error.str()}")
+            why = f"The schema is larger than a record of topic {self._topic} may be: {error.str()}"
+            raise RegistryError(TOO_LARGE, why)
         raise NotWritten(error.str())

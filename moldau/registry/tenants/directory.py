@@ -6,8 +6,8 @@ Nothing but names is cached, so a new share, a revoked one and a suspension appl
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from typing import TypeVar
 
 from moldau.client.admin.configs import describe_configs
@@ -37,7 +37,6 @@ class TenantDirectory:
         self._connection = connection
         self._names: dict[str, str] = {}  # by id
         self._brokers: BrokerPool | None = None
-        self._open = ExitStack()
         self._lock = threading.Lock()
 
     def with_id(self, tenant_id: str) -> Tenant:
@@ -67,7 +66,8 @@ class TenantDirectory:
         return "" if topic.error_code == ErrorCode.UNKNOWN_TOPIC_ID else topic.name or None
 
     def all(self) -> list[Tenant]:
-        found = [each.tenant for each in self._asking(lambda: list_tenants(self._connection))]
+        with self._asking():
+            found = [each.tenant for each in list_tenants(self._connection)]
         self._names = {each.id: each.name for each in found}
         return found
 
@@ -76,17 +76,15 @@ class TenantDirectory:
             self._disconnect()
 
     def _reconnecting(self, ask: Callable[[], T]) -> T:
-        def ask_twice() -> T:
+        with self._asking():
             with suppress(Unreachable):  # the broker may have closed the idle connection
                 return ask()
             self._disconnect()
             return ask()
 
-        return self._asking(ask_twice)
-
     def _pool(self) -> BrokerPool:
         if self._brokers is None:
-            self._brokers = self._open.enter_context(BrokerPool(self._connection))
+            self._brokers = BrokerPool(self._connection)
         return self._brokers
 
     def _describe(self, name: str) -> Tenant | None:
@@ -97,14 +95,16 @@ class TenantDirectory:
         return tenant_from(name, {each.name: each.value or "" for each in result.configs})
 
     def _disconnect(self) -> None:
+        if self._brokers is not None:
+            self._brokers.close()
         self._brokers = None
-        self._open.close()
 
-    def _asking(self, ask: Callable[[], T]) -> T:
+    @contextmanager
+    def _asking(self) -> Iterator[None]:
         if not self._lock.acquire(timeout=self._connection.timeout_s):
             raise store_error("The cluster is slow to describe its tenants; retry the request")
         try:
-            return ask()
+            yield
         except MoldauError as error:
             self._disconnect()
             denied = isinstance(error, KafkaError) and error.code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED

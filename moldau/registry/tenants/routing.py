@@ -9,6 +9,7 @@ any other caller         the schemas outside tenants, or those of a tenant's top
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import dataclass
 from itertools import chain, islice
 from urllib.parse import urlsplit
 
@@ -66,19 +67,17 @@ def _for_operator(directory: TenantDirectory, asked: RegistryRequest) -> Registr
     return asked._replace(view=tenant_view(asked.view, key_of(tenant)), tenant=key_of(tenant), caller=caller)
 
 
+@dataclass
 class _Reader:
     """A caller who may read topics of tenants other than its own. `tenant` is None for a caller without one."""
 
-    def __init__(
-        self, directory: TenantDirectory, whole: RegistryView, own: RegistryRequest, tenant: Tenant | None
-    ) -> None:
-        self._directory = directory
-        self._whole = whole
-        self._own = own
-        self._tenant = tenant
+    directory: TenantDirectory
+    whole: RegistryView
+    own: RegistryRequest
+    tenant: Tenant | None
 
     def choose(self) -> RegistryRequest:
-        own = self._own
+        own = self.own
         path = own.request.path
         subject = own.qualified(path.get("subject") or own.text("subject") or "")
         if "id" in path or "guid" in path:
@@ -92,7 +91,7 @@ class _Reader:
 
     def _by_id(self, topic: str) -> RegistryRequest:
         """An id or a GUID may mean different schemas in different tenants: the owner of the record's topic decides."""
-        own, owner = self._own, self._owner(topic)
+        own, owner = self.own, self._owner(topic)
         if owner is not None:
             return self._in_foreign_topic(topic, owner)
         lists_uses = urlsplit(own.request.target).path.endswith(("/versions", "/subjects", "/ids"))
@@ -104,22 +103,22 @@ class _Reader:
 
     def _of_record(self, topic: str) -> RegistryRequest:
         """Raises RegistryError if the topic may be a share that has ended, whose owner means another schema."""
-        tenant, chosen = self._tenant, self._by_id(topic)
+        tenant, chosen = self.tenant, self._by_id(topic)
         if tenant is None or not topic or topic in tenant.shares or self._is_unique():
             return chosen
-        if not self._wanted(self._own.state):
+        if not self._wanted(self.own.state):
             self._explain_unmarked_copy(topic)
         if self._has_subject_with_id(topic) or not self._is_disputed(chosen):
             return chosen
-        if self._directory.lacks_topic(tenant.stored_name(topic)):
+        if self.directory.lacks_topic(tenant.stored_name(topic)):
             raise RegistryError(40403, f"Schema {self._id()} not found: topic {topic[:249]} does not exist")
         return chosen
 
     def _of_unmarked(self, topic: str) -> RegistryRequest:
         """Warn where a copy of a shared record looks like one of the tenant's own, which must stay readable."""
         chosen = self._of_record(topic)
-        is_own_topic = self._tenant is not None and topic not in self._tenant.shares
-        if not (is_own_topic and self._own.text("topic")) or self._is_unique() or self._has_subject_with_id(topic):
+        is_own_topic = self.tenant is not None and topic not in self.tenant.shares
+        if not (is_own_topic and self.own.text("topic")) or self._is_unique() or self._has_subject_with_id(topic):
             return chosen
         for shared in self._having_wanted():
             if (versions := _resolved(shared)) and _content(shared) != _content(chosen):
@@ -142,7 +141,7 @@ class _Reader:
 
     def _is_disputed(self, chosen: RegistryRequest) -> bool:
         """Whether any tenant means another schema by the id than this response would."""
-        content, states = _content(chosen), list(self._whole.state.tenants.values())
+        content, states = _content(chosen), list(self.whole.state.tenants.values())
         return content is not None and any(
             content_of(state, version) != content for state in states for version in self._wanted(state)
         )
@@ -152,7 +151,7 @@ class _Reader:
 
         For an origin with an id, the reader has ruled that out.
         """
-        own, source = self._own, topic
+        own, source = self.own, topic
         for origin in origins:
             if TOPIC_ID_SEPARATOR not in origin and self._has_subject_with_id(source):
                 break
@@ -167,7 +166,7 @@ class _Reader:
     def _has_subject_with_id(self, topic: str) -> bool:
         if (shared := self._shared(topic)) is not None:
             return bool(self._wanted(shared.state))
-        return any(topic_named_by(version.subject) == topic for version in self._wanted(self._own.state))
+        return any(topic_named_by(version.subject) == topic for version in self._wanted(self.own.state))
 
     def _callers_name(self, origin: str, topic: str) -> str:
         """The caller's name for the origin of a record of `topic`. Raises RegistryError if it has none that is safe.
@@ -182,16 +181,16 @@ class _Reader:
                 raise RegistryError(40403, f"Schema {self._id()} not found: its record's origin {origin} was deleted")
             return topic
         if stored is None:
-            writer = self._directory.named(name) if local_name and not tenant_name_problem(name) else None
+            writer = self.directory.named(name) if local_name and not tenant_name_problem(name) else None
             if writer is None:
-                return topic if self._tenant is not None and local_name else origin
+                return topic if self.tenant is not None and local_name else origin
             stored = writer.stored_topic(origin)
-        if self._tenant is None:
+        if self.tenant is None:
             return stored
         owner, _, owners_name = stored.partition(NAME_SEPARATOR)
-        if owner == self._tenant.name:
+        if owner == self.tenant.name:
             return owners_name
-        alias = next((alias for alias, shared in self._tenant.shares.items() if shared == stored), None)
+        alias = next((alias for alias, shared in self.tenant.shares.items() if shared == stored), None)
         if alias is None and owner != name and not self._is_unique():
             reason = f"the topic that its record was copied from as {origin} is not shared with your tenant"
             raise RegistryError(40403, f"Schema {self._id()} not found: {reason}")
@@ -201,25 +200,25 @@ class _Reader:
         """Whether the id means in `topic` what it meant in its deleted origin, whose owner's schemas may be gone."""
         if self._is_disputed(self._by_id(topic)):
             return False
-        keeper = self._owner(topic) or self._own.state
+        keeper = self._owner(topic) or self.own.state
         if any(topic_named_by(version.subject) in (origin, None) for version in self._wanted(keeper)):
             return True  # it was one of the keeper's own topics
-        return any(self._wanted(state) for state in list(self._whole.state.tenants.values()) if state is not keeper)
+        return any(self._wanted(state) for state in list(self.whole.state.tenants.values()) if state is not keeper)
 
     def _topic_with_id(self, text: str) -> str | None:
         try:
             topic_id = uuid_from_text(text)
         except ValueError:
             return None
-        return self._directory.topic_with_id(topic_id)
+        return self.directory.topic_with_id(topic_id)
 
     def _in_foreign_topic(self, topic: str, owner: RegistryState) -> RegistryRequest:
         """A request with the owner's schema, or one that does not find it."""
-        own, named = self._own, self._as_shared(topic, owner)
+        own, named = self.own, self._as_shared(topic, owner)
         mine = _resolved(own)
         meant = {content_of(owner, version) for version in self._wanted(owner)}
         # A user without a tenant may have written to the topic, with a subject of its full name outside tenants.
-        if self._tenant is None and any(topic_named_by(version.subject) == topic for version in mine):
+        if self.tenant is None and any(topic_named_by(version.subject) == topic for version in mine):
             if meant - {content_of(own.state, mine[0])}:
                 raise self._ambiguous([f"{topic} inside its tenant", f"{topic} outside tenants"])
             return own
@@ -235,15 +234,15 @@ class _Reader:
         """Whether it is a GUID, or an id from the random ranges of tenants. Records with those can be copied between
         tenants' topics, as into a dead letter queue. Lower ids are imported, and begin at 1 in every tenant.
         """
-        return "guid" in self._own.request.path or self._id() >= IDS_FROM
+        return "guid" in self.own.request.path or self._id() >= IDS_FROM
 
     def _only_meaning(self) -> RegistryRequest:
         """For a record of any topic that the caller may read. Raises RegistryError if that leaves different schemas."""
         readable = [
-            (asked, versions[0]) for asked in (self._own, *self._having_wanted()) if (versions := _resolved(asked))
+            (asked, versions[0]) for asked in (self.own, *self._having_wanted()) if (versions := _resolved(asked))
         ]
         if not readable:
-            return self._own
+            return self.own
         meanings = {content_of(asked.state, version): version.subject for asked, version in readable}
         for topic, content in self._named_after_records():
             meanings.setdefault(content, topic)
@@ -254,19 +253,19 @@ class _Reader:
     def _named_after_records(self) -> Iterator[tuple[str, SchemaContent]]:
         """Other tenants' schemas with the id that are not shared, but that a readable topic's records may use."""
         for name, version in self._wanted_of_others():
-            if topic_named_by(version.subject) is not None or subjects.context_of(version.subject) != self._own.context:
+            if topic_named_by(version.subject) is not None or subjects.context_of(version.subject) != self.own.context:
                 continue
-            if self._tenant is None:
+            if self.tenant is None:
                 topics = [name + NAME_SEPARATOR + subjects.parse(version.subject).topic]
             else:
                 topics = self._aliases({name})
-            for topic in islice(self._own.caller.with_topics(str).allowed(AclOperation.READ, topics), 1):
+            for topic in islice(self.own.caller.with_topics(str).allowed(AclOperation.READ, topics), 1):
                 owner = self._owner(topic)
                 if owner is not None and owner.version(*version.place) is version:  # not a deleted tenant's
                     yield topic, content_of(owner, version)
 
     def _ambiguous(self, places: list[str], hint: str = _NAME_THE_TOPIC) -> RegistryError:
-        path = self._own.request.path
+        path = self.own.request.path
         return RegistryError(
             AMBIGUOUS_ID,
             f"Schema {path.get('id') or path['guid']} is ambiguous: tenants have different schemas with this id, for "
@@ -275,36 +274,36 @@ class _Reader:
 
     def _id(self) -> int:
         """The id in the path; -1 if it is not one."""
-        text = self._own.request.path["id"]
+        text = self.own.request.path["id"]
         return int(text) if text.isascii() and text.isdecimal() and len(text) <= ID_DIGITS_MAX else -1
 
     def _wanted(self, state: RegistryState) -> list[SchemaVersion]:
         """The versions with the id or GUID in the path."""
-        path = self._own.request.path
+        path = self.own.request.path
         if "guid" in path:
             return state.with_guid(parse_guid(path["guid"]))
         return [version for context in state.contexts() for version in state.with_id(self._id(), context)]
 
     def _wanted_of_others(self) -> list[tuple[str, SchemaVersion]]:
         """The versions with the id in the tenants whose topics the caller may have, each with its tenant's name."""
-        shares = {} if self._tenant is None else self._tenant.shares
+        shares = {} if self.tenant is None else self.tenant.shares
         owners = {stored.partition(NAME_SEPARATOR)[0] for stored in shares.values()}
         return [
             (key.name, version)
-            for key, state in list(self._whole.state.tenants.items())
-            if self._tenant is None or key.name in owners
+            for key, state in list(self.whole.state.tenants.items())
+            if self.tenant is None or key.name in owners
             for version in self._wanted(state)
         ]
 
     def _aliases(self, owners: set[str]) -> list[str]:
         """The caller's names for the topics that these tenants share with it."""
-        shares = {} if self._tenant is None else self._tenant.shares
+        shares = {} if self.tenant is None else self.tenant.shares
         return sorted(alias for alias, stored in shares.items() if stored.partition(NAME_SEPARATOR)[0] in owners)
 
     def _having_wanted(self) -> Iterator[RegistryRequest]:
         """The other tenants' topics that may have the id. Only these cost a request to the cluster."""
         having = self._wanted_of_others()
-        if self._tenant is not None:
+        if self.tenant is not None:
             return self._readable(self._aliases({name for name, _ in having}))
         names = {
             name + NAME_SEPARATOR + topic for name, version in having if (topic := topic_named_by(version.subject))
@@ -312,15 +311,15 @@ class _Reader:
         return self._readable(sorted(names))
 
     def _shared_views(self) -> list[RegistryRequest]:
-        return list(self._readable(sorted(self._tenant.shares) if self._tenant else []))
+        return list(self._readable(sorted(self.tenant.shares) if self.tenant else []))
 
     def _readable(self, topics: list[str]) -> Iterator[RegistryRequest]:
-        allowed = self._own.caller.with_topics(str).allowed(AclOperation.READ, topics)
+        allowed = self.own.caller.with_topics(str).allowed(AclOperation.READ, topics)
         return (found for name in allowed if (found := self._shared(name)) is not None)
 
     def _stored(self, alias: str) -> tuple[str, str]:
         """The owner, and its name for the topic that the caller names `alias`."""
-        stored = alias if self._tenant is None else self._tenant.shares.get(alias, "")
+        stored = alias if self.tenant is None else self.tenant.shares.get(alias, "")
         name, _, topic = stored.partition(NAME_SEPARATOR)
         return name, topic
 
@@ -329,10 +328,10 @@ class _Reader:
         name, topic = self._stored(alias)
         if not topic:
             return None
-        if all(key.name != name for key in list(self._whole.state.tenants)):
-            return None if self._tenant is None else _NO_SCHEMAS
-        owner = self._directory.named(name)
-        return _NO_SCHEMAS if owner is None else self._whole.state.of_tenant(key_of(owner))
+        if all(key.name != name for key in list(self.whole.state.tenants)):
+            return None if self.tenant is None else _NO_SCHEMAS
+        owner = self.directory.named(name)
+        return _NO_SCHEMAS if owner is None else self.whole.state.of_tenant(key_of(owner))
 
     def _shared(self, alias: str) -> RegistryRequest | None:
         """The request with only the schemas of the other tenant's topic that the caller names `alias`."""
@@ -341,8 +340,8 @@ class _Reader:
 
     def _as_shared(self, alias: str, owner: RegistryState) -> RegistryRequest:
         state = shared_state(owner, self._stored(alias)[1], alias)
-        view = RegistryView(state, self._whole.parser.for_state(state))
-        return self._own._replace(view=view, caller=self._own.caller.with_topics(lambda _: alias), is_shared=True)
+        view = RegistryView(state, self.whole.parser.for_state(state))
+        return self.own._replace(view=view, caller=self.own.caller.with_topics(lambda _: alias), is_shared=True)
 
 
 def _content(asked: RegistryRequest) -> SchemaContent | None:

@@ -13,7 +13,7 @@ from moldau.cli.common import profile_files
 from moldau.cli.common.errors import Exit
 from moldau.cli.common.profile_files import Profile, Profiles
 from moldau.cli.main import run
-from moldau.registry.rest.auth import AllowAll
+from moldau.registry.rest.auth import allow_all
 from moldau.registry.rest.routes import RegistryRestApi
 from moldau.worker.rest_server import RestServer
 from tests.support.brokers.ports import refusing_port
@@ -27,7 +27,7 @@ def url(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
     monkeypatch.chdir(tmp_path)
     topic = MemoryTopic()
-    api = RegistryRestApi(cast(Any, topic), cast(Any, MemoryLeader(topic)), AllowAll())
+    api = RegistryRestApi(cast(Any, topic), cast(Any, MemoryLeader(topic)), allow_all)
     listener = RestServer("127.0.0.1", 0, api.routes(), keep_alive=True)
     listener.start()
     monkeypatch.setenv("MOLDAU_REGISTRY", f"http://{listener.address}")

@@ -15,7 +15,7 @@ from moldau.registry.changes import schema_changes
 from moldau.registry.changes.schema_changes import SubmittedSchema
 from moldau.registry.errors import RegistryError
 from moldau.registry.leader.election import LeaderElection, NotRegistryLeader
-from moldau.registry.store.topic import SchemasTopic, ensure_topic, read_to_end
+from moldau.registry.store.topic import SchemasTopic, ensure_topic
 from moldau.registry.store.writer import NotWritten, SchemasWriter
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.clients.group_members import wait_until
@@ -28,7 +28,7 @@ def member(connection: Connection, name: str, address: str) -> Iterator[LeaderEl
     ensure_topic(connection, name)
     topic = SchemasTopic(connection, name)
     topic.start()
-    read_to_end(topic, 30.0)
+    topic.read_to_end(30.0)
     leadership = LeaderElection(connection, topic, name, address)
     leadership.start()
     try:

@@ -17,7 +17,7 @@ from moldau.client.admin.acls import create_acls
 from moldau.client.admin.users import set_password
 from moldau.client.config import Connection
 from moldau.registry.errors import HIDDEN_REASONS, RegistryError
-from moldau.registry.rest.auth import CallerAuthenticator
+from moldau.registry.rest.auth import LogIn, authenticate
 from moldau.registry.server import RegistryServer, RegistrySettings
 from moldau.registry.store.topic import ensure_topic
 from moldau.security import acl_text
@@ -44,8 +44,8 @@ def basic(user: str, password: str) -> str:
     return f"Basic {base64.b64encode(f'{user}:{password}'.encode()).decode()}"
 
 
-def logins(connection: Connection, now_s: Callable[[], float] = time.monotonic) -> CallerAuthenticator:
-    return CallerAuthenticator(BrokerAuthenticator(connection, now_s).log_in)
+def logins(connection: Connection, now_s: Callable[[], float] = time.monotonic) -> LogIn:
+    return BrokerAuthenticator(connection, now_s).log_in
 
 
 class Clock:
@@ -68,7 +68,7 @@ def guarded(tmp_path: Path) -> Iterator[Connection]:
 
 
 def test_subjects_have_the_rights_of_their_topics(guarded: Connection) -> None:
-    bob = logins(guarded).caller(basic("bob", "b"))
+    bob = authenticate(logins(guarded), basic("bob", "b"))
     names = ["a-key", "a-value", "a", "b-value", "w1-value", ":.lab:a-value", "odd name/-value"]
     assert set(bob.allowed(AclOperation.READ, names)) == {"a-key", "a-value", "a", ":.lab:a-value"}
     assert set(bob.allowed(AclOperation.WRITE, names)) == {"w1-value"}
@@ -77,7 +77,7 @@ def test_subjects_have_the_rights_of_their_topics(guarded: Connection) -> None:
     assert refused.value.code == 40301
     with pytest.raises(RegistryError, match="You may not alter the cluster"):
         bob.require_cluster(AclOperation.ALTER)
-    alice = logins(guarded).caller(basic("alice", "secret"))
+    alice = authenticate(logins(guarded), basic("alice", "secret"))
     alice.require_cluster(AclOperation.ALTER)
     alice.require(AclOperation.ALTER, "not-there-value")
 
@@ -91,7 +91,7 @@ def test_subjects_have_the_rights_of_their_topics(guarded: Connection) -> None:
 )
 def test_invalid_credentials_get_401(guarded: Connection, authorization: str | None) -> None:
     with pytest.raises(RegistryError) as refused:
-        logins(guarded).caller(authorization)
+        authenticate(logins(guarded), authorization)
     assert refused.value.code == 401
     assert "wrong" not in str(refused.value)
 
@@ -100,19 +100,19 @@ def test_authorization_results_are_cached_for_some_seconds(guarded: Connection) 
     clock = Clock()
     access = logins(guarded, clock)
     with pytest.raises(RegistryError):
-        access.caller(basic("bob", "b")).require(AclOperation.READ, "later-value")
+        authenticate(access, basic("bob", "b")).require(AclOperation.READ, "later-value")
     create_acls(guarded, acl_text.entries(["allow", "User:bob", "read", "on", "topic", "later"]))
     with pytest.raises(RegistryError):
-        access.caller(basic("bob", "b")).require(AclOperation.READ, "later-value")
+        authenticate(access, basic("bob", "b")).require(AclOperation.READ, "later-value")
     clock.now_s += 16
-    access.caller(basic("bob", "b")).require(AclOperation.READ, "later-value")
+    authenticate(access, basic("bob", "b")).require(AclOperation.READ, "later-value")
 
 
 def test_an_unreachable_cluster_fails_the_permission_check(guarded: Connection) -> None:
     with refusing_port() as port:
         away = replace(guarded, bootstrap=f"127.0.0.1:{port}")
         with pytest.raises(RegistryError, match="Could not get your permissions from the cluster") as refused:
-            logins(away).caller(basic("bob", "b"))
+            authenticate(logins(away), basic("bob", "b"))
     assert refused.value.code == 50001
 
 
@@ -152,12 +152,12 @@ def test_scram_users_log_in_although_the_registry_uses_plain(guarded: Connection
     clock = Clock()
     access = logins(guarded, clock)
     for _ in range(2):
-        carol = access.caller(basic("carol", "c"))
+        carol = authenticate(access, basic("carol", "c"))
         assert carol.allowed(AclOperation.READ, ["carols-value", "a-value"]) == ["carols-value"]
         clock.now_s += 16
-    access.caller(basic("dave", "d"))
+    authenticate(access, basic("dave", "d"))
     with pytest.raises(RegistryError) as refused:
-        access.caller(basic("carol", "wrong"))
+        authenticate(access, basic("carol", "wrong"))
     assert refused.value.code == 401
 
 
@@ -181,7 +181,7 @@ def test_callers_log_in_on_a_listener_that_also_requires_certificates(tmp_path: 
     }
     with InProcessBroker(tmp_path / "data", settings) as broker:
         access = logins(Connection.build(f"127.0.0.1:{broker.port}", "", overrides=login))
-        access.caller(basic("bob", "b")).require(AclOperation.READ, "s-value")
+        authenticate(access, basic("bob", "b")).require(AclOperation.READ, "s-value")
 
 
 def test_only_a_valid_bearer_token_identifies_a_caller(tmp_path: Path) -> None:
@@ -199,10 +199,10 @@ def test_only_a_valid_bearer_token_identifies_a_caller(tmp_path: Path) -> None:
     login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "OAUTHBEARER", "sasl.password": good}
     with InProcessBroker(tmp_path / "data", settings) as broker:
         access = logins(Connection.build(f"127.0.0.1:{broker.port}", "", overrides=login))
-        access.caller(f"Bearer {good}").require(AclOperation.WRITE, "s-value")
+        authenticate(access, f"Bearer {good}").require(AclOperation.WRITE, "s-value")
         for wrong in (f"Bearer {good[:-8]}AAAAAAAA", "Bearer x", "Bearer a\x01b", basic("bob", "b")):
             with pytest.raises(RegistryError) as refused:
-                access.caller(wrong)
+                authenticate(access, wrong)
             assert refused.value.code == 401
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from typing import Any
 
 from moldau.registry.errors import RegistryError
 from moldau.security.acl import AclOperation
@@ -86,21 +87,18 @@ def test_health_fails_without_a_leader(api: Api) -> None:
 class Guarded:
     """Ann may read topic `a` and write `w`; nobody else is known."""
 
-    def caller(self, authorization: str | None) -> Guarded:
+    def log_in(self, authorization: str | None) -> Any:
         if authorization != "Basic ann":
             raise RegistryError(401, "who?")
         return self
 
-    def allowed(self, operation: AclOperation, names: Collection[str]) -> Collection[str]:
-        rights = {("a-value", AclOperation.READ), ("w-value", AclOperation.WRITE)}
-        return [name for name in names if (name, operation) in rights]
+    def allowed_topics(self, operation: AclOperation, topics: Collection[str]) -> Collection[str]:
+        return [
+            topic for topic in topics if (topic, operation) in {("a", AclOperation.READ), ("w", AclOperation.WRITE)}
+        ]
 
-    def require(self, operation: AclOperation, subject: str) -> None:
-        if not self.allowed(operation, [subject]):
-            raise RegistryError(40301, "no")
-
-    def require_cluster(self, operation: AclOperation) -> None:
-        raise RegistryError(40301, "no")
+    def allows_cluster(self, operation: AclOperation) -> bool:
+        return False
 
 
 def test_every_route_checks_authorization() -> None:
@@ -110,7 +108,7 @@ def test_every_route_checks_authorization() -> None:
         leader.register(subject, '"int"')
     leader.register("b-value", '"long"')
     leader.close()
-    api = Api(topic, MemoryLeader(topic), Guarded())
+    api = Api(topic, MemoryLeader(topic), Guarded().log_in)
     ann = {"Authorization": "Basic ann"}
     written = len(topic.records)
     try:

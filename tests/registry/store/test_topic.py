@@ -10,7 +10,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.core.base.errors import ConfigError
 from moldau.registry.store.records import KeyType, SchemasKey, SchemasRecord, encode
-from moldau.registry.store.topic import SchemasTopic, ensure_topic, read_to_end
+from moldau.registry.store.topic import SchemasTopic, ensure_topic
 from moldau.registry.store.writer import SchemasWriter
 
 
@@ -32,7 +32,7 @@ def test_existing_and_new_records_are_read(connection: Connection, topic: Schema
     writer = SchemasWriter(connection, "read", "reads")
     writer.write([version(1), version(2)])
     topic.start()
-    read_to_end(topic, 30.0)
+    topic.read_to_end(30.0)
     assert len(topic.view.state.versions("s")) == 2
     last = writer.write([version(3)])
     assert topic.wait_until(last + 1, 30.0)

@@ -95,7 +95,7 @@ def served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Served]:
         settings = RegistrySettings(port=0, tenant_limits=TenantSchemaLimits(BYTES_MAX, 3))
         with closing(RegistryServer(site.root, settings)) as registry:
             registry.start()
-            wait_until("it leads", lambda: registry.leads)
+            wait_until("it leads", lambda: registry.leadership.leads)
             found = Served(site, registry.url, [])
             yield found
             for client in found.clients:

@@ -19,7 +19,7 @@ from moldau.connect.runtime.worker import ConnectWorker
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from moldau.registry.leader.election import LeaderElection
-from moldau.registry.rest.auth import AllowAll
+from moldau.registry.rest.auth import allow_all
 from moldau.registry.rest.routes import RegistryRestApi
 from moldau.registry.store.topic import SchemasTopic
 from moldau.serialization.registry_client import RegistryClient
@@ -64,7 +64,7 @@ def surroundings(directory: Path, bootstrap: str) -> Iterator[Surroundings]:
         stack.callback(connect.close)
         topic = MemoryTopic()
         api = RegistryRestApi(
-            cast(SchemasTopic, topic), cast(LeaderElection, MemoryLeader(topic)), AllowAll(), "the-cluster"
+            cast(SchemasTopic, topic), cast(LeaderElection, MemoryLeader(topic)), allow_all, "the-cluster"
         )
         registry = RestServer("127.0.0.1", 0, api.routes(), keep_alive=True)
         registry.start()

@@ -7,7 +7,7 @@ import json
 from typing import Any, cast
 
 from moldau.registry.leader.election import LeaderElection
-from moldau.registry.rest.auth import AllowAll, CallerAuthenticator
+from moldau.registry.rest.auth import LogIn, allow_all
 from moldau.registry.rest.routes import RegistryRestApi
 from moldau.registry.store.topic import SchemasTopic
 from moldau.worker.rest_server import RestServer
@@ -17,12 +17,10 @@ from tests.support.registry.memory_registry import MemoryLeader, MemoryTopic
 class Api:
     """A listener, and one connection to it."""
 
-    def __init__(
-        self, topic: MemoryTopic, leader: MemoryLeader | None = None, access: CallerAuthenticator | None = None
-    ) -> None:
+    def __init__(self, topic: MemoryTopic, leader: MemoryLeader | None = None, access: LogIn | None = None) -> None:
         leader = leader or MemoryLeader(topic)
         self._api = RegistryRestApi(
-            cast(SchemasTopic, topic), cast(LeaderElection, leader), access or AllowAll(), "the-cluster"
+            cast(SchemasTopic, topic), cast(LeaderElection, leader), access or allow_all, "the-cluster"
         )
         self.topic = topic
         self.listener = RestServer("127.0.0.1", 0, self._api.routes(), keep_alive=True)
