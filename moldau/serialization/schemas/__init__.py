@@ -34,59 +34,47 @@ class ParsedSchema(Protocol):
     @property
     def text(self) -> str:
         """As a registry stores it."""
-        ...
 
     @property
     def name(self) -> str:
         """The full name of the Avro type or the first Protobuf message, or the JSON Schema's title; or empty."""
-        ...
 
     @property
     def fields(self) -> Collection[str]:
         """The names of the top-level fields; empty unless it is a record, object or message."""
-        ...
 
     def normalized(self) -> str:
         """The normalized text: equivalent schemas give the same text."""
-        ...
 
     def formatted(self, form: str) -> str:
         """The text in the form that a client asks for with `format=`; `text` for unknown forms.
 
         The form `comparable` is the same for texts of one schema that differ only in how a writer sent it.
         """
-        ...
 
     def incompatibilities(self, writer: Any, *, lenient: bool = False) -> list[str]:
         """Why this schema cannot read what `writer`, of the same kind, wrote; empty where it can.
 
         `lenient` is `compatibilityPolicy` LENIENT: optional properties of JSON Schemas may be added or removed.
         """
-        ...
 
     def differences(self, writer: Any, *, lenient: bool = False) -> list[SchemaDifference]:
         """The `incompatibilities` as data."""
-        ...
 
     def example(self, now_ms: int) -> Any:
         """A JSON value that `encode` accepts. Its dates and times are `now_ms`."""
-        ...
 
     def decode(self, payload: bytes) -> Any:
         """Decode the bytes after the schema id in a record into a JSON value."""
-        ...
 
     def encode(self, value: Any) -> bytes:
         """Encode a JSON value as the bytes after the schema id in a record."""
-        ...
 
     def typed_reader(self, options: ReadOptions) -> TypedReader:
         """Like `decode`, for the Python values that `values` lists."""
-        ...
 
     def typed_writer(self, message_name: str = "", *, validate: bool = True) -> Callable[[Any], bytes]:
         """Like `encode`, for Python values. `message_name` is for Protobuf, `validate` for JSON Schema."""
-        ...
 
 
 @contextmanager

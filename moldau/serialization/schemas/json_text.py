@@ -97,32 +97,17 @@ def _inner(value: Any) -> Iterable[Any]:
 
 def write(value: Any) -> str:
     """The text of a value, without spaces."""
-    parts: list[str] = []
-    _write(value, parts)
-    return "".join(parts)
-
-
-def _write(value: Any, parts: list[str]) -> None:
     if isinstance(value, str):
-        parts.append(_string(value))
-    elif isinstance(value, Mapping):
-        opening = "{"
+        return _string(value)
+    parts = []  # not a comprehension, whose frame would halve the depth that recursion allows
+    if isinstance(value, Mapping):
         for key, inner in value.items():
-            parts.append(f"{opening}{_string(key)}:")
-            _write(inner, parts)
-            opening = ","
-        parts.append("}" if value else "{}")
-    elif isinstance(value, list | tuple):
-        opening = "["
-        for inner in value:
-            parts.append(opening)
-            _write(inner, parts)
-            opening = ","
-        parts.append("]" if value else "[]")
-    elif isinstance(value, float):
-        parts.append(java_double(value))
-    else:
-        parts.append(json.dumps(value))
+            parts.append(f"{_string(key)}:{write(inner)}")
+        return "{" + ",".join(parts) + "}"
+    if isinstance(value, list | tuple):
+        parts += map(write, value)
+        return "[" + ",".join(parts) + "]"
+    return java_double(value) if isinstance(value, float) else json.dumps(value)
 
 
 def _string(text: str) -> str:

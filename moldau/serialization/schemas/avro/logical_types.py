@@ -10,17 +10,16 @@ import decimal
 import re
 import uuid
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 from moldau.serialization.schemas.avro.types import AvroFixed, AvroType
-from moldau.serialization.schemas.values import CYCLE_DAYS, EPOCH_DAY, iso_date
+from moldau.serialization.schemas.values import CYCLE_DAYS, EPOCH_DAY, iso_date, twos_complement, unscaled_of
 
 _UNITS: Final = {"millis": 3, "micros": 6, "nanos": 9}
 _DATE: Final = re.compile(r"([+-]?\d{4,16})-(\d\d)-(\d\d)")
 _TIME: Final = re.compile(r"(-?)(\d{2,7}):(\d\d)(?::(\d\d)(?:\.(\d{1,9}))?)?")
 _ZONE: Final = re.compile(r"Z|([+-])(\d\d):?(\d\d)")
-# Decimals keep all their digits whatever the context of the process says.
-_EXACT: Final = decimal.Context(prec=decimal.MAX_PREC, Emax=decimal.MAX_EMAX, Emin=decimal.MIN_EMIN)
 _MAX_DIGITS: Final = 4000
 
 
@@ -48,13 +47,9 @@ def conversion(type_: AvroType) -> LogicalConversion | None:
             kind, _, unit = name.rpartition("-")
             digits = _UNITS[unit]
             if kind == "time":
-                return LogicalConversion(
-                    lambda ticks: _show_time(ticks, digits), lambda text: _store_time(text, digits)
-                )
+                return LogicalConversion(partial(_show_time, digits), partial(_store_time, digits))
             zone = "Z" if kind == "timestamp" else ""
-            return LogicalConversion(
-                lambda ticks: _show_timestamp(ticks, digits, zone), lambda text: _store_timestamp(text, digits, zone)
-            )
+            return LogicalConversion(partial(_show_timestamp, digits, zone), partial(_store_timestamp, digits, zone))
 
 
 def _store_date(text: Any) -> int:
@@ -71,13 +66,13 @@ def _store_date(text: Any) -> int:
         raise ValueError("a date of the calendar") from None
 
 
-def _show_time(ticks: int, digits: int) -> str:
+def _show_time(digits: int, ticks: int) -> str:
     seconds, rest = divmod(abs(ticks), 10**digits)
     sign = "-" if ticks < 0 else ""
     return f"{sign}{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}.{rest:0{digits}}"
 
 
-def _store_time(text: Any, digits: int) -> int:
+def _store_time(digits: int, text: Any) -> int:
     if isinstance(text, int) and not isinstance(text, bool):
         return text
     found = _TIME.fullmatch(text) if isinstance(text, str) else None
@@ -93,12 +88,12 @@ def _store_time(text: Any, digits: int) -> int:
     return -ticks if found[1] else ticks
 
 
-def _show_timestamp(ticks: int, digits: int, zone: str) -> str:
+def _show_timestamp(digits: int, zone: str, ticks: int) -> str:
     days, rest = divmod(ticks, 86_400 * 10**digits)
-    return f"{iso_date(days)}T{_show_time(rest, digits)}{zone}"
+    return f"{iso_date(days)}T{_show_time(digits, rest)}{zone}"
 
 
-def _store_timestamp(text: Any, digits: int, zone: str) -> int:
+def _store_timestamp(digits: int, zone: str, text: Any) -> int:
     if isinstance(text, int) and not isinstance(text, bool):
         return text
     example = f'a time like "2024-01-31T12:30:00{zone}"'
@@ -109,7 +104,7 @@ def _store_timestamp(text: Any, digits: int, zone: str) -> int:
     offset = _ZONE.fullmatch(rest, found.end()) if found else None
     if found is None or (offset is None) != (not zone) or (offset is None and found.end() < len(rest)):
         raise ValueError(example)
-    of_day = _store_time(found[0], digits)
+    of_day = _store_time(digits, found[0])
     if of_day >= 86_400 * 10**digits:
         raise ValueError("a time of the day")
     minutes = int(offset[1] + "1") * (int(offset[2]) * 60 + int(offset[3])) if offset and offset[1] else 0
@@ -141,15 +136,13 @@ def _decimals(scale: int, size: int | None) -> LogicalConversion:
             if isinstance(value, bool) or len(str(value)) > _MAX_DIGITS:
                 raise ValueError
             number = decimal.Decimal(str(value))
-            shifted = number.scaleb(scale, _EXACT)
-            if not number.is_finite() or number.adjusted() > _MAX_DIGITS or shifted != shifted.to_integral_value():
+            if not number.is_finite() or number.adjusted() > _MAX_DIGITS:
                 raise ValueError
-            whole = int(shifted)
+            whole = unscaled_of(number, scale)
         except (ValueError, ArithmeticError):
             raise ValueError(f'a decimal like "12.5" with at most {scale} decimals') from None
-        length = size if size is not None else (whole if whole >= 0 else ~whole).bit_length() // 8 + 1
         try:
-            return whole.to_bytes(length, "big", signed=True)
+            return twos_complement(whole) if size is None else whole.to_bytes(size, "big", signed=True)
         except OverflowError:
             raise ValueError(f"a decimal that fits {size} bytes") from None
 

@@ -107,7 +107,7 @@ class AvroParser:
     def _record(self, node: dict[str, Any], space: str, where: str) -> NamedType:
         name = self._checked_name(node, space, where)
         where = f"record {excerpt(name.full)}"
-        record = AvroRecord(name=name, is_error=node["type"] == "error", **_common_attributes(node, name, where))
+        record = AvroRecord(is_error=node["type"] == "error", **_common_attributes(node, name, where))
         earlier = self.named.get(name.full)
         self.named[name.full] = record
         fields = _required(node, "fields", where)
@@ -178,11 +178,8 @@ class AvroParser:
         default = _text(node, "default")
         if default is not None and default not in seen:
             raise SchemaError(f"{where}: the default {excerpt(default)} is not one of its symbols")
-        properties = _extra_properties(node, _TYPE_KEYS | {"default"})
-        return self._define(
-            AvroEnum(name=name, symbols=symbols, default=default, **_common_attributes(node, name, where, properties)),
-            self.named.get(name.full),
-        )
+        enum = AvroEnum(symbols=symbols, default=default, **_common_attributes(node, name, where, "default"))
+        return self._define(enum, self.named.get(name.full))
 
     def _fixed(self, node: dict[str, Any], space: str, where: str) -> NamedType:
         name = self._checked_name(node, space, where)
@@ -190,9 +187,7 @@ class AvroParser:
         size = _required(node, "size", where)
         if type(size) is not int or not 0 <= size <= _MAX_FIXED_SIZE:
             raise SchemaError(f'{where}: "size" is a number of bytes, not {excerpt(size)}')
-        return self._define(
-            AvroFixed(name=name, size=size, **_common_attributes(node, name, where)), self.named.get(name.full)
-        )
+        return self._define(AvroFixed(size=size, **_common_attributes(node, name, where)), self.named.get(name.full))
 
     def _define(self, type_: NamedType, earlier: NamedType | None) -> NamedType:
         """Record a definition. An identical one may occur twice, as generators write it."""
@@ -206,14 +201,13 @@ class AvroParser:
         return earlier
 
 
-def _common_attributes(
-    node: dict[str, Any], name: AvroName, where: str, properties: dict[str, Any] | None = None
-) -> dict[str, Any]:
-    """The doc, aliases and properties of a named type."""
+def _common_attributes(node: dict[str, Any], name: AvroName, where: str, *own_keys: str) -> dict[str, Any]:
+    """The name, doc, aliases and properties of a named type."""
     return {
+        "name": name,
         "doc": _text(node, "doc"),
         "aliases": [AvroName.of(alias, name.space) for alias in _aliases(node, where)],
-        "properties": _extra_properties(node, _TYPE_KEYS) if properties is None else properties,
+        "properties": _extra_properties(node, _TYPE_KEYS.union(own_keys)),
     }
 
 

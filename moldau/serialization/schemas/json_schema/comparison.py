@@ -11,6 +11,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from typing import Any, Final
 
 from moldau.serialization.schemas import limits
@@ -85,13 +86,8 @@ class _JsonSchemaComparison:
             return
         parts = self.flat([reader])
         if parts is None:
-            yield _difference(
-                "TYPE_NARROWED",
-                path,
-                "this schema allows no value here, the data may have one",
-                "any value",
-                "no value",
-            )
+            why = "this schema allows no value here, the data may have one"
+            yield _difference("TYPE_NARROWED", path, why, "any value", "no value")
             return
         for part in parts:
             yield from _ReaderConstraints(self, leaves, part, path).unmet()
@@ -137,9 +133,8 @@ class _JsonSchemaComparison:
         purpose = keys[-1]
         made = self._made.get((id(node.schema), purpose))
         if made is None:
-            made = {name: value for name, value in node.schema.items() if name not in keys} | {
-                constraints.APPLIED: True
-            }
+            made = {name: value for name, value in node.schema.items() if name not in keys}
+            made[constraints.APPLIED] = True
             self._made[id(node.schema), purpose] = made
             # The original must live as long as its id() is used as a key.
             self._made[id(made), "kept"] = node.schema
@@ -182,19 +177,19 @@ def _only(name: str) -> dict[str, Any]:
     return {"type": "number", "not": {"type": "integer"}} if name == "fraction" else {"type": name}
 
 
+@dataclass
 class _ReaderConstraints:
     """Checks the constraints of one reader schema against the writer's set of schemas."""
 
-    def __init__(
-        self, comparison: _JsonSchemaComparison, leaves: list[SchemaNode], part: SchemaNode, path: str
-    ) -> None:
-        self._comparison = comparison
-        self._leaves = leaves
-        self._part = part
-        self._schema: dict[str, Any] = part.schema
-        self._path = path
-        self._values = constraints.values(leaves) if leaves else None
-        self._types = constraints.types(leaves) if leaves else constraints.ALL_TYPES
+    comparison: _JsonSchemaComparison
+    leaves: list[SchemaNode]
+    part: SchemaNode
+    path: str
+
+    def __post_init__(self) -> None:
+        self._schema: dict[str, Any] = self.part.schema
+        self._values = constraints.values(self.leaves) if self.leaves else None
+        self._types = constraints.types(self.leaves) if self.leaves else constraints.ALL_TYPES
 
     def unmet(self) -> Iterator[SchemaDifference]:
         refused = self._types - constraints.named_types(self._schema)
@@ -223,7 +218,11 @@ class _ReaderConstraints:
             yield from self._properties()
 
     def _difference(self, kind: str, why: str, written: str = "", read: object = "") -> SchemaDifference:
-        return _difference(kind, self._path, why, written, str(read))
+        return _difference(kind, self.path, why, written, str(read))
+
+    def _written(self, keyword: str) -> list[Any]:
+        """The values of a keyword in the writer's schemas."""
+        return [leaf.schema[keyword] for leaf in self.leaves if keyword in leaf.schema]
 
     def _listed(self) -> Iterator[SchemaDifference]:
         allowed = constraints.listed(self._schema)
@@ -244,127 +243,109 @@ class _ReaderConstraints:
             yield self._difference("ENUM_ARRAY_NARROWED", f"the data may have {shown}; keep them", shown)
 
     def _numbers(self) -> Iterator[SchemaDifference]:
-        schemas = [leaf.schema for leaf in self._leaves]
         numbers = [value for value in self._values or () if constraints.type_of(value) in ("integer", "fraction")]
+        # Listed values are bounds too.
+        schemas = [leaf.schema for leaf in self.leaves]
+        schemas += [{"minimum": min(numbers), "maximum": max(numbers)}] if numbers else []
         least, most = constraints.lower(self._schema), constraints.upper(self._schema)
-        if least is not None:
-            bounds = [bound for bound in map(constraints.lower, schemas) if bound] + (
-                [(min(numbers), False)] if numbers else []
-            )
-            if not any(bound >= least for bound in bounds):
-                yield self._difference(
-                    "MINIMUM_INCREASED", f"the data may have numbers below {least[0]}", read=least[0]
-                )
-        if most is not None:
-            bounds = [bound for bound in map(constraints.upper, schemas) if bound] + (
-                [(max(numbers), False)] if numbers else []
-            )
-            if not any(bound[0] < most[0] or (bound[0] == most[0] and bound[1] >= most[1]) for bound in bounds):
-                yield self._difference("MAXIMUM_DECREASED", f"the data may have numbers above {most[0]}", read=most[0])
+        lowers, uppers = filter(None, map(constraints.lower, schemas)), filter(None, map(constraints.upper, schemas))
+        if least is not None and not any(bound >= least for bound in lowers):
+            yield self._difference("MINIMUM_INCREASED", f"the data may have numbers below {least[0]}", read=least[0])
+        if most is not None and not any(
+            bound[0] < most[0] or (bound[0] == most[0] and bound[1] >= most[1]) for bound in uppers
+        ):
+            yield self._difference("MAXIMUM_DECREASED", f"the data may have numbers above {most[0]}", read=most[0])
         step = self._schema.get("multipleOf")
         if step is not None and not (step == 1 and "fraction" not in self._types):
-            steps = [schema["multipleOf"] for schema in schemas if "multipleOf" in schema]
+            steps = self._written("multipleOf")
             if not any(other == step or (type(other) is type(step) is int and other % step == 0) for other in steps):
-                yield self._difference(
-                    "MULTIPLE_OF_CHANGED", f"the data may have numbers that are not multiples of {step}", read=step
-                )
+                why = f"the data may have numbers that are not multiples of {step}"
+                yield self._difference("MULTIPLE_OF_CHANGED", why, read=step)
 
     def _pattern(self) -> Iterator[SchemaDifference]:
         source = self._schema.get("pattern")
-        if source is None or any(leaf.schema.get("pattern") == source for leaf in self._leaves):
+        if source is None or source in self._written("pattern"):
             return
         pattern = compiled(source)
         texts = [value for value in self._values or () if isinstance(value, str)]
         if not texts or pattern is None or not all(map(pattern.search, texts)):
-            yield self._difference(
-                "PATTERN_CHANGED",
-                f"the data may have strings that do not match {excerpt(source, 200)}; keep the pattern",
-                read=excerpt(source, 200),
-            )
+            shown = excerpt(source, 200)
+            why = f"the data may have strings that do not match {shown}; keep the pattern"
+            yield self._difference("PATTERN_CHANGED", why, read=shown)
 
     def _sizes(self) -> Iterator[SchemaDifference]:
         for name, (least, most) in constraints.SIZES.items():
             if name not in self._types:
                 continue
             sizes = [len(value) for value in self._values or () if constraints.type_of(value) == name]
-            wanted = self._schema.get(least, 0)
-            known = [leaf.schema.get(least, 0) for leaf in self._leaves] + ([min(sizes)] if sizes else [])
+            minimums, maximums = self._written(least), self._written(most)
+            if sizes:
+                minimums.append(min(sizes))
+                maximums.append(max(sizes))
             if name == "object":
-                known += [len(set(leaf.schema.get("required") or ())) for leaf in self._leaves]
-            if wanted and max(known, default=0) < wanted:
-                yield self._difference(
-                    f"{_upper_snake(least)}_INCREASED", f"the data may have less than {wanted}", read=wanted
-                )
-            wanted = self._schema.get(most)
-            known = [leaf.schema[most] for leaf in self._leaves if most in leaf.schema] + (
-                [max(sizes)] if sizes else []
-            )
-            if wanted is not None and (not known or min(known) > wanted):
-                yield self._difference(
-                    f"{_upper_snake(most)}_DECREASED", f"the data may have more than {wanted}", read=wanted
-                )
+                minimums += [len(set(names or ())) for names in self._written("required")]
+            if (wanted := self._schema.get(least)) and max(minimums, default=0) < wanted:
+                why = f"the data may have less than {wanted}"
+                yield self._difference(f"{_upper_snake(least)}_INCREASED", why, read=wanted)
+            if (wanted := self._schema.get(most)) is not None and min(maximums, default=math.inf) > wanted:
+                why = f"the data may have more than {wanted}"
+                yield self._difference(f"{_upper_snake(most)}_DECREASED", why, read=wanted)
 
     def _opaque(self) -> Iterator[SchemaDifference]:
         for key in (key for name, keys in _OPAQUE.items() if name in self._types for key in keys):
             if key in self._schema and self._schema[key] not in (True, {}) and not self._has_same(key):
-                yield self._difference(
-                    f"{_upper_snake(key)}_CHANGED",
-                    f'"{key}" is new or was changed, and the data was written without that',
-                    read=key,
-                )
+                why = f'"{key}" is new or was changed, and the data was written without that'
+                yield self._difference(f"{_upper_snake(key)}_CHANGED", why, read=key)
 
     def _has_same(self, key: str) -> bool:
         if key == "unevaluatedItems":
             # A plain tail is compared like "items". Any other depends on the whole schema, which is not the same.
-            return not self._part.ref_hides_siblings and constraints.has_plain_tail(self._schema)
+            return not self.part.ref_hides_siblings and constraints.has_plain_tail(self._schema)
         if key == "contains":
             return self._contains_holds()
         if key == "unevaluatedProperties":
             # Else it is compared like additionalProperties.
             return "additionalProperties" in self._schema or not constraints.has_applicators(self._schema)
         if key in _BY_NAME:
-            return self._comparison.same_entries(self._leaves, self._part, key)
-        return self._comparison.same_keyword(self._leaves, self._part, key)
+            return self.comparison.same_entries(self.leaves, self.part, key)
+        return self.comparison.same_keyword(self.leaves, self.part, key)
 
     def _contains_holds(self) -> bool:
         """Whether every array of the writer has enough matching items, and not too many."""
-        wanted = self._part.at(self._schema["contains"])
-        least, most = _contains_range(self._part)
+        wanted = self.part.at(self._schema["contains"])
+        least, most = _contains_range(self.part)
         has_enough, has_few = least == 0, most == math.inf
-        for leaf in self._leaves:
+        for leaf in self.leaves:
             if "contains" not in leaf.schema:
                 continue
             low, high = _contains_range(leaf)
-            if low >= least and not self._comparison.check([leaf.at(leaf.schema["contains"])], wanted, self._path):
+            if low >= least and not self.comparison.check([leaf.at(leaf.schema["contains"])], wanted, self.path):
                 has_enough = True
-            if high <= most and self._comparison.same_keyword([leaf], self._part, "contains"):
+            if high <= most and self.comparison.same_keyword([leaf], self.part, "contains"):
                 has_few = True
         return has_enough and has_few
 
     def _choices(self) -> Iterator[SchemaDifference]:
         for key in ("anyOf", "oneOf"):
-            if key in self._schema and not self._comparison.same_keyword(self._leaves, self._part, key):
-                yield from self._choice(key, self._leaves, self._types)
-        if "not" in self._schema and not self._comparison.same_keyword(self._leaves, self._part, "not"):
+            if key in self._schema and not self.comparison.same_keyword(self.leaves, self.part, key):
+                yield from self._choice(key, self.leaves, self._types)
+        if "not" in self._schema and not self.comparison.same_keyword(self.leaves, self.part, "not"):
             excluded = self._schema["not"]
-            simple = _is_type(excluded)
-            before = [leaf.schema["not"] for leaf in self._leaves if _is_type(leaf.schema.get("not"))]
-            is_less = simple and any(
-                constraints.named_types(excluded) <= constraints.named_types(each) for each in before
-            )
-            if not is_less and (not simple or self._types & constraints.named_types(excluded)):
+            types = constraints.named_types(excluded) if _is_type(excluded) else None
+            before = map(constraints.named_types, filter(_is_type, self._written("not")))
+            if types is None or (self._types & types and not any(types <= each for each in before)):
                 yield self._difference("NOT_TYPE_NARROWED", 'the data may have what this schema excludes by "not"')
         if "if" in self._schema:
             for key in ("then", "else"):
-                inner = self._part.at(self._schema.get(key, True))
-                yield from self._comparison.check(self._leaves, inner, f"{self._path}/{key}")
+                inner = self.part.at(self._schema.get(key, True))
+                yield from self.comparison.check(self.leaves, inner, f"{self.path}/{key}")
 
     def _choice(self, key: str, leaves: list[SchemaNode], types: frozenset[str]) -> Iterator[SchemaDifference]:
-        branches = [self._part.at(branch) for branch in self._schema[key]]
+        branches = [self.part.at(branch) for branch in self._schema[key]]
         data = discriminators.of_writer(leaves)
-        near = [not discriminators.differ(data, self._comparison.discriminators_of(branch)[1]) for branch in branches]
+        near = [not discriminators.differ(data, self.comparison.discriminators_of(branch)[1]) for branch in branches]
         reasons = [
-            self._comparison.check(leaves, branch, f"{self._path}/{key}/{index}")
+            self.comparison.check(leaves, branch, f"{self.path}/{key}/{index}")
             if near[index] or not any(near)
             else [self._difference("SUM_TYPE_NARROWED", "the data is told apart")]
             for index, branch in enumerate(branches)
@@ -373,7 +354,7 @@ class _ReaderConstraints:
         if not fitting and len(types) > 1:
             # Each type of value may find a branch of its own.
             for name in sorted(types):
-                yield from self._choice(key, [*leaves, self._comparison.of_type(self._part, name)], frozenset((name,)))
+                yield from self._choice(key, [*leaves, self.comparison.of_type(self.part, name)], frozenset((name,)))
         elif not fitting:
             nearest = min((each for each, is_near in zip(reasons, near, strict=True) if is_near == any(near)), key=len)
             kinds = _type_names(types)
@@ -394,108 +375,99 @@ class _ReaderConstraints:
 
     def _is_covered(self, branches: list[SchemaNode], fitting: int, types: frozenset[str]) -> bool:
         """Whether the branch that fits takes all that another one takes of a type: such data fits both."""
+        comparison, reader = self.comparison, branches[fitting]
         return any(
             index != fitting
             and isinstance(branch.schema, dict)
             and types & constraints.named_types(branch.schema)
             and not discriminators.differ(
-                self._comparison.discriminators_of(branch)[0], self._comparison.discriminators_of(branches[fitting])[1]
+                comparison.discriminators_of(branch)[0], comparison.discriminators_of(reader)[1]
             )
-            and any(
-                not self._comparison.check(data, branches[fitting], self._path) for data in self._parts(branch, types)
-            )
+            and any(not comparison.check(data, reader, self.path) for data in self._parts(branch, types))
             for index, branch in enumerate(branches)
         )
 
     def _parts(self, branch: SchemaNode, types: frozenset[str]) -> Iterator[tuple[SchemaNode, ...]]:
         """All that a branch takes, then by the types that matter; where it has alternatives, one might have none."""
         yield (branch,)
-        leaves = self._comparison.flat([branch]) or []
+        leaves = self.comparison.flat([branch]) or []
         if leaves and not any(key in leaf.schema for leaf in leaves for key in ("anyOf", "oneOf", "if")):
             for name in sorted(types & constraints.types(leaves)):
-                yield branch, self._comparison.of_type(self._part, name)
+                yield branch, self.comparison.of_type(self.part, name)
 
     def _items(self) -> Iterator[SchemaDifference]:
-        if self._schema.get("uniqueItems") and not any(leaf.schema.get("uniqueItems") for leaf in self._leaves):
+        if self._schema.get("uniqueItems") and not any(self._written("uniqueItems")):
             yield self._difference("UNIQUE_ITEMS_ADDED", "the data may have equal items")
         first, _ = constraints.items(self._schema)
-        described = max([len(first), *(len(constraints.items(leaf.schema)[0]) for leaf in self._leaves)])
-        most = min(
-            [leaf.schema["maxItems"] for leaf in self._leaves if "maxItems" in leaf.schema], default=described + 1
-        )
+        described = max([len(first), *(len(constraints.items(leaf.schema)[0]) for leaf in self.leaves)])
+        most = min(self._written("maxItems"), default=described + 1)
         for index in [*range(min(described, most)), *([None] if most > described else [])]:
-            (reader,) = constraints.item([self._part], index)
-            place = f"{self._path}/items" + ("" if index is None else f"/{index}")
-            yield from self._comparison.check(constraints.item(self._leaves, index), reader, place)
+            (reader,) = constraints.item([self.part], index)
+            place = f"{self.path}/items" + ("" if index is None else f"/{index}")
+            yield from self.comparison.check(constraints.item(self.leaves, index), reader, place)
 
     # Objects.
 
     def _properties(self) -> Iterator[SchemaDifference]:
-        named = dict.fromkeys(name for leaf in self._leaves for name in leaf.schema.get("properties", {}))
+        named = dict.fromkeys(name for leaf in self.leaves for name in leaf.schema.get("properties", {}))
         ours = self._schema.get("properties", {})
-        always = {name for leaf in self._leaves for name in leaf.schema.get("required") or ()}
+        always = {name for leaf in self.leaves for name in leaf.schema.get("required") or ()}
         for name in dict.fromkeys((*named, *ours)):
-            if self._comparison.lenient and (name not in named or (name not in ours and name not in always)):
+            if self.comparison.lenient and (name not in named or (name not in ours and name not in always)):
                 continue
             yield from self._property(name, was_named=name in named, is_named=name in ours)
-        if not (self._comparison.lenient and constraints.additional(self._schema) is False):
+        if not (self.comparison.lenient and constraints.additional(self._schema) is False):
             yield from self._other_properties()
-        yield from self._required(ours)
+        for name in constraints.required(self._schema):
+            described = ours.get(name)
+            if name not in always and not (isinstance(described, dict) and "default" in described):
+                why = f'the data may lack {excerpt(name)}; do not require it, or give it a "default"'
+                yield _difference("REQUIRED_ATTRIBUTE_ADDED", f"{self.path}/required/{excerpt(name)}", why)
 
     def _property(self, name: str, *, was_named: bool, is_named: bool) -> Iterator[SchemaDifference]:
-        written = constraints.written_member(self._leaves, name)
+        written = constraints.written_member(self.leaves, name)
         shown = excerpt(name)
-        path = f"{self._path}/properties/{shown}"
+        path = f"{self.path}/properties/{shown}"
         reasons = [
             reason
-            for reader in constraints.read_member(self._part, name)
-            for reason in self._comparison.check(written, reader, path)
+            for reader in constraints.read_member(self.part, name)
+            for reason in self.comparison.check(written, reader, path)
         ]
-        if not reasons:
-            return
-        if is_named and not was_named:
-            if all(node.schema in (True, {}) for node in written):
-                yield _difference(
-                    "PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL",
-                    path,
-                    f"the other schema does not name {shown}, but "
-                    f"allows any property, so the data may have {shown} with another type; properties can be added "
-                    f"where the other schema has {_CLOSED} (leaving it out means true)",
-                )
-            else:
-                yield _difference(
-                    "PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
-                    path,
-                    f"the data may have {shown} as additionalProperties or patternProperties allowed it; {reasons[0]}",
-                )
-        elif was_named and not is_named:
-            if constraints.additional(self._schema) is False:
-                yield _difference(
-                    "PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL",
-                    path,
-                    f"the data may have {shown}, and this schema "
-                    f"has {_CLOSED}; keep the property, or allow additional ones",
-                )
-            else:
-                yield _difference(
-                    "PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
-                    path,
-                    f"the data may have "
-                    f"{shown}, which additionalProperties or patternProperties do not take; {reasons[0]}",
-                )
-        else:
+        if not reasons or is_named == was_named:
             yield from reasons
+            return
+        if is_named and all(node.schema in (True, {}) for node in written):
+            kind = "PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL"
+            why = (
+                f"the other schema does not name {shown}, but allows any property, so the data may have {shown} with "
+                f"another type; properties can be added where the other schema has {_CLOSED} "
+                "(leaving it out means true)"
+            )
+        elif is_named:
+            kind = "PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL"
+            why = f"the data may have {shown} as additionalProperties or patternProperties allowed it; {reasons[0]}"
+        elif constraints.additional(self._schema) is False:
+            kind = "PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL"
+            why = (
+                f"the data may have {shown}, and this schema has {_CLOSED}; keep the property, or allow additional ones"
+            )
+        else:
+            kind = "PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL"
+            why = (
+                f"the data may have {shown}, which additionalProperties or patternProperties do not take; {reasons[0]}"
+            )
+        yield _difference(kind, path, why)
 
     def _other_properties(self) -> Iterator[SchemaDifference]:
         """Properties that neither schema names."""
         ours = self._schema.get("patternProperties", {})
         for source, schema in ours.items():
-            written = [self._covering(leaf, source, ours) for leaf in self._leaves]
-            path = f"{self._path}/patternProperties/{excerpt(source)}"
-            yield from self._comparison.check(written, self._part.at(schema), path)
+            written = [self._covering(leaf, source, ours) for leaf in self.leaves]
+            path = f"{self.path}/patternProperties/{excerpt(source)}"
+            yield from self.comparison.check(written, self.part.at(schema), path)
         reader = constraints.additional(self._schema)
-        written = [self._covering(leaf, None, ours) for leaf in self._leaves]
-        reasons = self._comparison.check(written, self._part.at(reader), f"{self._path}/additionalProperties")
+        written = [self._covering(leaf, None, ours) for leaf in self.leaves]
+        reasons = self.comparison.check(written, self.part.at(reader), f"{self.path}/additionalProperties")
         if reasons and reader is False:
             yield self._difference(
                 "ADDITIONAL_PROPERTIES_REMOVED",
@@ -515,21 +487,7 @@ class _ReaderConstraints:
         if not others:
             return leaf.at(rest)
         # The reader's patterns are part of the purpose: they decide which of the writer's are left.
-        return self._comparison.any_of(leaf, [rest, *others], f"names {sorted(ours)}")
-
-    def _required(self, ours: dict[str, Any]) -> Iterator[SchemaDifference]:
-        required = self._schema.get("required")
-        if not isinstance(required, list):
-            return
-        present = {name for leaf in self._leaves for name in leaf.schema.get("required") or ()}
-        for name in required:
-            described = ours.get(name)
-            if name not in present and not (isinstance(described, dict) and "default" in described):
-                yield _difference(
-                    "REQUIRED_ATTRIBUTE_ADDED",
-                    f"{self._path}/required/{excerpt(name)}",
-                    f'the data may lack {excerpt(name)}; do not require it, or give it a "default"',
-                )
+        return self.comparison.any_of(leaf, [rest, *others], f"names {sorted(ours)}")
 
 
 def _contains_range(node: SchemaNode) -> tuple[float, float]:

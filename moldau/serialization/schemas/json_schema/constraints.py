@@ -105,10 +105,8 @@ def upper(schema: dict[str, Any]) -> tuple[float, bool] | None:
 
 def _bound(schema: dict[str, Any], inclusive: str, exclusive: str, stricter: Any) -> tuple[float, bool] | None:
     limit, beyond = schema.get(inclusive), schema.get(exclusive)
-    if beyond is True:
-        return None if limit is None else (limit, True)
-    if beyond is None or beyond is False:
-        return None if limit is None else (limit, False)
+    if beyond is None or isinstance(beyond, bool):
+        return None if limit is None else (limit, bool(beyond))
     if limit is None or stricter(limit, beyond) == beyond:
         return beyond, True
     return limit, False
@@ -142,6 +140,12 @@ def has_plain_tail(schema: dict[str, Any]) -> bool:
     """Whether "unevaluatedItems" describes exactly the items after the listed ones."""
     rest = "additionalItems" if isinstance(schema.get("items"), list) else "items"
     return "unevaluatedItems" in schema and not (rest in schema or "contains" in schema or has_applicators(schema))
+
+
+def required(schema: dict[str, Any]) -> list[str]:
+    """Draft 3 has a boolean there."""
+    names = schema.get("required")
+    return names if isinstance(names, list) else []
 
 
 def additional(schema: dict[str, Any]) -> Any:

@@ -43,7 +43,7 @@ def of_writer(leaves: Sequence[SchemaNode]) -> Discriminators:
         for name, schema in telling[0].get("properties", {}).items()
         if isinstance(schema, dict) and schema.keys() <= _EXACT
     }
-    required = frozenset(name for leaf in leaves for name in _required(leaf.schema))
+    required = frozenset(name for leaf in leaves for name in constraints.required(leaf.schema))
     return Discriminators({name: values for name, values in found.items() if values.types}, required)
 
 
@@ -57,7 +57,9 @@ def of_reader(parts: Iterable[SchemaNode]) -> Discriminators:
             if isinstance(schema, dict) and not any(key in schema for key in REF_KEYWORDS):
                 found.setdefault(name, _values(schema))
         # A required property with a default counts as present.
-        required.update(name for name in _required(part.schema) if "default" not in _object(properties.get(name)))
+        required.update(
+            name for name in constraints.required(part.schema) if "default" not in _object(properties.get(name))
+        )
     return Discriminators(found, frozenset(required))
 
 
@@ -67,12 +69,6 @@ def differ(data: Discriminators, reader: Discriminators) -> bool:
         return True
     theirs = reader.properties
     return any(name in theirs and _rejects(theirs[name], values) for name, values in data.properties.items())
-
-
-def _required(schema: dict[str, Any]) -> list[str]:
-    """Draft 3 has a boolean there."""
-    names = schema.get("required")
-    return names if isinstance(names, list) else []
 
 
 def _object(schema: Any) -> dict[str, Any]:

@@ -132,10 +132,8 @@ class _JsonExample:
 
     def _strings(self, leaves: Leaves, name: str) -> Iterator[str]:
         least, most = self._size(leaves, "string")
-        formats = [
-            self._formats[each] for each in _all(leaves, "format") if isinstance(each, str) and each in self._formats
-        ]
-        text = formats[0] if formats else text_for(name)
+        formats = (each for each in _all(leaves, "format") if isinstance(each, str))
+        text = next(filter(None, map(self._formats.get, formats)), None) or text_for(name)
         yield text.ljust(least, "x")[:most]
         for pattern in filter(None, map(compiled, _all(leaves, "pattern"))):
             longest = ""
@@ -148,7 +146,7 @@ class _JsonExample:
 
     def _objects(self, leaves: Leaves, outer: frozenset[int]) -> Iterator[dict[str, Any]]:
         least, most = self._size(leaves, "object")
-        required = dict.fromkeys(chain(*(each for each in _all(leaves, "required") if isinstance(each, list))))
+        required = dict.fromkeys(name for leaf in leaves for name in constraints.required(leaf.schema))
         names = dict.fromkeys(chain(*_all(leaves, "properties"), required))
         spare = list(self._spare_names(leaves, least))
         value: dict[str, Any] = {}

@@ -25,6 +25,12 @@ _MAX_NESTING: Final = 100
 _SPECIAL: Final = {"n": "\n", "r": "\r", "t": "\t", "f": "\f", "v": "\v", "0": "\0"}
 _DIGITS: Final = frozenset("0123456789")
 _WORD: Final = _DIGITS | frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ_")
+_CLASSES: Final[dict[str, CharTest]] = {
+    "d": _DIGITS.__contains__,
+    "w": _WORD.__contains__,
+    "s": lambda character: character.isspace() or character == "\ufeff",
+}
+_QUANTIFIERS: Final = {"*": (0, None), "+": (1, None), "?": (0, 1)}
 
 
 class NfaStep(NamedTuple):
@@ -243,7 +249,7 @@ class _PatternCompiler:
         if (least, most) == (1, 1):
             return
         self._take("?")  # Lazy or not: whether there is a match stays the same.
-        if self._peek() in ("*", "+", "?") and self._peek():
+        if self._peek() in _QUANTIFIERS:
             raise UnsupportedPattern
         body = self._steps[start:]
         del self._steps[start:]
@@ -268,12 +274,8 @@ class _PatternCompiler:
             self._add(step._replace(to=tuple(target + moved for target in step.to)))
 
     def _counts(self) -> tuple[int, int | None]:
-        if self._take("*"):
-            return 0, None
-        if self._take("+"):
-            return 1, None
-        if self._take("?"):
-            return 0, 1
+        if self._peek() in _QUANTIFIERS:
+            return _QUANTIFIERS[self._next()]
         end = self._source.find("}", self._position)
         if self._peek() != "{" or end < 0:
             return 1, 1
@@ -289,12 +291,8 @@ class _PatternCompiler:
         """What follows a backslash, inside or outside of brackets."""
         character = self._next()
         match character:
-            case "d":
-                return _DIGITS.__contains__
-            case "w":
-                return _WORD.__contains__
-            case "s":
-                return _is_space
+            case _ if character in _CLASSES:
+                return _CLASSES[character]
             case "D" | "W" | "S":
                 self._position -= 1
                 self._source = self._source[: self._position] + character.lower() + self._source[self._position + 1 :]
@@ -364,10 +362,6 @@ class _PatternCompiler:
         if follows in "xuc":
             return self._code(follows)
         return "\b" if follows == "b" else _SPECIAL.get(follows, follows)
-
-
-def _is_space(character: str) -> bool:
-    return character.isspace() or character == "\ufeff"
 
 
 def _inverted(test: CharTest) -> CharTest:

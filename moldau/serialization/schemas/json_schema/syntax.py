@@ -5,7 +5,7 @@ The drafts' meta-schemas check the same, but take a minute for a large schema.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from moldau.serialization.schemas.errors import SchemaError, excerpt
@@ -17,8 +17,8 @@ _SCHEMA: Final = frozenset(
 ) | {"unevaluatedItems", "unevaluatedProperties", "contentSchema"}
 _SCHEMAS: Final = frozenset(("allOf", "anyOf", "oneOf", "prefixItems"))
 _SCHEMAS_BY_NAME: Final = frozenset(("properties", "patternProperties", "$defs", "definitions", "dependentSchemas"))
-_SIZES: Final = frozenset(("maxLength", "minLength", "maxItems", "minItems", "maxProperties", "minProperties"))
-_STRINGS: Final = frozenset(("pattern", "format", "$ref", "$dynamicRef", "$recursiveRef", "$id", "$schema", "$anchor"))
+_SIZES: Final = ("maxLength", "minLength", "maxItems", "minItems", "maxProperties", "minProperties")
+_STRINGS: Final = ("pattern", "format", "$ref", "$dynamicRef", "$recursiveRef", "$id", "$schema", "$anchor")
 
 Part = tuple[Any, str]  # a schema and its path
 
@@ -57,38 +57,37 @@ def _inner(key: str, value: Any, path: str) -> Iterator[Part]:
                 yield inner, place
             elif not _is_strings(inner):
                 raise _invalid(place, "a list of names", inner)
-    else:
-        _check_value(key, value, path)
-
-
-def _check_value(key: str, value: Any, path: str) -> None:
-    number = isinstance(value, int | float) and not isinstance(value, bool)
-    if key in _SIZES:
-        if not number or value < 0 or value != int(value):
-            raise _invalid(path, "a whole number from 0", value)
-    elif key in _STRINGS:
-        if not isinstance(value, str):
-            raise _invalid(path, "a string", value)
-    elif key in ("minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum"):
-        # Draft 4 says with a boolean whether the bound itself is excluded.
-        if not number and not (isinstance(value, bool) and key.startswith("exclusive")):
-            raise _invalid(path, "a number", value)
-    elif key == "multipleOf":
-        if not number or value <= 0:
-            raise _invalid(path, "a number above 0", value)
-    elif key == "type":
-        names = value if isinstance(value, list) else [value]
-        if not names or not _is_strings(names) or not set(names).issubset(TYPES):
-            raise _invalid(path, f"one or some of {', '.join(TYPES)}", value)
-    elif key == "required":
-        if not _is_strings(value):
-            raise _invalid(path, "a list of names, beside the properties", value)
-    elif key == "enum":
-        if not isinstance(value, list):
-            raise _invalid(path, "a list of values", value)
-    elif key == "uniqueItems" and not isinstance(value, bool):
-        raise _invalid(path, "true or false", value)
+    elif key in _VALUES:
+        wanted, is_valid = _VALUES[key]
+        if not is_valid(value):
+            raise _invalid(path, wanted, value)
 
 
 def _is_strings(value: Any) -> bool:
     return isinstance(value, list) and all(isinstance(item, str) for item in value)
+
+
+def _is_number(value: Any) -> bool:
+    return isinstance(value, int | float) and not isinstance(value, bool)
+
+
+def _names_types(value: Any) -> bool:
+    names = value if isinstance(value, list) else [value]
+    return bool(names) and all(name in TYPES for name in names)
+
+
+# The keywords without a schema inside: what their values must be, and the test for it.
+_VALUES: Final[dict[str, tuple[str, Callable[[Any], bool]]]] = {
+    **dict.fromkeys(_SIZES, ("a whole number from 0", lambda size: _is_number(size) and 0 <= size == int(size))),
+    **dict.fromkeys(_STRINGS, ("a string", lambda value: isinstance(value, str))),
+    **dict.fromkeys(("minimum", "maximum"), ("a number", _is_number)),
+    # Draft 4 says with a boolean whether the bound itself is excluded.
+    **dict.fromkeys(
+        ("exclusiveMinimum", "exclusiveMaximum"), ("a number", lambda value: isinstance(value, int | float))
+    ),
+    "multipleOf": ("a number above 0", lambda value: _is_number(value) and value > 0),
+    "type": (f"one or some of {', '.join(TYPES)}", _names_types),
+    "required": ("a list of names, beside the properties", _is_strings),
+    "enum": ("a list of values", lambda value: isinstance(value, list)),
+    "uniqueItems": ("true or false", lambda value: isinstance(value, bool)),
+}

@@ -114,11 +114,9 @@ def _additional_properties(
 
 
 def _unique_items(validator: Any, unique: Any, instance: Any, _schema: Any) -> Iterator[exceptions.ValidationError]:
-    if (
-        unique
-        and validator.is_type(instance, "array")
-        and len(set(map(constraints.canonical, instance))) < len(instance)
-    ):
+    if not unique or not validator.is_type(instance, "array"):
+        return
+    if len(set(map(constraints.canonical, instance))) < len(instance):
         yield exceptions.ValidationError("it has equal items")
 
 

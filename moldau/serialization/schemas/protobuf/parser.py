@@ -85,8 +85,7 @@ class _ProtoParser:
                 self.file.package = tokens.path()
                 tokens.expect(";")
             case "option":
-                self._option(self.file.options)
-                tokens.expect(";")
+                self._option_statement(self.file.options)
             case "message":
                 self._message(self.file.message_type.add(name=tokens.name()))
             case "enum":
@@ -130,8 +129,7 @@ class _ProtoParser:
             case "enum" if after.kind == "name":
                 self._enum(message.enum_type.add(name=tokens.name()))
             case "option":
-                self._option(message.options)
-                tokens.expect(";")
+                self._option_statement(message.options)
             case "oneof":
                 index = len(message.oneof_decl)
                 oneof = message.oneof_decl.add(name=tokens.name())
@@ -142,16 +140,14 @@ class _ProtoParser:
                 self._extend(message.extension, message.nested_type)
             case "extensions":
                 self._ranges(message.extension_range, _MAX_FIELD, 1)
-                if tokens.next.text == "[":
-                    self._options(message.extension_range[-1].options)
+                self._options(message.extension_range[-1].options)
                 tokens.expect(";")
             case "reserved":
                 self._reserved(message, _MAX_FIELD, 1)
             case label if label in LABELS:
                 field = message.field.add(label=LABELS[label])
-                field.proto3_optional = label == "optional" and self.file.syntax == "proto3"
-                if not field.proto3_optional:
-                    field.ClearField("proto3_optional")
+                if label == "optional" and self.file.syntax == "proto3":
+                    field.proto3_optional = True
                 self._field(field, message.nested_type, tokens.take().text)
             case _:
                 if self.file.syntax not in ("proto3", "editions"):
@@ -162,8 +158,7 @@ class _ProtoParser:
 
     def _oneof_member(self, message: Any, oneof: Any, index: int) -> None:
         if self._tokens.maybe("option"):
-            self._option(oneof.options)
-            self._tokens.expect(";")
+            self._option_statement(oneof.options)
             return
         field = message.field.add(label=Field.LABEL_OPTIONAL, oneof_index=index)
         self._field(field, message.nested_type, self._tokens.take().text)
@@ -189,12 +184,10 @@ class _ProtoParser:
             return
         self._type(field, first)
         field.name = tokens.name()
-        self._number(field)
-        if tokens.next.text == "[":
-            self._field_options(field)
+        self._number_and_options(field)
         tokens.expect(";")
 
-    def _number(self, field: Any) -> None:
+    def _number_and_options(self, field: Any) -> None:
         self._tokens.expect("=")
         number = self._tokens.integer()
         if not 1 <= number <= _MAX_FIELD or 19_000 <= number <= 19_999:
@@ -202,13 +195,12 @@ class _ProtoParser:
                 f"{excerpt(field.name)}: a field's number is from 1 to {_MAX_FIELD:,}, without 19,000 to 19,999"
             )
         field.number = number
+        self._field_options(field)
 
     def _group(self, field: Any, nested: Any) -> None:
         name = self._tokens.name()
         field.name, field.type, field.type_name = name.lower(), Field.TYPE_GROUP, name
-        self._number(field)
-        if self._tokens.next.text == "[":
-            self._field_options(field)
+        self._number_and_options(field)
         self._message(nested.add(name=name))
 
     def _map(self, message: Any) -> None:
@@ -227,9 +219,7 @@ class _ProtoParser:
         entry.name = entry_name(field.name)
         field.type_name = entry.name
         message.nested_type.append(entry)
-        self._number(field)
-        if tokens.next.text == "[":
-            self._field_options(field)
+        self._number_and_options(field)
         tokens.expect(";")
 
     def _extend(self, extensions: Any, nested: Any) -> None:
@@ -259,8 +249,7 @@ class _ProtoParser:
                 if not -_MAX_ENUM - 1 <= number <= _MAX_ENUM:
                     tokens.fail(f"{excerpt(name)}: a value of an enum has 32 bits")
                 value.number = number
-                if tokens.next.text == "[":
-                    self._options(value.options)
+                self._options(value.options)
             tokens.expect(";")
 
         self._body(member)
@@ -270,36 +259,30 @@ class _ProtoParser:
         if tokens.next.kind == "number" or tokens.next.text == "-":
             self._ranges(holder.reserved_range, most, beyond)
         else:
-            while True:
+            for _ in tokens.separated(","):
                 holder.reserved_name.append(tokens.string() if tokens.next.kind == "string" else tokens.name())
-                if not tokens.maybe(","):
-                    break
         tokens.expect(";")
 
     def _ranges(self, ranges: Any, most: int, beyond: int) -> None:
         """Numbers and ranges. The end of a range is exclusive in a message and inclusive in an enum."""
         tokens = self._tokens
-        while True:
+        for _ in tokens.separated(","):
             first = tokens.integer()
             last = first if not tokens.maybe("to") else most if tokens.maybe("max") else tokens.integer()
             if not -_MAX_ENUM - 1 <= first <= last <= most:
                 tokens.fail("a range goes from a smaller to a larger number")
             ranges.add(start=first, end=last + beyond)
-            if not tokens.maybe(","):
-                return
 
     def _method_option(self, method: Any) -> None:
         self._tokens.expect("option")
-        self._option(method.options)
-        self._tokens.expect(";")
+        self._option_statement(method.options)
 
     def _service(self, service: Any) -> None:
         tokens = self._tokens
 
         def member() -> None:
             if tokens.maybe("option"):
-                self._option(service.options)
-                tokens.expect(";")
+                self._option_statement(service.options)
                 return
             tokens.expect("rpc")
             method = service.method.add(name=tokens.name())
@@ -307,8 +290,7 @@ class _ProtoParser:
                 if direction == "output":
                     tokens.expect("returns")
                 tokens.expect("(")
-                if tokens.next.text == "stream":
-                    tokens.take()
+                if tokens.maybe("stream"):
                     setattr(method, "client_streaming" if direction == "input" else "server_streaming", True)
                 setattr(method, f"{direction}_type", tokens.path())
                 tokens.expect(")")
@@ -320,6 +302,10 @@ class _ProtoParser:
         self._body(member)
 
     # Options.
+
+    def _option_statement(self, options: Any) -> None:
+        self._option(options)
+        self._tokens.expect(";")
 
     def _field_options(self, field: Any) -> None:
         def special(name: str) -> bool:
@@ -342,29 +328,25 @@ class _ProtoParser:
         return sign + str(tokens.integer())
 
     def _options(self, options: Any, special: Callable[[str], bool] | None = None) -> None:
-        self._tokens.expect("[")
-        while True:
-            self._option(options, special)
-            if not self._tokens.maybe(","):
-                break
-        self._tokens.expect("]")
+        """The options in brackets, if any follow."""
+        if self._tokens.maybe("["):
+            for _ in self._tokens.separated(","):
+                self._option(options, special)
+            self._tokens.expect("]")
 
     def _option(self, options: Any, special: Callable[[str], bool] | None = None) -> None:
         tokens = self._tokens
         names: list[tuple[str, bool]] = []
-        while True:
+        for _ in tokens.separated("."):
             is_extension = tokens.maybe("(")
             names.append((tokens.path() if is_extension else tokens.name(), is_extension))
             if is_extension:
                 tokens.expect(")")
-            if not tokens.maybe("."):
-                break
         tokens.expect("=")
         if special is not None and len(names) == 1 and not names[0][1] and special(names[0][0]):
             return
-        if not any(is_extension for _, is_extension in names) and self._known_option(
-            options, [name for name, _ in names]
-        ):
+        is_custom = any(is_extension for _, is_extension in names)
+        if not is_custom and self._known_option(options, [name for name, _ in names]):
             return
         option = options.uninterpreted_option.add()
         for name, is_extension in names:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator
+from dataclasses import dataclass
 from typing import Any
 
 from google.protobuf import descriptor_pb2 as pb
@@ -23,15 +24,15 @@ def print_file(file: Any, *, sort: bool = False, extensions: bool = True, entrie
     return "\n".join(_ProtoPrinter(file, sort, extensions, entries).lines()) + "\n"
 
 
+@dataclass
 class _ProtoPrinter:
-    def __init__(self, file: Any, sort: bool, extensions: bool, entries: bool) -> None:
-        self._with_entries = entries
-        self._file = file
-        self._with_custom = extensions
-        self._sort = sort
+    file: Any
+    sort: bool
+    with_custom: bool
+    with_entries: bool
 
     def lines(self) -> Iterator[str]:
-        file = self._file
+        file = self.file
         if file.syntax == "editions":
             yield f'edition = "{pb.Edition.Name(file.edition).removeprefix("EDITION_")}";'
         else:
@@ -42,38 +43,36 @@ class _ProtoPrinter:
             f'import {"public " if index in file.public_dependency else ""}"{escaped(name.encode())}";'
             for index, name in enumerate(file.dependency)
         ]
-        yield from self._group(sorted(imports) if self._sort else imports)
-        yield from self._group([f"option {option};" for option in self._options(file.options)])
-        yield from self._group([line for message in file.message_type for line in self._message(message)])
-        yield from self._group([line for enum in file.enum_type for line in self._enum(enum)])
-        yield from self._group([*self._extensions(file.extension)])
-        yield from self._group([line for service in file.service for line in self._service(service)])
-
-    def _group(self, lines: list[str]) -> Iterator[str]:
-        if lines:
-            yield ""
-            yield from lines
+        for group in (
+            sorted(imports) if self.sort else imports,
+            self._option_lines(file),
+            [line for message in file.message_type for line in self._message(message)],
+            [line for enum in file.enum_type for line in self._enum(enum)],
+            [*self._extensions(file.extension)],
+            [line for service in file.service for line in self._service(service)],
+        ):
+            yield from ["", *group] if group else ()
 
     def _block(self, head: str, *groups: list[str]) -> Iterator[str]:
         """A head with a body; an empty line separates the groups of the body."""
         yield head + " {"
-        first = True
-        for group in filter(None, groups):
-            if not first:
+        for index, group in enumerate(filter(None, groups)):
+            if index:
                 yield ""
             yield from (f"  {line}" if line else "" for line in group)
-            first = False
         yield "}"
 
     def _message(self, message: Any, head: str | None = None) -> Iterator[str]:
-        nested = {inner.name: inner for inner in message.nested_type if not self._is_spelled_out(inner)}
+        nested = {
+            inner.name: inner for inner in message.nested_type if not (self.with_entries and inner.options.map_entry)
+        }
         groups = {
             field.type_name.rpartition(".")[2]
             for field in message.field
             if field.type == pb.FieldDescriptorProto.TYPE_GROUP
         }
         # A group is a message inside, whose place is that of its field.
-        in_order = self._sort and not groups
+        in_order = self.sort and not groups
         members: dict[int, dict[int, list[str]]] = {}
         for field in message.field:
             if field.HasField("oneof_index") and not field.proto3_optional:
@@ -82,12 +81,11 @@ class _ProtoPrinter:
         oneofs: list[str] = []
         for index in sorted(members, key=lambda index: min(members[index]) if in_order else index):
             oneof = message.oneof_decl[index]
-            options = [f"option {option};" for option in self._options(oneof.options)]
-            oneofs += self._block(f"oneof {oneof.name}", options, _fields(members[index], in_order))
+            oneofs += self._block(f"oneof {oneof.name}", self._option_lines(oneof), _fields(members[index], in_order))
         *members_first, last = self._members(message, nested, groups)
         yield from self._block(
             head or f"message {message.name}",
-            [f"option {option};" for option in self._options(message.options)],
+            self._option_lines(message),
             [*self._reserved(message, _MAX_FIELD, 1)],
             *members_first,
             oneofs,
@@ -105,7 +103,7 @@ class _ProtoPrinter:
         """
         waiting = deque(inner for inner in message.nested_type if inner.name not in groups)
         left = {inner.name for inner in waiting}
-        in_order = self._sort and not groups
+        in_order = self.sort and not groups
         lines: dict[int, list[str]] = {}
         for field in message.field:
             if field.HasField("oneof_index") and not field.proto3_optional:
@@ -121,13 +119,8 @@ class _ProtoPrinter:
                 left.discard(entry.name)
             lines[field.number] = [*self._field(field, nested)]
         yield _fields(lines, in_order)
-        yield [line for inner in waiting if not self._is_implied(inner) for line in self._message(inner)]
-
-    def _is_spelled_out(self, message: Any) -> bool:
-        return self._with_entries and bool(message.options.map_entry)
-
-    def _is_implied(self, message: Any) -> bool:
-        return not self._with_entries and bool(message.options.map_entry)
+        printed = (inner for inner in waiting if self.with_entries or not inner.options.map_entry)
+        yield [line for inner in printed for line in self._message(inner)]
 
     def _field(self, field: Any, nested: dict[str, Any], *, in_oneof: bool = False) -> Iterator[str]:
         entry = nested.get(field.type_name.rpartition(".")[2])
@@ -138,7 +131,7 @@ class _ProtoPrinter:
             yield f"map<{key}, {value}> {field.name} = {field.number}{shown};"
             return
         label = _LABEL_NAMES[field.label] + " "
-        implied = self._file.syntax in ("proto3", "editions") and label == "optional " and not field.proto3_optional
+        implied = self.file.syntax in ("proto3", "editions") and label == "optional " and not field.proto3_optional
         label = "" if in_oneof or implied else label
         if field.type == pb.FieldDescriptorProto.TYPE_GROUP and entry is not None:
             yield from self._message(entry, f"{label}group {entry.name} = {field.number}{shown}")
@@ -162,24 +155,24 @@ class _ProtoPrinter:
 
     def _enum(self, enum: Any) -> Iterator[str]:
         values, given = [], list(enum.value)
-        if self._sort:  # the first one is the default
+        if self.sort:  # the first one is the default
             given[1:] = sorted(given[1:], key=lambda value: (value.number, value.name))
         for value in given:
             options = self._options(value.options)
             shown = f" [{', '.join(options)}]" if options else ""
             values.append(f"{value.name} = {value.number}{shown};")
-        options = [f"option {option};" for option in self._options(enum.options)]
+        options = self._option_lines(enum)
         yield from self._block(f"enum {enum.name}", options, [*self._reserved(enum, _MAX_ENUM, 0)], values)
 
     def _reserved(self, holder: Any, most: int, beyond: int) -> Iterator[str]:
         ranges, names = list(holder.reserved_range), list(holder.reserved_name)
-        if self._sort:
+        if self.sort:
             ranges.sort(key=lambda each: each.start)
             names.sort()
         if ranges:
             yield f"reserved {', '.join(self._range(each, most, beyond) for each in ranges)};"
         if names:
-            quote = "" if self._file.syntax == "editions" else '"'
+            quote = "" if self.file.syntax == "editions" else '"'
             yield f"reserved {', '.join(quote + name + quote for name in names)};"
 
     def _range(self, each: Any, most: int, beyond: int) -> str:
@@ -196,24 +189,26 @@ class _ProtoPrinter:
             asks = ("stream " if method.client_streaming else "") + method.input_type
             answers = ("stream " if method.server_streaming else "") + method.output_type
             head = f"rpc {method.name} ({asks}) returns ({answers})"
-            options = [f"option {option};" for option in self._options(method.options)]
+            options = self._option_lines(method)
             methods += self._block(head, options) if options else [head + ";"]
-        options = [f"option {option};" for option in self._options(service.options)]
-        yield from self._block(f"service {service.name}", options, methods)
+        yield from self._block(f"service {service.name}", self._option_lines(service), methods)
+
+    def _option_lines(self, holder: Any) -> list[str]:
+        return [f"option {option};" for option in self._options(holder.options)]
 
     def _options(self, options: Any, prefix: str = "") -> list[str]:
         found: list[str] = []
         for field, value in options.ListFields():
             if field.name == "uninterpreted_option":
-                found += map(self._custom, value) if self._with_custom else ()
-            elif field.is_extension or (field.name == "map_entry" and not self._with_entries):
+                found += map(self._custom, value) if self.with_custom else ()
+            elif field.is_extension or (field.name == "map_entry" and not self.with_entries):
                 continue
             elif field.message_type is not None:
                 found += [] if is_repeated(field) else self._options(value, f"{prefix}{field.name}.")
             else:
                 for each in value if is_repeated(field) else [value]:
                     found.append(f"{prefix}{field.name} = {self._value(field, each)}")
-        return sorted(found) if self._sort else found
+        return sorted(found) if self.sort else found
 
     def _value(self, field: Any, value: Any) -> str:
         if field.enum_type is not None:

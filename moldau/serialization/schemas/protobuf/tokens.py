@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from typing import Final, NamedTuple, NoReturn
 
 from moldau.serialization.schemas.errors import SchemaError, excerpt
@@ -69,6 +70,12 @@ class ProtoTokens:
             self.take()
             return True
         return False
+
+    def separated(self, sign: str) -> Iterator[None]:
+        """Yield once for each item of a list, and take the signs between them."""
+        yield
+        while self.maybe(sign):
+            yield
 
     def expect(self, text: str) -> None:
         if not self.maybe(text):
