@@ -34,6 +34,12 @@ class Span:
         context = span.get_span_context()
         self.traceparent = f"00-{context.trace_id:032x}-{context.span_id:016x}-{int(context.trace_flags):02x}"
 
+    def __enter__(self) -> Span:
+        return self
+
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        self.end(error)
+
     def add(self, **attributes: str | int) -> None:
         self._span.set_attributes(_dotted_names(attributes))
 

@@ -29,7 +29,7 @@ from moldau.connect.cluster.config_store import Decision
 from moldau.connect.cluster.context import ClusterContext
 from moldau.connect.cluster.status_state import Status, StatusDetails, connector_key, task_key, topic_key
 from moldau.connect.runtime.config import validate_config
-from moldau.connect.runtime.source.division import divide, fence_tasks, producer_connection
+from moldau.connect.runtime.source.division import divide, fence_tasks
 from moldau.connect.runtime.tasks import TaskState, summary, trace_of
 from moldau.connect.settings import BadSettings
 from moldau.core.base.backoff import Backoff
@@ -188,7 +188,7 @@ class Leader:
         self._await_release(name, stored.commit_offset)
         try:
             config = validate_config(stored.given, context.settings)
-            connection = producer_connection(config, context.connection) if config.is_source else None
+            connection = context.connection.with_settings(config.client) if config.is_source else None
         except BadSettings:
             connection = context.connection
 

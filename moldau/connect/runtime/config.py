@@ -166,6 +166,10 @@ class ConnectorConfig:
     def make(self) -> Connector:
         return self.kind(self.name, self.own)
 
+    def make_source(self) -> SourceConnector:
+        assert issubclass(self.kind, SourceConnector)
+        return self.kind(self.name, self.own)
+
     def make_chain(self, counts: Counter[str] | None = None) -> Chain:
         """New instances of the transforms, for one run of a task."""
         return Chain(registry.build_steps(self.transform_settings), counts)
@@ -220,15 +224,14 @@ def _validated(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorCon
     if isinstance(settings, SourceSettings):
         settings.topic_creation = under(resolved, "topic.creation.")
         with collecting(problems):
-            topic_creation.check(settings.topic_creation)
+            topic_creation.parse_groups(settings.topic_creation)
         problems |= _check_node(settings.node, kind)
     problems |= _check_support(resolved, is_source)
-    made: dict[str, Converter] = {}
+    converters: dict[str, Converter] = {}
     for side in ("key", "value"):
+        setting = f"{side}.converter"
         with collecting(problems):
-            made[side] = worker.converter(
-                side, resolved.get(f"{side}.converter"), under(resolved, f"{side}.converter.")
-            )
+            converters[side] = worker.converter(side, resolved.get(setting), under(resolved, f"{setting}."))
     if settings is not None:
         problems |= _check_combination(settings, worker)
     if problems or settings is None:
@@ -241,8 +244,8 @@ def _validated(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorCon
         kind,
         settings,
         own,
-        made["key"],
-        made["value"],
+        converters["key"],
+        converters["value"],
         _client_settings(overrides, client),
         clients["admin.override."],
         clients.get("producer.override.", {}),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from dataclasses import dataclass
 
 from moldau.client.pipeline.model import RecordPosition
 from moldau.connect.records import Offsets, TopicPartition
@@ -12,19 +13,17 @@ from moldau.core.base.backoff import Backoff
 STABLE_S = 30.0
 
 
+@dataclass
 class FailureStreak:
     """The failures of one task since it last recovered. A run that works for `stable_s` has recovered from any."""
 
-    def __init__(
-        self, backoff: Backoff, stable_s: float = STABLE_S, clock: Callable[[], float] = time.monotonic
-    ) -> None:
-        self.backoff = backoff
-        self._stable_s = stable_s
-        self._clock = clock
-        self._working_since_s: float | None = None  # None while a run starts
-        self._note = ""
-        self._record: RecordPosition | None = None
-        self._is_permanent = False
+    backoff: Backoff
+    stable_s: float = STABLE_S
+    clock: Callable[[], float] = time.monotonic
+    _working_since_s: float | None = None  # None while a run starts
+    _note: str = ""
+    _record: RecordPosition | None = None
+    _is_permanent: bool = False
 
     @property
     def note(self) -> str:
@@ -34,7 +33,7 @@ class FailureStreak:
     def working(self) -> None:
         """The run has started its connector."""
         if self._working_since_s is None:
-            self._working_since_s = self._clock()
+            self._working_since_s = self.clock()
 
     def failed(self, why: str, record: RecordPosition | None, *, is_permanent: bool) -> None:
         """End a run. `record` caused the failure, if it is known. A permanent failure repeats until a user acts."""
@@ -62,4 +61,4 @@ class FailureStreak:
 
     def _is_stable(self) -> bool:
         since_s = self._working_since_s
-        return since_s is not None and self._clock() - since_s >= self._stable_s
+        return since_s is not None and self.clock() - since_s >= self.stable_s

@@ -27,64 +27,40 @@ class Plugin(NamedTuple):
     aliases: tuple[str, ...] = ()
 
 
+def _built_in(name: str, target: str, java_class: str = "", *more: str) -> Plugin:
+    """`target` is relative to `moldau.connect`. As in Kafka Connect, a class also has two short names."""
+    simple = java_class.rpartition(".")[2]
+    names = (java_class, simple, simple.removesuffix("Connector"), *more) if java_class else ()
+    return Plugin(name, f"moldau.connect.{target}", tuple(alias for alias in names if alias != name))
+
+
+_KAFKA, _CONFLUENT, _DEBEZIUM = "org.apache.kafka.connect", "io.confluent.connect", "io.debezium.connector"
 BUILT_IN: tuple[Plugin, ...] = (
+    _built_in("FileStreamSource", "files.source:FileSource", f"{_KAFKA}.file.FileStreamSourceConnector"),
+    _built_in("JdbcSource", "sql.source.connector:SqlSource", f"{_CONFLUENT}.jdbc.JdbcSourceConnector"),
+    _built_in("JdbcSink", "sql.sink.connector:SqlSink", f"{_CONFLUENT}.jdbc.JdbcSinkConnector"),
+    # Its short names mean Confluent's sink.
     Plugin(
-        "FileStreamSource",
-        "moldau.connect.files.source:FileSource",
-        ("org.apache.kafka.connect.file.FileStreamSourceConnector", "FileStreamSourceConnector"),
+        "DebeziumJdbcSink", "moldau.connect.sql.sink.debezium:DebeziumSqlSink", (f"{_DEBEZIUM}.jdbc.JdbcSinkConnector",)
     ),
-    Plugin(
-        "JdbcSource",
-        "moldau.connect.sql.source.connector:SqlSource",
-        ("io.confluent.connect.jdbc.JdbcSourceConnector", "JdbcSourceConnector"),
-    ),
-    Plugin(
-        "JdbcSink",
-        "moldau.connect.sql.sink.connector:SqlSink",
-        ("io.confluent.connect.jdbc.JdbcSinkConnector", "JdbcSinkConnector"),
-    ),
-    Plugin(
-        "DebeziumJdbcSink",
-        "moldau.connect.sql.sink.debezium:DebeziumSqlSink",
-        ("io.debezium.connector.jdbc.JdbcSinkConnector",),
-    ),
-    Plugin(
-        "PostgresConnector",
-        "moldau.connect.cdc.postgresql.source:PostgresSource",
-        ("io.debezium.connector.postgresql.PostgresConnector", "Postgres"),
-    ),
-    Plugin(
-        "MySqlConnector",
-        "moldau.connect.cdc.mysql.source:MySqlSource",
-        ("io.debezium.connector.mysql.MySqlConnector", "MySql"),
-    ),
-    Plugin(
-        "MariaDbConnector",
-        "moldau.connect.cdc.mysql.source:MariaDbSource",
-        ("io.debezium.connector.mariadb.MariaDbConnector", "MariaDb"),
-    ),
-    Plugin(
-        "FileStreamSink",
-        "moldau.connect.files.sink:FileSink",
-        ("org.apache.kafka.connect.file.FileStreamSinkConnector", "FileStreamSinkConnector"),
-    ),
-    Plugin("JournaldSource", "moldau.connect.journald.source:JournaldSource"),
-    Plugin("SyslogSource", "moldau.connect.listeners.syslog:SyslogSource"),
-    Plugin("HttpSource", "moldau.connect.listeners.http:HttpSource"),
-    Plugin("OtlpSource", "moldau.connect.listeners.otlp:OtlpSource"),
-    Plugin("ForwardSource", "moldau.connect.listeners.forward:ForwardSource"),
-    Plugin("HttpSink", "moldau.connect.web.http_sink:HttpSink"),
-    Plugin("OtlpSink", "moldau.connect.web.otlp_sink:OtlpSink"),
-    Plugin(
+    _built_in("PostgresConnector", "cdc.postgresql.source:PostgresSource", f"{_DEBEZIUM}.postgresql.PostgresConnector"),
+    _built_in("MySqlConnector", "cdc.mysql.source:MySqlSource", f"{_DEBEZIUM}.mysql.MySqlConnector"),
+    _built_in("MariaDbConnector", "cdc.mysql.source:MariaDbSource", f"{_DEBEZIUM}.mariadb.MariaDbConnector"),
+    _built_in("FileStreamSink", "files.sink:FileSink", f"{_KAFKA}.file.FileStreamSinkConnector"),
+    _built_in("JournaldSource", "journald.source:JournaldSource"),
+    _built_in("SyslogSource", "listeners.syslog:SyslogSource"),
+    _built_in("HttpSource", "listeners.http:HttpSource"),
+    _built_in("OtlpSource", "listeners.otlp:OtlpSource"),
+    _built_in("ForwardSource", "listeners.forward:ForwardSource"),
+    _built_in("HttpSink", "web.http_sink:HttpSink"),
+    _built_in("OtlpSink", "web.otlp_sink:OtlpSink"),
+    _built_in(
         "ElasticsearchSink",
-        "moldau.connect.web.elasticsearch:ElasticsearchSink",
-        (
-            "io.confluent.connect.elasticsearch.ElasticsearchSinkConnector",
-            "ElasticsearchSinkConnector",
-            "OpenSearchSink",
-        ),
+        "web.elasticsearch:ElasticsearchSink",
+        f"{_CONFLUENT}.elasticsearch.ElasticsearchSinkConnector",
+        "OpenSearchSink",
     ),
-    Plugin("S3Sink", "moldau.connect.s3.sink:S3Sink", ("io.confluent.connect.s3.S3SinkConnector", "S3SinkConnector")),
+    _built_in("S3Sink", "s3.sink:S3Sink", f"{_CONFLUENT}.s3.S3SinkConnector"),
 )
 
 

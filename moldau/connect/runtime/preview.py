@@ -101,8 +101,7 @@ def _of_source(config: ConnectorConfig, timeout_s: float, *, unsplit: bool) -> I
 
 
 def _source(config: ConnectorConfig) -> SourceConnector:
-    source = config.make()
-    assert isinstance(source, SourceConnector)
+    source = config.make_source()
     source.previewing = source.once = True
     source.later_removed = config.make_chain().removed_by_name
     source.fixed_schemas = config.key_converter.fixed_schemas or config.value_converter.fixed_schemas

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 
 from moldau.client.config import Connection
 from moldau.client.diagnostics.tenant_limits import limit_note
@@ -21,6 +22,7 @@ logger = logging.getLogger("moldau.connect")
 
 _INTERRUPT_AFTER_S = 3.0  # a stopping task gets this long to finish its batch
 _INTERRUPT_AGAIN_S = 0.5  # it may have been between two calls
+Prepare = Callable[[WorkerTask, ConnectorConfig], None]
 
 
 class TaskControl:
@@ -32,17 +34,17 @@ class TaskControl:
         self._once = once
         self._tracer = tracer_from_environment("moldau-connect")
 
-    def create(
-        self,
-        name: str,
-        given: Mapping[str, str],
-        index: int,
-        prepare: Callable[[WorkerTask, ConnectorConfig], None] | None = None,
-    ) -> WorkerTask:
+    def create(self, name: str, given: Mapping[str, str], index: int, prepare: Prepare | None = None) -> WorkerTask:
         """A task that is not started. `prepare` runs on its thread before each run, and fails as the task does."""
-        settings, connection = self._settings, self._connection
+        settings, run = self._settings, partial(self._run, given, prepare)
+        backoff = Backoff(settings.restart_ms / 1000, settings.restart_max_ms / 1000)
+        task = WorkerTask(f"{name}-{index}", run, backoff, once=self._once, stable_s=settings.restart_reset_ms / 1000)
+        task.index = index
+        return task
 
-        def run(task: WorkerTask) -> None:
+    def _run(self, given: Mapping[str, str], prepare: Prepare | None, task: WorkerTask) -> None:
+        settings, connection = self._settings, self._connection
+        try:
             # Resolve the settings on every start: a provider's secret may have changed.
             task.redactor = settings.redactor(given, connection.settings)
             config = validate_config(given, settings)
@@ -57,21 +59,10 @@ class TaskControl:
                     run_source(config, settings, connection, task, self._tracer)
                 else:
                     SinkTask(config, settings, connection, task, self._tracer).run()
-
-        def run_naming_limits(task: WorkerTask) -> None:
-            try:
-                run(task)
-            except Exception as error:
-                if note := limit_note(connection, summary(error)):
-                    error.add_note(note)
-                raise
-
-        backoff = Backoff(settings.restart_ms / 1000, settings.restart_max_ms / 1000)
-        task = WorkerTask(
-            f"{name}-{index}", run_naming_limits, backoff, once=self._once, stable_s=settings.restart_reset_ms / 1000
-        )
-        task.index = index
-        return task
+        except Exception as error:
+            if note := limit_note(connection, summary(error)):
+                error.add_note(note)
+            raise
 
     def stop(self, tasks: Sequence[WorkerTask]) -> list[str]:
         """Stop tasks at the same time. Returns the names of those that did not stop in time."""
@@ -100,8 +91,7 @@ def _open_resource(config: ConnectorConfig, task: WorkerTask) -> None:
     """Before anything that needs a broker, so that a listener is open without one."""
     if not issubclass(config.kind, SourceConnector) or config.kind.open_resource is SourceConnector.open_resource:
         return
-    source = config.make()
-    assert isinstance(source, SourceConnector)
+    source = config.make_source()
     assert isinstance(config.common, SourceSettings)
     task.equip(source)
     source.node = config.common.node

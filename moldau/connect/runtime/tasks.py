@@ -111,12 +111,6 @@ class WorkerTask:
         """Why the task has failed or waits, or else the failure that it has not yet got past."""
         return self.stall or self._trace or self._streak.note
 
-    def pause(self) -> None:
-        self.is_paused = True
-
-    def resume(self) -> None:
-        self.is_paused = False
-
     def restart(self) -> None:
         """Restart a failed task without waiting for the backoff."""
         self._woken.set()
@@ -223,7 +217,7 @@ class WorkerTask:
                 if self.stopping.is_requested:
                     logger.warning("%s stopped before it could commit: %s", self.name, self.redacted(error, summary))
                     return
-                self._report(error, wait_s)
+                logger.warning("%s failed: %s; restarting in %.1f s", self.name, self.redacted(error, summary), wait_s)
                 self._woken.wait(wait_s)
                 self._woken.clear()
                 if self.resource is not None and self.stopping.is_requested:
@@ -234,9 +228,6 @@ class WorkerTask:
         """The description of an error without secrets. In BadSettings, `password: why` is not one."""
         text = describe(error)
         return self.redactor.without_known(text) if isinstance(error, BadSettings) else self.redactor(text)
-
-    def _report(self, error: BaseException, wait_s: float) -> None:
-        logger.warning("%s failed: %s; restarting in %.1f s", self.name, self.redacted(error, summary), wait_s)
 
 
 def summary(error: BaseException) -> str:

@@ -18,7 +18,7 @@ from moldau.connect.runtime.config import ConnectorConfig, validate_config
 from moldau.connect.runtime.connector_file import ConnectorFile, KeptConnector
 from moldau.connect.runtime.offsets import offset_admin
 from moldau.connect.runtime.offsets.offset_admin import ConnectorOffsetChange
-from moldau.connect.runtime.source.division import Division, divide, divides, fence_tasks, producer_connection
+from moldau.connect.runtime.source.division import Division, divide, divides, fence_tasks
 from moldau.connect.runtime.task_control import TaskControl
 from moldau.connect.runtime.tasks import TaskState, WorkerTask, summary
 from moldau.connect.runtime.views import (
@@ -273,8 +273,7 @@ class ConnectWorker:
         """Block until a stop is requested, or with `once` until all tasks have ended."""
         while not stop_asked(0.1):
             self._store_topics()
-            tasks = [task for running in self.connectors.values() for task in running.tasks]
-            if self._once and not any(task.alive for task in tasks):
+            if self._once and not any(task.alive for _, task in self.local_tasks()):
                 return
 
     def close(self) -> list[str]:
@@ -290,10 +289,8 @@ class ConnectWorker:
 
     def failures(self) -> list[tuple[str, BaseException]]:
         """The failed tasks and their errors."""
-        tasks = [task for running in self.connectors.values() for task in running.tasks]
-        return [
-            (task.name, task.failure) for task in tasks if task.state is TaskState.FAILED and task.failure is not None
-        ]
+        failed = (task for _, task in self.local_tasks() if task.state is TaskState.FAILED)
+        return [(task.name, task.failure) for task in failed if task.failure is not None]
 
     def _start(self, running: WorkerConnector, division: Division | None = None) -> None:
         """A source that divides its work starts with task 0, which starts the others.
@@ -313,12 +310,8 @@ class ConnectWorker:
             if running.division is None and divides(config):
                 found = division or divide(config, self.settings, self.connection)
                 if not task.stopping.is_requested:
-                    fence_tasks(
-                        config.name,
-                        self.settings,
-                        producer_connection(config, self.connection),
-                        config.common.tasks_max,
-                    )
+                    as_producer = self.connection.with_settings(config.client)
+                    fence_tasks(config.name, self.settings, as_producer, config.common.tasks_max)
                     self._start_others(running, task, found)
 
         task = self._control.create(running.config.name, running.config.given, index, prepare)

@@ -122,7 +122,9 @@ class WorkerSettings:
 
     def __init__(self, given: Mapping[str, str]) -> None:
         """Raises BadSettings."""
-        self._providers = _providers(_starting(given, "config.providers"))
+        self._providers = _providers(
+            {name: text for name, text in given.items() if name.startswith("config.providers")}
+        )
         written, given = given, self.resolve(given)
         self._secrets = self._secrets_of(written, ())
         self.names_offsets_topic = "offset.storage.topic" in given
@@ -200,11 +202,10 @@ class WorkerSettings:
         """A connector's converter: its own, or the worker's. Raises BadSettings."""
         if name is None:
             name, settings = self.settings[f"{side}.converter"], {**self.converters[side], **settings}
-        if name is None:
-            plain = {"schemas.enable": "false", "decimal.format": "NUMERIC"}
-            name, settings = (
-                ("StringConverter", settings) if side == "key" else ("JsonConverter", {**plain, **settings})
-            )
+        if name is None and side == "key":
+            name = "StringConverter"
+        elif name is None:
+            name, settings = "JsonConverter", {"schemas.enable": "false", "decimal.format": "NUMERIC", **settings}
         try:
             return converters.create_converter(name, settings, is_key=side == "key")
         except BadSettings as bad:
@@ -228,7 +229,3 @@ def _providers(given: Mapping[str, str]) -> config_providers.ConfigProviders:
     if unknown := given.keys() - known:
         raise BadSettings(dict.fromkeys(sorted(unknown), "no provider of config.providers has this setting"))
     return config_providers.ConfigProviders(texts, os.environ, strict=True)
-
-
-def _starting(given: Mapping[str, str], start: str) -> dict[str, str]:
-    return {name: value for name, value in given.items() if name.startswith(start)}

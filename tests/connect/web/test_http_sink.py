@@ -273,11 +273,11 @@ def test_a_silent_server_stops_the_reading_but_not_a_pause(
     with rig.worker() as worker:
         (task,) = worker.create(in_a_worker(server, **more, **{"http.request.timeout.ms": "600000"})).tasks
         until(lambda: "more slowly" in task.trace)
-        task.pause()
+        task.is_paused = True
         until(lambda: task.state is TaskState.PAUSED)
         assert task.gauges["queued_records"] < 20
         released.set()
-        task.resume()
+        task.is_paused = False
         until(lambda: task.records == 100 and len(values(server)) == 100)
     assert (values(server), task.restarts) == (list(range(100)), 0)
 

@@ -20,10 +20,6 @@ class Component(NamedTuple):
     type: str
     settings: Mapping[str, Setting[Any]]
 
-    @property
-    def aliases(self) -> tuple[str, ...]:
-        return (self.name.rpartition(".")[2],)
-
 
 def components() -> list[Component]:
     """Those that can run here: a converter whose extra is missing is left out."""
@@ -37,4 +33,4 @@ def components() -> list[Component]:
 
 
 def find_component(name: str) -> Component | None:
-    return next((each for each in components() if name == each.name or name in each.aliases), None)
+    return next((each for each in components() if name in (each.name, each.name.rpartition(".")[2])), None)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 
 from moldau.connect.runtime.tasks import TaskState, WorkerTask
 from moldau.connect.runtime.views import ClusterHerderApi, Herder
@@ -18,6 +19,10 @@ def worker_metrics(worker: Herder, cluster: Callable[[], ClusterHerderApi | None
     def each(read: Callable[[WorkerTask], int]) -> Callable[[], Iterator[Sample]]:
         return lambda: (Sample(labels, read(task)) for labels, task in tasks())
 
+    def named(label: str, read: Callable[[WorkerTask], Mapping[str, float]]) -> Iterator[Sample]:
+        for labels, task in tasks():
+            yield from (Sample({**labels, label: name}, value) for name, value in dict(read(task)).items())
+
     metrics = Gauges()
     for name, text, read in (
         ("records", "Records stored in topics, or in the target.", lambda task: task.records),
@@ -26,20 +31,10 @@ def worker_metrics(worker: Herder, cluster: Callable[[], ClusterHerderApi | None
         ("running", "1 while the task runs.", lambda task: int(task.state is TaskState.RUNNING)),
     ):
         metrics.add(f"moldau_connect_{name}", text, each(read))
-    metrics.add(
-        "moldau_connect_events",
-        "Counters that the connectors report.",
-        lambda: (
-            Sample({**labels, "event": event}, n) for labels, task in tasks() for event, n in dict(task.counts).items()
-        ),
-    )
-    metrics.add(
-        "moldau_connect_task_gauge",
-        "Gauges that the connectors report.",
-        lambda: (
-            Sample({**labels, "gauge": name}, n) for labels, task in tasks() for name, n in dict(task.gauges).items()
-        ),
-    )
+    events = partial(named, "event", lambda task: task.counts)
+    gauges = partial(named, "gauge", lambda task: task.gauges)
+    metrics.add("moldau_connect_events", "Counters that the connectors report.", events)
+    metrics.add("moldau_connect_task_gauge", "Gauges that the connectors report.", gauges)
     metrics.add(
         "moldau_connect_cluster_workers",
         "Workers in this worker's cluster; 0 while it is cut off.",

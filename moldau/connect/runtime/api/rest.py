@@ -58,6 +58,12 @@ from moldau.worker import log_levels
 from moldau.worker.access import any_user, anyone, metrics_route, on_cluster, require_cluster
 from moldau.worker.rest import RestError, RestHandler, RestRequest, RestResponse, RestRoute, route
 
+_STATUSES: dict[type[Exception], int] = {
+    UnknownConnector: 404,
+    ConnectorExists: 409,
+    OffsetsNotAltered: 500,
+    StorageUnavailable: 503,
+}
 _PLAIN = " /:;,'"  # needs no escape in a header's quoted string
 
 
@@ -119,14 +125,8 @@ class RestApi:
         def answer(request: RestRequest) -> Any:
             try:
                 return handler(request)
-            except UnknownConnector as error:
-                raise RestError(404, str(error)) from None
-            except ConnectorExists as error:
-                raise RestError(409, str(error)) from None
-            except StorageUnavailable as error:
-                raise RestError(503, str(error)) from None
-            except OffsetsNotAltered as error:
-                raise RestError(500, str(error)) from None
+            except tuple(_STATUSES) as error:
+                raise RestError(_STATUSES[type(error)], str(error)) from None
             except BadSettings as error:
                 lines = "\n".join(f"{name}: {why}" for name, why in error.problems.items())
                 count = len(error.problems)
@@ -223,7 +223,7 @@ class RestApi:
     def _stored(self, given: Mapping[str, str], request: RestRequest, *, is_new: bool) -> RestResponse:
         name = self._worker.settings.resolve({"name": given["name"]})["name"]
         info = self._info(self._get(request._replace(path={"name": name})), request)
-        location = {"Location": _location(name)} if is_new else {}
+        location = {"Location": f"/connectors/{quote(name, safe='')}"} if is_new else {}
         return RestResponse(info, 201 if is_new else 200, headers=location | self._warning(name))
 
     def _warning(self, name: str) -> dict[str, str]:
@@ -232,23 +232,20 @@ class RestApi:
         return {"Warning": f'299 - "{quote(warning, safe=_PLAIN)}"'} if warning else {}
 
     def _put_config(self, request: RestRequest) -> RestResponse:
-        return self._change(request, _object(request))
+        return self._change(request, request.json_object())
 
     def _patch_config(self, request: RestRequest) -> RestResponse:
         # The secrets are hidden first, so that a patch cannot send them to another address either.
-        changed = {**shown_config(self._get(request), request.caller), **_object(request)}
+        changed = {**shown_config(self._get(request), request.caller), **request.json_object()}
         return self._change(request, {name: value for name, value in changed.items() if value is not None})
 
     def _compare(self, request: RestRequest) -> Any:
         """Which of the given settings the connector has with the same value: `moldau apply` cannot see its secrets."""
-        stored, given = self._get(request).given, texts(_object(request), "the request")
-        return {
-            "equal": [
-                name
-                for name, value in given.items()
-                if name in stored and compare_digest(stored[name].encode(), value.encode())
-            ]
-        }
+        stored, given = self._get(request).given, texts(request.json_object(), "the request")
+        equal = [
+            name for name in given if name in stored and compare_digest(stored[name].encode(), given[name].encode())
+        ]
+        return {"equal": equal}
 
     def _change(self, request: RestRequest, config: dict[str, Any]) -> RestResponse:
         name, given = request.path["name"], texts(config, "the request")
@@ -338,7 +335,7 @@ class RestApi:
 
     def _validate(self, request: RestRequest) -> Any:
         plugin = request.path["plugin"]
-        given = texts(_object(request), "the request")
+        given = texts(request.json_object(), "the request")
         if not is_same_plugin(given.setdefault("connector.class", plugin), plugin):
             raise RestError(
                 400, f"Included connector type {given['connector.class']} does not match request type {plugin}"
@@ -357,7 +354,7 @@ class RestApi:
         return log_levels.level(request.path["logger"]) if request.path else log_levels.levels()
 
     def _set_level(self, request: RestRequest) -> Any:
-        name, level = request.path["logger"], _object(request).get("level")
+        name, level = request.path["logger"], request.json_object().get("level")
         if level is None:
             raise RestError(400, "Desired 'level' parameter was not specified in request.")
         changed = log_levels.set_level(name, str(level))
@@ -366,14 +363,3 @@ class RestApi:
         if self.cluster is not None:
             self.cluster.set_level(name, str(level).upper())
         return RestResponse(status=204)
-
-
-def _object(request: RestRequest) -> dict[str, Any]:
-    body = request.json()
-    if not isinstance(body, dict):
-        raise RestError(400, "the request's body is not a JSON object")
-    return body
-
-
-def _location(name: str) -> str:
-    return f"/connectors/{quote(name, safe='')}"

@@ -17,10 +17,10 @@ from moldau.client.config import Connection
 from moldau.connect.connector import SinkConnector
 from moldau.connect.records import TopicPartition
 from moldau.connect.runtime.config import ConnectorConfig
-from moldau.connect.runtime.offsets.offset_store import SourceOffsetStore, ensure_offsets_topic
+from moldau.connect.runtime.offsets.offset_store import SourceOffsetStore, ensure_offsets_topic, stored_positions
 from moldau.connect.runtime.offsets.offsets_topic import offsets_topic
 from moldau.connect.runtime.sink.sink_task import group_of
-from moldau.connect.runtime.source.division import divides, fence_tasks, producer_connection
+from moldau.connect.runtime.source.division import divides, fence_tasks
 from moldau.connect.runtime.source.source_task import transactional_id
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, MoldauError
@@ -41,11 +41,8 @@ def list_offsets(
 ) -> list[dict[str, Any]]:
     """Every offset of a connector. Raises Unreachable, KafkaError, KafkaException."""
     if is_source:
-        stored = SourceOffsetStore(name)
-        topic = offsets_topic(connection, settings, name)
-        if Admin(connection).has_topic(topic):  # the first source that starts creates it
-            stored.load(connection, topic)
-        return [{"partition": part, "offset": place} for part, place in stored.positions]
+        positions = stored_positions(connection, offsets_topic(connection, settings, name), name)
+        return [{"partition": partition, "offset": position} for partition, position in positions]
     return [
         {"partition": {_TOPIC: topic, _PARTITION: number}, "offset": {_OFFSET: offset}}
         for (topic, number), offset in Admin(connection).committed(group_of(name)).items()
@@ -96,7 +93,7 @@ def _change_source(
     transactional = settings.exactly_once == "enabled"
     if transactional:  # fences a task that is still running somewhere
         producer_settings["transactional.id"] = transactional_id(settings, config.instance)
-    own = producer_connection(config, connection)
+    own = connection.with_settings(config.client)
     if divides(config):
         fence_tasks(config.name, settings, own, config.common.tasks_max)
     producer = own.producer(producer_settings)

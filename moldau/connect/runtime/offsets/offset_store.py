@@ -77,6 +77,14 @@ class SourceOffsetStore:
         return key, None if position is None else msgspec.json.encode(_scalars(position))
 
 
+def stored_positions(connection: Connection, topic: str, connector: str) -> list[tuple[Partition, Position]]:
+    """The committed offsets of a connector. Raises Unreachable, KafkaError, KafkaException."""
+    stored = SourceOffsetStore(connector)
+    if Admin(connection).has_topic(topic):  # the first source that starts creates it
+        stored.load(connection, topic)
+    return list(stored.positions)
+
+
 def _scalars(pairs: Mapping[str, Scalar]) -> Mapping[str, Scalar]:
     for name, value in pairs.items():
         if not isinstance(name, str) or not isinstance(value, str | int | float | None):

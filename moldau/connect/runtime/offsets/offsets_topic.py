@@ -8,11 +8,10 @@ from __future__ import annotations
 
 import logging
 
-from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics.permission_check import TOPIC, RequiredAcl, has_identity, missing_permissions
 from moldau.connect.records import TOPIC_NAME
-from moldau.connect.runtime.offsets.offset_store import SourceOffsetStore
+from moldau.connect.runtime.offsets.offset_store import stored_positions
 from moldau.connect.runtime.worker_settings import WorkerSettings
 
 logger = logging.getLogger("moldau.connect")
@@ -34,9 +33,9 @@ def offsets_topic(connection: Connection, worker: WorkerSettings, connector: str
     if not may("read,write,create", own):
         # If both are denied, the error should ask for rights on the team's own topic.
         return SHARED_TOPIC if may("read", SHARED_TOPIC) else own
-    if may("read", SHARED_TOPIC) and _has_offsets(connection, SHARED_TOPIC, connector):
+    if may("read", SHARED_TOPIC) and stored_positions(connection, SHARED_TOPIC, connector):
         return SHARED_TOPIC
-    if _has_offsets(connection, own, connector):
+    if stored_positions(connection, own, connector):
         return own  # also if the rights have grown since
     if may("read,write", SHARED_TOPIC):
         return SHARED_TOPIC
@@ -47,11 +46,3 @@ def offsets_topic(connection: Connection, worker: WorkerSettings, connector: str
         SHARED_TOPIC,
     )
     return own
-
-
-def _has_offsets(connection: Connection, topic: str, connector: str) -> bool:
-    if not Admin(connection).has_topic(topic):
-        return False
-    stored = SourceOffsetStore(connector)
-    stored.load(connection, topic)
-    return any(True for _ in stored.positions)

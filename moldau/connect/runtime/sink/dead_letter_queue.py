@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from contextlib import suppress
+from dataclasses import dataclass, field
 from enum import Enum
 from typing import Any, NamedTuple
 
@@ -47,46 +48,37 @@ class Failure(NamedTuple):
     class_name: str | None = None  # of the transform that failed
 
 
+@dataclass(repr=False)  # its settings may have secrets
 class DeadLetterQueue:
     """The error handler and dead letter queue of one task."""
 
-    def __init__(
-        self,
-        config: ConnectorConfig,
-        settings: SinkSettings,
-        connection: Connection,
-        task: WorkerTask,
-        origins: OriginMarker,
-    ) -> None:
-        self._config = config
-        self._settings = settings
-        self._connection = connection
-        self._task = task
-        self._origins = origins
-        self._producer: Producer | None = None
-        self._rejected: list[KafkaError] = []
+    config: ConnectorConfig
+    settings: SinkSettings
+    connection: Connection
+    task: WorkerTask
+    origins: OriginMarker
+    _producer: Producer | None = None
+    _rejected: list[KafkaError] = field(default_factory=list)
 
     def take(self, message: Message, failure: Failure) -> None:
         """Skip a record if errors.tolerance allows it. Raises ConnectorTaskFailed otherwise."""
-        redact = self._task.redactor.without_known  # a transform may have put a secret into what its error quotes
+        redact = self.task.redactor.without_known  # a transform may have put a secret into what its error quotes
         failure = failure._replace(why=redact(failure.why))
         why = failure.why
         place = f"{message.topic()}-{message.partition()}, offset {message.offset()}"
         record = RecordPosition(message.topic() or "", message.partition() or 0, message.offset() or 0)
-        if self._settings.tolerance == "none":
+        if self.settings.tolerance == "none":
             raise caused_by(ConnectorTaskFailed(f"{place}: {why}; errors.tolerance=all skips such records"), record)
-        self._task.skipped += 1
-        self._task.recent_errors.append(reported_error(why, record))
-        if self._settings.log_errors:
-            shown = f": {message.key()!r} {message.value()!r}" if self._settings.log_records else ""
-            logger.error("%s: %s: %s%s", self._config.name, place, why, redact(shown))
-        elif self._task.skipped == 1:
+        self.task.skipped += 1
+        self.task.recent_errors.append(reported_error(why, record))
+        if self.settings.log_errors:
+            shown = f": {message.key()!r} {message.value()!r}" if self.settings.log_records else ""
+            logger.error("%s: %s: %s%s", self.config.name, place, why, redact(shown))
+        elif self.task.skipped == 1:
             # Without the reason: it may quote the record, which only errors.log.enable allows.
-            logger.warning(
-                "%s skips %s; errors.log.enable=true logs each such record and why", self._config.name, place
-            )
-        if self._settings.dead_letters is not None:
-            self._keep(self._settings.dead_letters, message, self._headers(message, failure))
+            logger.warning("%s skips %s; errors.log.enable=true logs each such record and why", self.config.name, place)
+        if self.settings.dead_letters is not None:
+            self._keep(self.settings.dead_letters, message, self._headers(message, failure))
 
     def flush(self) -> None:
         """Wait for the dead letters to be stored. Call it before committing offsets. Raises KafkaException."""
@@ -115,15 +107,13 @@ class DeadLetterQueue:
                 self._producer.poll(0.1)
 
     def _open(self, topic: str) -> Producer:
-        writer = self._connection.with_settings(self._config.dead_letter_client)
-        admin = self._connection.with_settings(self._config.admin_client)
-        if self._config.dead_letter_client or self._config.admin_client:  # they may log in as different users
-            require_permissions(writer, [RequiredAcl("write", TOPIC, topic)])
-        else:
-            require_permissions(writer, [RequiredAcl("write,create", TOPIC, topic)])
+        writer = self.connection.with_settings(self.config.dead_letter_client)
+        admin = self.connection.with_settings(self.config.admin_client)
+        has_own_clients = self.config.dead_letter_client or self.config.admin_client  # they may be different users
+        require_permissions(writer, [RequiredAcl("write" if has_own_clients else "write,create", TOPIC, topic)])
         cluster = Admin(admin)
         if not cluster.has_topic(topic):
-            cluster.create_unless_exists(topic, 1, self._settings.dead_replicas, {})
+            cluster.create_unless_exists(topic, 1, self.settings.dead_replicas, {})
         settings = {
             "partitioner": "murmur2_random",
             "enable.idempotence": True,
@@ -139,17 +129,17 @@ class DeadLetterQueue:
 
     def _headers(self, message: Message, failure: Failure) -> list[tuple[str, Any]]:
         headers: list[tuple[str, Any]] = list(headers_of(message))
-        if self._settings.dead_headers:
+        if self.settings.dead_headers:
             context = {
                 "topic": message.topic(),
                 "partition": message.partition(),
                 "offset": message.offset(),
-                "connector.name": self._config.name,
-                "task.id": self._task.name.rpartition("-")[2],
+                "connector.name": self.config.name,
+                "task.id": self.task.name.rpartition("-")[2],
                 "stage": failure.stage.name,
-                "class.name": failure.class_name or self._config.given["connector.class"],
+                "class.name": failure.class_name or self.config.given["connector.class"],
                 "exception.class.name": type(failure.error).__qualname__,
                 "exception.message": failure.why,
             }
             headers += [(f"__connect.errors.{name}", str(value).encode()) for name, value in context.items()]
-        return headers + self._origins.added_headers(message.topic() or "", message.key(), message.value(), headers)
+        return headers + self.origins.added_headers(message.topic() or "", message.key(), message.value(), headers)

@@ -184,10 +184,5 @@ class SinkDelivery:
 
     def _trace(self, tracer: Tracer, records: Sequence[SinkRecord]) -> None:
         parents = (value for record in records for name, value in record.headers if name == HEADER)
-        span = tracer.start(f"process {self._sink.name}", parents, messaging__operation__type="process")
-        try:
+        with tracer.start(f"process {self._sink.name}", parents, messaging__operation__type="process"):
             self._sink.put(records)
-        except BaseException as error:
-            span.end(error)
-            raise
-        span.end()

@@ -407,10 +407,7 @@ class SinkTask:
     def _commit(self, *, draining: bool) -> bool:
         """Flush the sink and commit the offsets that it returns. Returns False if the target is unavailable."""
         self._delivery.await_in_flight()
-        new = {
-            place: offset for place, offset in self._delivery.written.items() if self._committed.get(place) != offset
-        }
-        if not new:
+        if self._delivery.written.items() <= self._committed.items():
             return True
         if isinstance(self._sink, BatchingSink):
             self._sink.draining = draining

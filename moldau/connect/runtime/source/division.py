@@ -44,8 +44,7 @@ def divide(config: ConnectorConfig, worker: WorkerSettings, connection: Connecti
     if not divides(config):
         return Division([{} for _ in range(config.tasks)])
     tasks_max = _permitted_tasks(config, worker, connection)
-    source = config.make()
-    assert isinstance(source, SourceConnector)
+    source = config.make_source()
     try:
         shares = list(source.divide(tasks_max))
     finally:
@@ -65,17 +64,12 @@ def _permitted_tasks(config: ConnectorConfig, worker: WorkerSettings, connection
         return tasks_max
     ids = [transactional_id(worker, config.name, index) for index in range(1, tasks_max)]
     rights = [RequiredAcl("write", TRANSACTIONAL_ID, each) for each in ids]
-    missing = missing_permissions(producer_connection(config, connection), rights)
+    missing = missing_permissions(connection.with_settings(config.client), rights)
     if not missing:
         return tasks_max
     permitted = 1 + ids.index(missing[0].name)
     logger.warning("%s runs at most %d of %d tasks: more require %s", config.name, permitted, tasks_max, missing[0])
     return permitted
-
-
-def producer_connection(config: ConnectorConfig, connection: Connection) -> Connection:
-    """The worker's connection with the connector's overrides."""
-    return connection.with_settings(config.client)
 
 
 def fence_tasks(name: str, worker: WorkerSettings, connection: Connection, count: int) -> None:

@@ -79,8 +79,7 @@ class SourceConversion:
         self.worker_topics: Collection[str] = ()  # a router that follows the data must not reach them
         self._config = config
         self._counts = task.counts
-        self._chain = config.make_chain(task.counts)
-        self.removed_by_name = self._chain.removed_by_name
+        self.chain = config.make_chain(task.counts)
         self._has_warned_of_key = False
         self._fitter = SchemaFitter()
         self._pending: tuple[Sequence[SourceRecord], _Transformed] | None = None  # transformed, but not yet converted
@@ -88,26 +87,26 @@ class SourceConversion:
     @property
     def direct_converters(self) -> tuple[Converter, Converter] | None:
         """The key and value converters, if nothing else touches the records, or the transforms can work on JSON."""
-        if self._chain and not (self._chain.takes_json and getattr(self._config.kind, "gives_same_keys", False)):
+        if self.chain and not (self.chain.takes_json and getattr(self._config.kind, "gives_same_keys", False)):
             return None
         return self._config.key_converter, self._config.value_converter
 
     def convert(self, records: Sequence[SourceRecord]) -> tuple[Sequence[SourceRecord], list[FailedRecord]]:
         """Raises RegistryUnavailable, after which the same records come again. Transforms see them only once."""
         if isinstance(records, EncodedRecords):
-            assert not self._chain or not records, "a source must not encode its records while `converters` is None"
+            assert not self.chain or not records, "a source must not encode its records while `converters` is None"
             return records, []
         log_headers = self._log_headers(records)
-        if isinstance(records, EncodedSameKeyRecords) and not self._chain:
+        if isinstance(records, EncodedSameKeyRecords) and not self.chain:
             records.headers = log_headers.for_key(records.plain_key)
             return records, []
-        if not self._chain or not records:
+        if not self.chain or not records:
             return self._counted(_Transformed(records, range(len(records)), ()), log_headers)
         if self._pending is None or self._pending[0] is not records:
             self._pending = records, self._transformed(records)
-        if log_headers.origin_keys and (self._chain.masked_keys or self._chain.redacted_keys):
-            keys = {*log_headers.origin_keys, *self._chain.masked_keys}  # a masked or hashed key is no id either
-            for before, after in self._chain.redacted_keys.items():
+        if log_headers.origin_keys and (self.chain.masked_keys or self.chain.redacted_keys):
+            keys = {*log_headers.origin_keys, *self.chain.masked_keys}  # a masked or hashed key is no id either
+            for before, after in self.chain.redacted_keys.items():
                 if before in keys:
                     keys.add(after)
             log_headers = log_headers._replace(origin_keys=keys)
@@ -115,22 +114,18 @@ class SourceConversion:
         self._pending = None
         return result
 
-    def warn_of_missing_fields(self, *, is_last_call: bool) -> None:
-        """See `Chain.warn_of_missing_fields`."""
-        self._chain.warn_of_missing_fields(is_last_call=is_last_call)
-
     def _log_headers(self, records: Sequence[SourceRecord]) -> _LogHeaders:
         """None are needed if sinks will recognize the lines by their fields."""
         if not records or not getattr(self._config.kind, "gives_log_keys", False):
-            return _LogHeaders(self._chain.parses)
+            return _LogHeaders(self.chain.parses)
         first = records[0]  # a source parses all of its lines or none
         key, value = first.key, first.value
         if isinstance(records, EncodedSameKeyRecords):
             key, value = records.plain_key, _fields(value)
-        if not self._chain and has_origin_key(key, value):
+        if not self.chain and has_origin_key(key, value):
             return _LogHeaders()
         keys = [key] if isinstance(records, SameKeyRecords) else [record.key for record in records]
-        is_parsed = bool(self._chain) and (self._chain.parses or has_log_fields(value))
+        is_parsed = bool(self.chain) and (self.chain.parses or has_log_fields(value))
         return _LogHeaders(is_parsed, {key for key in keys if type(key) is str})
 
     def _transformed(self, given: Sequence[SourceRecord]) -> _Transformed:
@@ -139,10 +134,10 @@ class SourceConversion:
         assert isinstance(given, SameKeyRecords)
         assert isinstance(given.values, SplitValues)
         assert isinstance(whole, SameKeyRecords)
-        long_values = LongValues(given.values, self._chain)
-        self._chain.call_user_code = long_values.call_user_code
+        long_values = LongValues(given.values, self.chain)
+        self.chain.call_user_code = long_values.call_user_code
         result = self._chained(whole, given.values.long_lines)
-        self._chain.call_user_code = None
+        self.chain.call_user_code = None
         if isinstance(records := result.records, SameKeyRecords) and records.key == whole.key:
             values = [piece for value in records.values for piece in long_values.fitted(value)]
             return _Transformed(SameKeyRecords(records.topic, records.key, values), range(len(values)), result.failed)
@@ -165,7 +160,7 @@ class SourceConversion:
 
     def _key_of_later_pieces(self, key: Any, long_values: LongValues) -> Any:
         """A key that a transform took from the line may be its id, with which the pieces would replace each other."""
-        if self._chain.parses or long_values.is_from_line(key):
+        if self.chain.parses or long_values.is_from_line(key):
             return None
         if not self._has_warned_of_key:
             self._has_warned_of_key = True
@@ -176,11 +171,11 @@ class SourceConversion:
         if isinstance(given, EncodedSameKeyRecords):
             given = SameKeyRecords(given.topic, given.plain_key, JsonValues(given.values))
         if isinstance(given, SameKeyRecords) and not long_lines:
-            given, result = self._chain.apply_same_key(given)
+            given, result = self.chain.apply_same_key(given)
             if result is None:
                 return _Transformed(given, range(len(given)), ())
         else:
-            result = self._chain.apply([Record(*each) for each in map(_FIELDS, given)], long_lines)
+            result = self.chain.apply([Record(*each) for each in map(_FIELDS, given)], long_lines)
         failed = [
             FailedRecord(f"a record for topic {given[index].topic}: {rejection.why}", given[index].value)
             for index, rejection in sorted(result.rejected.items())
@@ -245,9 +240,9 @@ class SourceConversion:
         return converted, [*batch.failed, *failed.values()]
 
     def _converters(self, topic: str) -> tuple[Converter, Converter]:
-        if self._chain and not TOPIC_NAME.fullmatch(topic):
+        if self.chain and not TOPIC_NAME.fullmatch(topic):
             raise ConversionFailed("the transforms gave it a topic name that is not valid")
-        if self._chain and topic in self.worker_topics:
+        if self.chain and topic in self.worker_topics:
             raise ConversionFailed("the worker keeps its own state in this topic")
         return self._config.key_converter.for_topic(topic), self._config.value_converter.for_topic(topic)
 

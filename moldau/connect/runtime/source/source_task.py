@@ -103,8 +103,7 @@ class SourceTask:
 
     def run(self) -> bool:
         """Returns True at the end of the source or on a stop, False after `longest_s`."""
-        source = self._config.make()
-        assert isinstance(source, SourceConnector)
+        source = self._config.make_source()
         self._task.equip(source)
         if self._settings.node is not None:
             source.node = self._settings.node
@@ -116,7 +115,7 @@ class SourceTask:
         if type(source).converters is None and source.converters is None:
             source.converters = self._conversion.direct_converters
         source.fixed_schemas = self._config.key_converter.fixed_schemas or self._config.value_converter.fixed_schemas
-        source.later_removed = self._conversion.removed_by_name
+        source.later_removed = self._conversion.chain.removed_by_name
         if self._batch_bytes is not None:
             source.record_bytes = self._batch_bytes - _ENVELOPE_BYTES
         if source.split_topic is not None and self._settings.tolerance == "none":
@@ -222,7 +221,7 @@ class SourceTask:
             if self._new and (time.monotonic() >= due or source.wants_commit or (batch is None and self._task.once)):
                 self._commit(source)
                 due = time.monotonic() + interval_s
-            self._conversion.warn_of_missing_fields(is_last_call=False)
+            self._conversion.chain.warn_of_missing_fields(is_last_call=False)
             if batch is None and self._task.once:
                 break
             # Only after a commit: otherwise short runs could follow each other forever without progress.
@@ -231,7 +230,7 @@ class SourceTask:
             if not self._new and self._certificates.is_outdated():
                 raise CertificatesRenewed
         self._commit(source)
-        self._conversion.warn_of_missing_fields(is_last_call=True)
+        self._conversion.chain.warn_of_missing_fields(is_last_call=True)
         return True
 
     def _pause(self) -> None:
@@ -244,7 +243,7 @@ class SourceTask:
         """Produce a batch. Returns False if a stop came first."""
         key, value = self._stored.record(batch.partition, batch.position)
         self._place = batch.partition, batch.position
-        records = self._await_converted(source, batch.records)
+        records = self._converted(source, batch.records)
         if records is None:
             return False  # its offset is not stored, so the next start reads it again
         self._new_topics.ensure(_topics(records))
@@ -264,17 +263,12 @@ class SourceTask:
     def _trace(self, tracer: Tracer, records: Sequence[SourceRecord]) -> None:
         """Produce a batch with a trace header that links consumers' spans to its span."""
         parents = (value for record in records for name, value in record.headers if name == HEADER)
-        span = tracer.start(f"send {self._config.name}", parents, messaging__operation__type="send")
-        header = (HEADER, span.traceparent.encode())
-        try:
+        with tracer.start(f"send {self._config.name}", parents, messaging__operation__type="send") as span:
+            header = (HEADER, span.traceparent.encode())
             own = ([each for each in record.headers if each[0] != HEADER] for record in records)
             self._produce(
                 [structs.replace(one, headers=[*more, header]) for one, more in zip(records, own, strict=True)]
             )
-        except BaseException as error:
-            span.end(error)
-            raise
-        span.end()
 
     def _commit(self, source: SourceConnector) -> None:
         """Commit the produced records and their source offsets."""
@@ -321,13 +315,11 @@ class SourceTask:
         if self._rejected:
             raise KafkaException(self._rejected[0])
 
-    def _await_converted(
-        self, source: SourceConnector, records: Sequence[SourceRecord]
-    ) -> Sequence[SourceRecord] | None:
-        """`_converted`, repeated while the schema registry is unavailable. None if a stop is requested meanwhile."""
+    def _converted(self, source: SourceConnector, records: Sequence[SourceRecord]) -> Sequence[SourceRecord] | None:
+        """Convert records, again while the schema registry is unavailable. None if a stop is requested meanwhile."""
         while True:
             try:
-                converted = self._converted(records)
+                converted, failed = self._conversion.convert(records)
             except RegistryUnavailable as error:
                 self._commit(source)  # an open transaction would block readers, and time out
                 self._outage.conversion_failed(error)
@@ -336,15 +328,10 @@ class SourceTask:
                 if self._task.is_paused:
                     self._pause()
             else:
+                for what, given in failed:
+                    self._skip(what, given)
                 self._outage.end()
                 return converted
-
-    def _converted(self, records: Sequence[SourceRecord]) -> Sequence[SourceRecord]:
-        """It skips none if it raises RegistryUnavailable."""
-        converted, failed = self._conversion.convert(records)
-        for what, given in failed:
-            self._skip(what, given)
-        return converted
 
     def _produce(self, records: Sequence[SourceRecord]) -> None:
         """Send converted records."""

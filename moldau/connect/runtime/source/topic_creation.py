@@ -27,21 +27,15 @@ class _Group(NamedTuple):
     configs: dict[str, str]
 
     def matches(self, topic: str) -> bool:
-        return any(each.fullmatch(topic) for each in self.include) and not any(
-            each.fullmatch(topic) for each in self.exclude
-        )
-
-
-def check(settings: Mapping[str, str]) -> None:
-    """`settings` are without their prefix. Raises BadSettings."""
-    _groups(settings)
+        is_excluded = any(each.fullmatch(topic) for each in self.exclude)
+        return not is_excluded and any(each.fullmatch(topic) for each in self.include)
 
 
 class TopicCreation:
     """Creates each topic before the first record for it. Existing topics are not changed."""
 
     def __init__(self, settings: Mapping[str, str], connection: Connection) -> None:
-        self._groups = _groups(settings)
+        self._groups = parse_groups(settings)
         self._connection = connection
         self._known: set[str] = set()
 
@@ -66,8 +60,11 @@ class TopicCreation:
                 raise
 
 
-def _groups(settings: Mapping[str, str]) -> list[_Group]:
-    """The groups in order, ending with the default one. There are none if no group has a setting."""
+def parse_groups(settings: Mapping[str, str]) -> list[_Group]:
+    """The groups in order, ending with the default one. There are none if no group has a setting.
+
+    `settings` are without their prefix. Raises BadSettings.
+    """
     # Connector files often repeat the worker's switch, which Kafka Connect does not read there.
     given = {name: value for name, value in settings.items() if name != "enable"}
     if not given:

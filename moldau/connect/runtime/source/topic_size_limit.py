@@ -8,7 +8,6 @@ from confluent_kafka import KafkaError, KafkaException
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
-from moldau.connect.connector import SourceConnector
 from moldau.connect.runtime.config import ConnectorConfig
 
 logger = logging.getLogger("moldau.connect")
@@ -21,9 +20,7 @@ class TopicSizeLimit:
     """`batch_bytes` is the size of the largest record batch to send; None if the defaults fit."""
 
     def __init__(self, config: ConnectorConfig, connection: Connection) -> None:
-        source = config.make()
-        assert isinstance(source, SourceConnector)
-        self._topic = source.split_topic
+        self._topic = config.make_source().split_topic
         self._name = config.name
         self._connection = connection
         # With errors.tolerance=all, a limit on the producer is a request to skip larger records.

@@ -103,10 +103,10 @@ def test_it_waits_in_its_group_and_reads_nothing_more(rig: ConnectRig, target: T
         until(lambda: target.failures >= 4)
         assert (task.state, task.trace) == (TaskState.RUNNING, "waiting for the target: no put")
         assert [group.state.lower() for group in Admin(rig.connection).groups()] == ["stable"]
-        task.pause()
+        task.is_paused = True
         until(lambda: task.state is TaskState.PAUSED)
         target.away_in = {"tick"}
-        task.resume()
+        task.is_paused = False
         until(lambda: "no tick" in task.trace)
         assert target.buffered == 2
         target.away_in = set()

@@ -6,7 +6,7 @@ import pytest
 
 from moldau.client.admin.admin_client import Admin
 from moldau.connect import BadSettings
-from moldau.connect.runtime.source.topic_creation import TopicCreation, check
+from moldau.connect.runtime.source.topic_creation import TopicCreation, parse_groups
 
 GROUPS = {
     "groups": "audit, wide",
@@ -39,7 +39,7 @@ def test_the_first_matching_group_decides_and_existing_topics_stay(rig):
 )
 def test_invalid_settings_are_named(name, value):
     with pytest.raises(BadSettings) as raised:
-        check({**GROUPS, name: value})
+        parse_groups({**GROUPS, name: value})
     assert list(raised.value.problems) == [f"topic.creation.{name}"]
 
 
