@@ -11,6 +11,7 @@ import re
 import time
 from collections.abc import Callable, Collection, Generator, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import dataclass
 from itertools import takewhile
 from operator import itemgetter
 from typing import Any, NamedTuple
@@ -39,6 +40,7 @@ class Entry(NamedTuple):
     size: int
 
 
+@dataclass
 class JournalReader:
     """Moves `offset` as it returns entries. `report(path, what)` gets the problems of single files, and
     `report_loss(count, what)` the offsets that no longer exist.
@@ -46,19 +48,13 @@ class JournalReader:
     `filters` are arguments of journalctl.
     """
 
-    def __init__(
-        self,
-        offset: JournalOffset,
-        filters: Sequence[str],
-        most_bytes: int,
-        report: Callable[[str, str], None],
-        report_loss: Callable[[int, str], None],
-    ) -> None:
-        self._offset = offset
-        self._filters = filters
-        self._most_bytes = most_bytes
-        self._report = report
-        self._report_loss = report_loss
+    offset: JournalOffset
+    filters: Sequence[str]
+    most_bytes: int
+    report: Callable[[str, str], None]
+    report_loss: Callable[[int, str], None]
+
+    def __post_init__(self) -> None:
         self._verified: dict[str, int] = {}  # by file id: the inode in which the entry at its offset was found
         self._unrelated: set[tuple[str, str]] = set()  # in this round: a file, and a sequence that it does not repeat
         self._running: set[Journalctl] = set()
@@ -93,7 +89,7 @@ class JournalReader:
                 if self._take(file, entry, time_us, files):
                     yield entry
                 advance(file, run)
-        self._offset.last.forget_ended(files)
+        self.offset.last.forget_ended(files)
 
     def skip_to(self, cursor: str, files: Collection[JournalFile]) -> bool:
         """Treat everything up to a cursor as read. Returns whether its entry exists. Raises JournalError."""
@@ -104,14 +100,14 @@ class JournalReader:
                 exists |= file.first <= sequence <= file.last
             else:
                 sequence = self._sequence_before(cursor, file)
-            self._offset.of(file).sequence = min(sequence, file.last)
+            self.offset.of(file).sequence = min(sequence, file.last)
         self._note_skipped(files)
         return exists
 
     def skip_all(self, files: Collection[JournalFile]) -> None:
         """Treat the files as read to their ends."""
         for file in files:
-            self._offset.of(file).move_to_end(file)
+            self.offset.of(file).move_to_end(file)
         self._note_skipped(files)
 
     def interrupt(self) -> None:
@@ -122,9 +118,9 @@ class JournalReader:
 
     def _take(self, file: JournalFile, entry: Entry, time_us: int, files: Collection[JournalFile]) -> bool:
         """Move the offset past an entry. Returns False for a copy of one that was read."""
-        offset, cursor, marks = self._offset.of(file), entry.fields["__CURSOR"], self._offset.runtime
+        offset, cursor, marks = self.offset.of(file), entry.fields["__CURSOR"], self.offset.runtime
         is_copy = False
-        for last in self._offset.last.not_before(cursor):
+        for last in self.offset.last.not_before(cursor):
             if last.startswith(f"{file.cursor_at(offset.sequence)};"):  # this file's own
                 continue
             pair = file.id, cursor_fields(last)["s"]
@@ -135,11 +131,11 @@ class JournalReader:
                     marks.note(file.sequence_id, last)
                 else:
                     self._unrelated.add(pair)
-        self._offset.cursor, offset.sequence, offset.time_us = cursor, entry.sequence, time_us
+        self.offset.cursor, offset.sequence, offset.time_us = cursor, entry.sequence, time_us
         is_copy |= marks.take_copy(file.sequence_id, cursor)
         is_copy |= marks.take_copy(file.machine, cursor)  # a mark of an earlier release
         if not is_copy:
-            self._offset.last.note(cursor)
+            self.offset.last.note(cursor)
         return not is_copy
 
     def _is_flush(self, file: JournalFile, entry: Entry, last: str, files: Collection[JournalFile]) -> bool:
@@ -154,7 +150,7 @@ class JournalReader:
             if may_have_last and self._sequence_of_copy(last, other) > entry.sequence:
                 return True
         return any(
-            0 < self._sequence_of_copy(cursor, other) <= self._offset.of(other).sequence
+            0 < self._sequence_of_copy(cursor, other) <= self.offset.of(other).sequence
             for other in files
             if other is not file and other.sequence_id == fields["s"]
             if other.first_us <= _time_us(entry.fields) < other.last_us  # a rotation may repeat a file's last entry
@@ -177,15 +173,15 @@ class JournalReader:
         """Skipped entries must stay skipped when journald flushes them."""
         for sequence_id in {file.sequence_id for file in files if not file.is_archived}:
             skipped = [file for file in files if file.sequence_id == sequence_id]
-            skipped = [file for file in skipped if 0 < file.first <= self._offset.of(file).sequence]
-            if file := max(skipped, key=lambda file: self._offset.of(file).sequence, default=None):
+            skipped = [file for file in skipped if 0 < file.first <= self.offset.of(file).sequence]
+            if file := max(skipped, key=lambda file: self.offset.of(file).sequence, default=None):
                 with suppress(JournalError, OSError), self._opened(file) as descriptor:  # reading the file reports it
-                    if entry := self._look_up(descriptor, file.cursor_at(self._offset.of(file).sequence)):
-                        self._offset.last.note(entry["__CURSOR"])
+                    if entry := self._look_up(descriptor, file.cursor_at(self.offset.of(file).sequence)):
+                        self.offset.last.note(entry["__CURSOR"])
 
     def _follow_restore(self, file: JournalFile) -> None:
         """A file that went back to a snapshot repeats sequence numbers. Then the entries of a later time are unread."""
-        offset = self._offset.of(file)
+        offset = self.offset.of(file)
         if not self._has_other_history(file):
             return
         with self._opened(file) as descriptor:
@@ -193,12 +189,12 @@ class JournalReader:
         sequence = file.last if later is None else int(cursor_fields(later["__CURSOR"])["i"], 16) - 1
         offset.sequence, offset.time_us, offset.is_complete = min(sequence, offset.sequence), 0, False
         self._tried.pop(file.id, None)
-        self._report_loss(
+        self.report_loss(
             1, f"{file.path} went back to an earlier state, so it is read from the time of its last record on"
         )
 
     def _has_other_history(self, file: JournalFile) -> bool:
-        offset = self._offset.of(file)
+        offset = self.offset.of(file)
         if not offset.time_us:
             self._verified[file.id] = file.inode
             return False
@@ -217,7 +213,7 @@ class JournalReader:
         return entry is not None
 
     def _is_due(self, file: JournalFile) -> bool:
-        offset = self._offset.of(file)
+        offset = self.offset.of(file)
         if offset.sequence >= file.last:
             offset.is_complete = file.is_archived
             return False
@@ -227,13 +223,13 @@ class JournalReader:
         return file.is_archived if again_s is None else time.monotonic() >= again_s
 
     def _unread(self, file: JournalFile) -> Generator[Entry, None, None]:
-        offset = self._offset.of(file)
+        offset = self.offset.of(file)
         # The header counts an entry before the indexes have it, so a run that does not reach it is repeated once.
         is_repeated = self._tried.get(file.id, (None, None))[0] == file.last
         self._tried[file.id] = file.last, None if is_repeated else 0.0
         try:
             with self._opened(file) as descriptor:
-                arguments = ["--all", f"--cursor={file.cursor_at(offset.sequence + 1)}", *self._filters]
+                arguments = ["--all", f"--cursor={file.cursor_at(offset.sequence + 1)}", *self.filters]
                 with self._run(descriptor, arguments) as child:
                     while not child.has_ended:
                         for line in child.read(1.0, _READ_ENTRIES):
@@ -261,7 +257,7 @@ class JournalReader:
         if _NOT_ABOUT_THE_FILE.search(str(error)):
             raise error
         self._tried[file.id] = file.last, time.monotonic() + _RETRY_S
-        self._report(file.path, str(error))
+        self.report(file.path, str(error))
 
     def _sequence_before(self, cursor: str, file: JournalFile) -> int:
         try:
@@ -284,7 +280,7 @@ class JournalReader:
             fields = _decoded(line)
         if (sequence := _SEQUENCE.search(fields["__CURSOR"])) is None:
             raise JournalError(f"journalctl printed a cursor without a sequence number: {fields['__CURSOR']}")
-        return Entry(int(sequence[1], 16), fields, self._most_bytes if isinstance(line, Oversized) else len(line))
+        return Entry(int(sequence[1], 16), fields, self.most_bytes if isinstance(line, Oversized) else len(line))
 
     def _look_up(self, descriptor: int, cursor: str) -> dict[str, Any] | None:
         with closing(self._entries_from(descriptor, cursor)) as entries:
@@ -312,7 +308,7 @@ class JournalReader:
 
     @contextmanager
     def _run(self, descriptor: int, arguments: Sequence[str]) -> Iterator[Journalctl]:
-        child = Journalctl(descriptor, arguments, self._most_bytes)
+        child = Journalctl(descriptor, arguments, self.most_bytes)
         self._running.add(child)
         try:
             if self._is_interrupted:

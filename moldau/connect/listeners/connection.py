@@ -66,6 +66,8 @@ class Connection:
         self._ready: asyncio.Future[bool] | None = None
 
     async def start_tls(self, context: ssl.SSLContext) -> None:
+        # A sender that never reads would reset the connection when it closes with unread tickets, and lose data.
+        context.num_tickets = 0
         self._socket = secured = context.wrap_socket(self._socket, server_side=True, do_handshake_on_connect=False)
         self.is_reading = True
         await self._retried(secured.do_handshake, writes=False)

@@ -1,17 +1,15 @@
-"""The addresses of the setting `listeners`, their sockets, and their TLS context."""
+"""The addresses of the setting `listeners` and their sockets."""
 
 from __future__ import annotations
 
 import errno
 import socket
-import ssl
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from moldau.core.base.errors import ConfigError
-from moldau.worker.certificate import ReloadingCertificate
 
 _BACKLOG = 1024
 _HINTS = {
@@ -69,16 +67,3 @@ def bind(endpoint: Endpoint) -> socket.socket:
         raise ConfigError(f"cannot listen on {endpoint}: {error.strerror}{hint}") from None
     bound.setblocking(False)
     return bound
-
-
-class ServerTls:
-    """Certificates that are reloaded when they change. With `client_ca`, clients need one too. Raises ConfigError."""
-
-    def __init__(self, certificate: str, password: str, client_ca: str | None) -> None:
-        self._certificate = ReloadingCertificate(certificate, password, client_ca)
-
-    def context(self) -> ssl.SSLContext:
-        context = self._certificate.context()
-        # A sender that never reads would reset the connection when it closes with unread tickets, and lose data.
-        context.num_tickets = 0
-        return context

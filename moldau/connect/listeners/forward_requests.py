@@ -67,8 +67,8 @@ class ForwardRequests:
         try:
             while batch.chunk is None and max(taken, batch.size) < most and (data := stream.next_value()) is not None:
                 taken += len(data)
-                request = _Request(self, data, sender, events)
-                for owner, item in request.items():
+                request = _Request(self, sender, events)
+                for owner, item in request.items(data):
                     if batch.size >= most:
                         yield batch
                         batch, taken = Batch(), most
@@ -97,22 +97,21 @@ class ForwardRequests:
 class _Request:
     """`chunk` and `waiting` are known after the last item."""
 
-    def __init__(self, decoder: ForwardRequests, data: bytearray, sender: str, events: FluentEvents) -> None:
+    def __init__(self, decoder: ForwardRequests, sender: str, events: FluentEvents) -> None:
         self.chunk: str | None = None
         self.waiting: list[WaitingLine] = []
         self._line_names: dict[tuple[str, ...], None] = {}  # of which it has parts
         self._is_single = False  # whether it has the mode Message
         self._decoder = decoder
-        self._data = data
         self._sender = sender
         self._events = events
         self._now_ms = time.time_ns() // 1_000_000
 
-    def items(self) -> Iterator[tuple[str, bytes]]:
+    def items(self, data: bytearray) -> Iterator[tuple[str, bytes]]:
         """Each with its sender. Raises Malformed to end the connection."""
-        if self._data == _HEARTBEAT:
+        if data == _HEARTBEAT:
             return
-        reader = Reader(self._data, self._decoder.queue_bytes)
+        reader = Reader(data, self._decoder.queue_bytes)
         size = reader.array_size()  # what fails here is another protocol
         try:
             yield from self._items(reader, size)

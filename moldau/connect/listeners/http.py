@@ -5,15 +5,13 @@ from __future__ import annotations
 import io
 import re
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
-from typing import Any
 
 import msgspec
 
 from moldau.connect.listeners import lenient_json
-from moldau.connect.listeners.event_values import EventValues, Items
+from moldau.connect.listeners.event_values import Items
 from moldau.connect.listeners.fluent_events import FluentEvents
 from moldau.connect.listeners.http_base import HttpListenerSource
 from moldau.connect.listeners.http_protocol import BodyFormat, Rejected, Request
@@ -30,22 +28,7 @@ _OTHER_CHARSET = re.compile(r"utf-16(?:le|be)?|iso-8859-1?[0-9]|windows-125[0-8]
 _ARRAY_OF_EVENTS = re.compile(rb'\[\s*+[{"]')
 
 
-class HttpSource(HttpListenerSource):
-    """Receives JSON objects, lines of text and Fluent Bit's MessagePack over HTTP."""
-
-    listeners = listeners_setting("http://127.0.0.1:8088")
-
-    def _format(self) -> BodyFormat:
-        return _Events(self._event_values(), self._own_fields, self.request_bytes, self._records_bytes)
-
-
-@dataclass(frozen=True)
-class _Events:
-    values: EventValues
-    own_fields: Callable[[str], dict[str, Any]]
-    request_bytes: int
-    records_bytes: int
-
+class _Events(BodyFormat):
     def check_request(self, request: Request) -> None:
         media_type = request.media_type
         if not ("json" in media_type or media_type.startswith("text/") or media_type in _UNDECLARED + _MESSAGE_PACK):
@@ -75,6 +58,13 @@ class _Events:
             return (self.values.of_json(record, own, now_ms) for record in records)
         lines = (text for line in io.BytesIO(body) if (text := line.rstrip(b"\r\n").decode(errors="backslashreplace")))
         return (self.values.of_line(line, own, now_ms) for line in lines)
+
+
+class HttpSource(HttpListenerSource):
+    """Receives JSON objects, lines of text and Fluent Bit's MessagePack over HTTP."""
+
+    listeners = listeners_setting("http://127.0.0.1:8088")
+    body_format = _Events
 
 
 def _as_utf8(body: bytes, charset: str) -> bytes:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from abc import abstractmethod
+from typing import ClassVar
 
 from moldau.connect.listeners.event_counters import EventCounters
 from moldau.connect.listeners.event_values import EVENT_COUNTERS, EventValues
@@ -17,6 +17,7 @@ _RECORDS_PER_REQUEST_BYTE = 4  # small events grow most, because each gets the c
 class HttpListenerSource(ListenerSource):
     """A subclass supplies the format of the bodies."""
 
+    body_format: ClassVar[type[BodyFormat]]
     schemes = ("http", "https")
     credential = "tokens"
     events = ("rejected_requests", "deferred_requests", *EVENT_COUNTERS)
@@ -27,16 +28,10 @@ class HttpListenerSource(ListenerSource):
         "ack.timeout.ms", int, 5000, least=1, doc="How long a request waits for its commit before it gets status 503."
     )
 
-    @abstractmethod
-    def _format(self) -> BodyFormat: ...
-
-    def _event_values(self) -> EventValues:
-        return EventValues(self, self.counts, EventCounters(self.name, self.counts), self.queue_bytes)
-
-    @property
-    def _records_bytes(self) -> int:
-        """The most that the records of one request may take."""
-        return self.queue_bytes + _RECORDS_PER_REQUEST_BYTE * self.request_bytes
+    def _format(self) -> BodyFormat:
+        values = EventValues(self, self.counts, EventCounters(self.name, self.counts), self.queue_bytes)
+        records_bytes = self.queue_bytes + _RECORDS_PER_REQUEST_BYTE * self.request_bytes
+        return self.body_format(values, self._own_fields, self.request_bytes, records_bytes)
 
     def _handlers(self) -> Handlers:
         protocol = HttpProtocol(self._format(), self._tokens(), self.request_bytes, self.ack_timeout_ms / 1000)

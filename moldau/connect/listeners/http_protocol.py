@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import hmac
-from collections.abc import Sequence
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from http import HTTPStatus
-from typing import NamedTuple, Protocol
+from typing import Any, NamedTuple
 
 import h11
 
 from moldau.connect.listeners.connection import Connection
-from moldau.connect.listeners.event_values import Items
+from moldau.connect.listeners.event_values import EventValues, Items
 from moldau.connect.listeners.limits import Malformed, TooLarge, gunzip, too_large
 from moldau.connect.listeners.server import Server
 
@@ -41,17 +42,27 @@ class Rejected(Exception):
         self.headers = headers
 
 
-class BodyFormat(Protocol):
+@dataclass(frozen=True)
+class BodyFormat(ABC):
     """The bodies of requests and responses. A response body comes with its media type."""
 
+    values: EventValues
+    own_fields: Callable[[str], dict[str, Any]]
+    request_bytes: int
+    records_bytes: int  # the most that the records of one request may take
+
+    @abstractmethod
     def check_request(self, request: Request) -> None:
         """Raises Rejected, before the body is read."""
 
+    @abstractmethod
     def items_of(self, request: Request, body: bytes) -> Items:
         """Raises Malformed."""
 
+    @abstractmethod
     def success(self, request: Request, items: Items, /) -> tuple[str, bytes]: ...
 
+    @abstractmethod
     def failure(self, request: Request, why: str, /) -> tuple[str, bytes]: ...
 
 

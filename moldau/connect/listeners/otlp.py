@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from collections.abc import Iterator
 from typing import Any
 
 import msgspec
@@ -49,22 +48,7 @@ _NUMBERS: dict[Any, int] = {
 _HEXADECIMAL = "0123456789abcdefABCDEF"
 
 
-class OtlpSource(HttpListenerSource):
-    """Receives OpenTelemetry logs over OTLP/HTTP."""
-
-    listeners = listeners_setting("http://127.0.0.1:4318")
-
-    def _format(self) -> BodyFormat:
-        return _OtlpLogs(self._event_values(), self._own_fields, self.request_bytes, self._records_bytes)
-
-
-@dataclass(frozen=True)
-class _OtlpLogs:
-    values: EventValues
-    own_fields: Callable[[str], dict[str, Any]]
-    request_bytes: int
-    records_bytes: int
-
+class _OtlpLogs(BodyFormat):
     def check_request(self, request: Request) -> None:
         if request.path != _PATH:
             raise Rejected(404, f"this listener receives only logs, at {_PATH}")
@@ -88,6 +72,13 @@ class _OtlpLogs:
         if request.media_type == _JSON:
             return _JSON, msgspec.json.encode({"message": why})
         return _PROTOBUF, status_protobuf(why)
+
+
+class OtlpSource(HttpListenerSource):
+    """Receives OpenTelemetry logs over OTLP/HTTP."""
+
+    listeners = listeners_setting("http://127.0.0.1:4318")
+    body_format = _OtlpLogs
 
 
 class _Events:

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 
 from moldau.connect.listeners.limits import DEPTH_MAX, Malformed, ValueBudget
+from moldau.core.protocol.primitives import uvarint
 
 _VARINT, _FIXED64, _BYTES, _FIXED32 = 0, 1, 2, 5
 _MESSAGE_DEPTH_MAX = 4 + 3 * (DEPTH_MAX + 1)  # a level of a map is three messages
@@ -163,15 +164,11 @@ def status_protobuf(message: str) -> bytes:
 
 def partial_success_protobuf(rejected: int, message: str) -> bytes:
     """An ExportLogsServiceResponse."""
-    return _delimited(1, bytes([1 << 3 | _VARINT]) + _as_varint(rejected) + _delimited(2, message.encode()))
+    return _delimited(1, bytes([1 << 3 | _VARINT]) + uvarint(rejected) + _delimited(2, message.encode()))
 
 
 def _delimited(number: int, content: bytes) -> bytes:
-    return bytes([number << 3 | _BYTES]) + _as_varint(len(content)) + content
-
-
-def _as_varint(number: int) -> bytes:
-    return bytes([number]) if number < 0x80 else bytes([number & 0x7F | 0x80]) + _as_varint(number >> 7)
+    return bytes([number << 3 | _BYTES]) + uvarint(len(content)) + content
 
 
 def _read_into(message: Any, data: bytes, at: int, end: int, depth: int, budget: ValueBudget) -> None:

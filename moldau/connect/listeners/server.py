@@ -21,10 +21,11 @@ from typing import TypeVar
 from moldau.connect.connector import TaskResource
 from moldau.connect.listeners.connection import Connection, ReceiveBudget
 from moldau.connect.listeners.datagrams import DatagramReader
-from moldau.connect.listeners.endpoints import Endpoint, ServerTls, bind
+from moldau.connect.listeners.endpoints import Endpoint, bind
 from moldau.connect.listeners.event_counters import EventCounters
 from moldau.connect.listeners.queue import Entry, ReceiveQueue
 from moldau.core.base.errors import ConfigError
+from moldau.worker.certificate import ReloadingCertificate
 
 logger = logging.getLogger("moldau.connect")
 
@@ -40,7 +41,7 @@ class ServerOptions:
     """Where a server listens, and its limits."""
 
     endpoints: Sequence[Endpoint]
-    tls: ServerTls | None
+    tls: ReloadingCertificate | None
     queue_bytes: int
     connections_max: int
     idle_s: float

@@ -12,7 +12,7 @@ import msgspec
 from moldau.connect.connector import SourceConnector
 from moldau.connect.encoded_records import encoded_same_key, writes_plain_json
 from moldau.connect.files import oversized
-from moldau.connect.listeners.endpoints import Endpoint, ServerTls, parse_endpoint
+from moldau.connect.listeners.endpoints import Endpoint, parse_endpoint
 from moldau.connect.listeners.queue import Taken
 from moldau.connect.listeners.server import Handlers, Server, ServerOptions
 from moldau.connect.parsing.parsed_line import COMMON
@@ -20,6 +20,7 @@ from moldau.connect.parsing.settings import ParserSettings
 from moldau.connect.records import TOPIC_NAME, Positions, SameKeyRecords, SourceBatch
 from moldau.connect.settings import BadSettings, Secret, Setting
 from moldau.core.base.errors import ConfigError
+from moldau.worker.certificate import ReloadingCertificate
 from moldau.worker.listener import is_loopback
 
 logger = logging.getLogger("moldau.connect")
@@ -127,7 +128,8 @@ class ListenerSource(ParserSettings, SourceConnector):
             raise ConfigError(f"{self.name} is a listener, whose input has no end; run it without --once")
         endpoints, tls = self._endpoints(), None
         if self.certificate is not None:
-            tls = ServerTls(self.certificate, self.key_password.value if self.key_password else "", self.client_ca)
+            password = self.key_password.value if self.key_password else ""
+            tls = ReloadingCertificate(self.certificate, password, self.client_ca)
         self.counts.update(dict.fromkeys(("oversized_records", "rejected_connections", *self.events), 0))
         timeouts_s = self.idle_ms / 1000, self.request_timeout_ms / 1000
         options = ServerOptions(endpoints, tls, self.queue_bytes, self.connections_max, *timeouts_s)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Any
 
 from moldau.connect.listeners.connection import Connection
@@ -36,8 +35,7 @@ class SyslogSource(ListenerSource):
         self._syslog = SyslogValues(self.timestamp_parser(self.counts), parser, self.parser is not None, self.counts)
 
     def _handlers(self) -> Handlers:
-        protocol = _SyslogProtocol(self.message_bytes)
-        return Handlers(protocol.serve, protocol.unpack, self.udp_buffer_bytes)
+        return Handlers(self._serve, self._unpack, self.udp_buffer_bytes)
 
     def _encoded(self, taken: Taken) -> Sequence[bytes]:
         return self._syslog.encoded(taken.items, self._own_fields(taken.sender), taken.received_ms)
@@ -45,12 +43,9 @@ class SyslogSource(ListenerSource):
     def _values(self, taken: Taken) -> list[dict[str, Any]]:
         return self._syslog.values(taken.items, self._own_fields(taken.sender), taken.received_ms)
 
+    # The protocol, on the server's thread.
 
-@dataclass(frozen=True)
-class _SyslogProtocol:
-    message_bytes: int
-
-    async def serve(self, server: Server, connection: Connection) -> None:
+    async def _serve(self, server: Server, connection: Connection) -> None:
         framer = SyslogFramer(self.message_bytes)
         connection.only_reads = True
         try:
@@ -63,7 +58,7 @@ class _SyslogProtocol:
             server.put(framer.finish(), connection.sender)
             self._report_truncated(server, framer)
 
-    def unpack(self, server: Server, datagrams: list[bytes]) -> list[bytes]:
+    def _unpack(self, server: Server, datagrams: list[bytes]) -> list[bytes]:
         framer = SyslogFramer(self.message_bytes)
         messages = framer.datagrams(datagrams)
         self._report_truncated(server, framer)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from moldau.connect.records import SinkRecord, TopicPartition
@@ -34,42 +35,37 @@ class Run(NamedTuple):
     ends_commit: bool
 
 
+@dataclass
 class PartitionWriter:
     """`stored` is the offset after the records that readers see; None if that is not known."""
 
-    def __init__(
-        self,
-        place: TopicPartition,
-        commits: PartitionCommits,
-        settings: S3Settings,
-        paths: Paths,
-        formats: Mapping[str, FileFormat],
-    ) -> None:
-        self._place = place
-        self._commits = commits
-        self._settings = settings
-        self._paths = paths
-        self._formats = formats
-        self._tags = dict(each.split(":", 1) for each in settings.tags) if settings.tagging else None
+    place: TopicPartition
+    commits: PartitionCommits
+    settings: S3Settings
+    paths: Paths
+    formats: Mapping[str, FileFormat]
+
+    def __post_init__(self) -> None:
+        self._tags = dict(each.split(":", 1) for each in self.settings.tags) if self.settings.tagging else None
         self._closed: deque[Commit] = deque()
-        self._offset = self.stored = commits.record.offset  # after the buffered records
-        self.buffer = PartitionBuffer(formats)
+        self._offset = self.stored = self.commits.record.offset  # after the buffered records
+        self.buffer = PartitionBuffer(self.formats)
 
     def plan(self, records: Sequence[SinkRecord], now_ms: int, reject: Reject) -> list[Run]:
         """Convert records without changing anything, so that the batch can still be rejected."""
         if self._offset is not None and records[0].offset < self._offset:
             raise OffsetWentBack(
-                f"{self._place.topic}-{self._place.partition} continues at offset {records[0].offset}, but is stored "
+                f"{self.place.topic}-{self.place.partition} continues at offset {records[0].offset}, but is stored "
                 f"up to {self._offset}: the topic was created again or truncated. If this repeats, stop the connector "
                 "and alter its offsets"
             )
         try:
-            times = self._paths.times(records, now_ms)
-            directories = self._paths.partitions(records, times)
+            times = self.paths.times(records, now_ms)
+            directories = self.paths.partitions(records, times)
         except ValueError:
             for record in records:
                 try:
-                    self._paths.partitions([record], self._paths.times([record], now_ms))
+                    self.paths.partitions([record], self.paths.times([record], now_ms))
                 except ValueError as error:
                     reject(record, str(error))
             return []
@@ -84,7 +80,7 @@ class PartitionWriter:
 
     def _ends(self, records: Sequence[SinkRecord], times: Sequence[int]) -> list[int]:
         """The indexes before which a commit ends. That is never between the records of one message."""
-        size, span_ms = self._settings.flush_size, self._settings.rotate_ms
+        size, span_ms = self.settings.flush_size, self.settings.rotate_ms
         count, first_ms = self.buffer.records, self.buffer.first_ms
         ends = []
         if span_ms > 0 or count + len(records) > size:
@@ -111,14 +107,14 @@ class PartitionWriter:
             except UNWRITABLE:
                 parts = [group]
                 with suppress(*UNWRITABLE):
-                    parts = by_file(group, self._formats)
+                    parts = by_file(group, self.formats)
                 pieces += [piece for part in parts for piece in self._split(directory, part, reject)]
         return pieces
 
     def _piece(self, directory: tuple[str, str], records: Sequence[SinkRecord]) -> Piece:
         first, last = records[0].offset, records[-1].offset
-        stem = self._paths.stem(*directory, self._place, first)
-        return Piece(directory, stem, chunks_of(records, self._formats), first, last, len(records))
+        stem = self.paths.stem(*directory, self.place, first)
+        return Piece(directory, stem, chunks_of(records, self.formats), first, last, len(records))
 
     def _split(self, directory: tuple[str, str], records: Sequence[SinkRecord], reject: Reject) -> list[Piece]:
         """Halve the records until each part suits one file, or is a single bad record."""
@@ -141,10 +137,10 @@ class PartitionWriter:
             self.close_files()
 
     def _due_ms(self, now_ms: int) -> int:
-        settings = self._settings
+        settings = self.settings
         due = [now_ms + (settings.flush_ms or max(_FLUSH_MS, settings.rotate_ms, settings.schedule_ms))]
         if settings.schedule_ms > 0:
-            due.append(self._paths.next_scheduled_ms(now_ms))
+            due.append(self.paths.next_scheduled_ms(now_ms))
         if settings.rotate_ms > 0 and settings.extractor == "Wallclock":
             due.append(now_ms + settings.rotate_ms)
         return min(due)
@@ -152,7 +148,7 @@ class PartitionWriter:
     def close_files(self) -> None:
         if self.buffer.records:
             files = self.buffer.files(self._tags)
-            self.buffer = PartitionBuffer(self._formats)
+            self.buffer = PartitionBuffer(self.formats)
             self._queue(files)
 
     def skip_to(self, offset: int) -> None:
@@ -177,6 +173,6 @@ class PartitionWriter:
     def store(self, count: Callable[[Commit], None]) -> None:
         """Raises StoreUnavailable, after which it continues where it was, StoreRejected and Fenced."""
         while self._closed:
-            self._commits.store(self._closed[0])
+            self.commits.store(self._closed[0])
             self.stored = self._closed[0].offset
             count(self._closed.popleft())

@@ -24,6 +24,7 @@ from moldau.connect.otlp_fields import BODY_FORMAT, PRECISE_TIME, body_as_bytes,
 from moldau.connect.records import SinkRecord
 from moldau.connect.transforms.java.values import millis_of
 from moldau.connect.web.base import Invalid
+from moldau.core.protocol.primitives import BYTES, uvarint
 
 _SEVERITIES = {"trace": 1, "debug": 5, "info": 9, "notice": 10, "warn": 13, "warning": 13, "error": 17}
 _SEVERITIES |= {"critical": 21, "fatal": 21}
@@ -53,19 +54,17 @@ class LogEncoding(ABC):
     """Builds messages as dicts. Protobuf's constructors take them with other names than JSON has."""
 
     content_type: str
+    has_camel_case = False  # in the names of fields
 
     def __init__(self, resource: Mapping[str, str]) -> None:
         self._resource = resource
         self._last: tuple[str, Group] | None = None
-        self._names = {name: self.name(name) for name in _NAMES}
+        self._names = {name: _camel_case(name) if self.has_camel_case else name for name in _NAMES}
 
-    @abstractmethod
-    def name(self, field: str) -> str:
-        """A field's name in this encoding."""
-
-    @abstractmethod
     def scalar(self, value: float | bytes, *, is_id: bool = False) -> Any:
-        """A 64-bit number, or bytes."""
+        """A 64-bit number, or bytes. Protobuf takes them as they are."""
+        del is_id
+        return value
 
     @abstractmethod
     def message(self, kind: str, fields: dict[str, Any]) -> bytes:
@@ -160,6 +159,10 @@ _NAMES = (
 )
 
 
+def _camel_case(name: str) -> str:
+    return re.sub(r"_(.)", lambda found: found[1].upper(), name)
+
+
 def _take(fields: dict[str, Any], name: str, kind: type[Any]) -> Any:
     """A field of another type stays, and becomes an attribute."""
     return fields.pop(name) if type(fields.get(name)) is kind else None
@@ -206,9 +209,7 @@ def _take_under(fields: dict[Any, Any], prefix: str) -> dict[str, Any]:
 
 class JsonLogs(LogEncoding):
     content_type = "application/json"
-
-    def name(self, field: str) -> str:
-        return re.sub(r"_(.)", lambda found: found[1].upper(), field)
+    has_camel_case = True
 
     def scalar(self, value: float | bytes, *, is_id: bool = False) -> Any:
         if isinstance(value, bytes):
@@ -249,13 +250,6 @@ class ProtobufLogs(LogEncoding):
         self._response = ExportLogsServiceResponse
         self._has_event_name = "event_name" in LogRecord.DESCRIPTOR.fields_by_name
 
-    def name(self, field: str) -> str:
-        return field
-
-    def scalar(self, value: float | bytes, *, is_id: bool = False) -> Any:
-        del is_id
-        return value
-
     def message(self, kind: str, fields: dict[str, Any]) -> bytes:
         try:
             # The LogRecord of opentelemetry 1.28 lacks this field, and protobuf allows appending it.
@@ -283,9 +277,4 @@ class ProtobufLogs(LogEncoding):
 
 def _field(number: int, content: bytes) -> bytes:
     """A length-delimited field."""
-    head, size = bytearray([number << 3 | 2]), len(content)
-    while size >= 0x80:
-        head.append(size & 0x7F | 0x80)
-        size >>= 7
-    head.append(size)
-    return bytes(head) + content
+    return BYTES[number << 3 | 2] + uvarint(len(content)) + content

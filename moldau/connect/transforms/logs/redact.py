@@ -8,7 +8,7 @@ import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -39,16 +39,13 @@ _SEPARATORS = re.compile(r"%20|\\xa0|[\W_]")
 _SHORTEST_KNOWN_SECRET = 6
 
 
-class _Mask:
-    def __init__(self, replacement: str) -> None:
-        self._replacement = replacement
+class _Mask(NamedTuple):
+    replacement: str
 
-    def text(self, name: str, found: str) -> str:
-        del found
-        return self._replacement.replace("{pattern}", name)
+    def text(self, name: str, _found: str, /) -> str:
+        return self.replacement.replace("{pattern}", name)
 
-    def number(self, found: str) -> int:
-        del found
+    def number(self, _found: str, /) -> int:
         return 0
 
 

@@ -15,6 +15,7 @@ import json
 import re
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from decimal import Decimal
 from functools import cached_property
 from typing import Any, NamedTuple
@@ -100,6 +101,7 @@ def unused_name(name: Any, used: Counter[Any]) -> Any:
     return unique
 
 
+@dataclass
 class Copies:
     """The copies of the values that one step removed from one record. What has none is returned as the same object.
 
@@ -108,35 +110,24 @@ class Copies:
     So is an equal number that is shorter than `shortest_number`. `parsed_fields` are searched as the message is.
     """
 
-    def __init__(
-        self,
-        values: Sequence[RemovedValue],
-        *,
-        masks_equal: bool,
-        names: Collection[str] = (),
-        kept: Collection[str] = (),
-        named: NamedValues = _NOTHING_NAMED,
-        replacement: str = MASK,
-        line_field: str = "message",
-        parsed_fields: Collection[str] = (),
-        shortest_number: int = 0,
-    ) -> None:
+    values: Sequence[RemovedValue]
+    masks_equal: bool
+    names: Collection[str] = ()
+    kept: Collection[str] = ()
+    named: NamedValues = _NOTHING_NAMED
+    replacement: str = MASK
+    line_field: str = "message"
+    parsed_fields: Collection[str] = ()
+    shortest_number: int = 0
+
+    def __post_init__(self) -> None:
         self.masked = 0
         self.equal_fields: list[str] = []
-        self._values = values
-        self._distinctive = {value.text: value for value in values if value.is_distinctive}
+        self._distinctive = {value.text: value for value in self.values if value.is_distinctive}
         self._in_names = [value for value in self._distinctive.values() if not _FIELD_NAME.fullmatch(value.text)]
-        self._masks_equal = masks_equal
-        self._shortest_number = shortest_number
-        self._names = names
-        self._kept = kept
-        self._named = named
-        self._line_field = line_field
-        self._parsed_fields = parsed_fields
-        self._replacement = replacement
-        signs = names if len(names) <= _MOST_SIGNS else ("",)
-        texts = with_query_forms(value.text for value in values)
-        self._signs = {*texts, *signs, *named.literals, "\\", "%", '""', "\x1b"}
+        signs = self.names if len(self.names) <= _MOST_SIGNS else ("",)
+        texts = with_query_forms(value.text for value in self.values)
+        self._signs = {*texts, *signs, *self.named.literals, "\\", "%", '""', "\x1b"}
 
     def in_fields(
         self, fields: dict[Any, Any], is_exempt: Callable[[str], bool] | None = None, prefix: str = ""
@@ -171,30 +162,29 @@ class Copies:
             clean = self.in_value(name, text)
             return value if clean is text else clean.encode(errors="surrogateescape")
         if type(value) in (int, float, Decimal) and self._distinctive and scalar_text(value) in self._distinctive:
-            may_be_chance = len(scalar_text(value) or "") < self._shortest_number
+            may_be_chance = len(scalar_text(value) or "") < self.shortest_number
             return type(value)(0) if self._is_equal_masked(name, may_be_chance=may_be_chance) else value
         return value
 
     def _is_equal_masked(self, name: str, *, may_be_chance: bool = False) -> bool:
-        if may_be_chance or not self._masks_equal:
+        if may_be_chance or not self.masks_equal:
             self.equal_fields.append(name)
             return False
         self.masked += 1
         return True
 
     def _in_text(self, name: str, text: str) -> str:
-        is_message = name == self._line_field or name.rpartition(".")[2] in _MESSAGES
+        is_message = name == self.line_field or name.rpartition(".")[2] in _MESSAGES
         if not is_message and text in self._distinctive:
             return self._distinctive[text].replacement if self._is_equal_masked(name) else text
         if text.lstrip().startswith(("{", "[")) and is_json(text):
             return self._in_json(text)
-        masks = [(start, end, self._replacement) for start, end in self._named.spans(text, self._names) if start < end]
+        masks = [(start, end, self.replacement) for start, end in self.named.spans(text, self.names) if start < end]
         named_values = {text[start:end] for start, end, _ in masks}
         searched = SearchedText(text)
-        for value in self._values:
+        for value in self.values:
             is_certain = value.is_distinctive or (
-                (is_message or name in self._parsed_fields)
-                and (len(value.text) >= _SHORTEST_WORD or value.text == text)
+                (is_message or name in self.parsed_fields) and (len(value.text) >= _SHORTEST_WORD or value.text == text)
             )
             if is_certain or (value.text not in named_values and _is_in_parsed_line(value, text, searched)):
                 within_words = len(value.text) >= _SHORTEST_DISTINCTIVE
@@ -219,16 +209,16 @@ class Copies:
                 continue
             is_removed = not is_name and self._is_removed(name)
             if token in ("{", "["):
-                if (is_removed and not self._named.has_exceptions) or name in self._emptied:
+                if (is_removed and not self.named.has_exceptions) or name in self._emptied:
                     done = value_span(text, start, in_json=True)[1]
-                    masks.append((start, done, json.dumps(self._replacement)))
+                    masks.append((start, done, json.dumps(self.replacement)))
                 continue
             value = json_text(token) if token[0] == '"' else token
             if is_removed and token != "null":
-                clean = self._replacement
+                clean = self.replacement
             elif is_name:
                 clean = self._in_name(value)
-            elif value in self._distinctive and name not in self._kept:  # no duplicate that stays, but a former name
+            elif value in self._distinctive and name not in self.kept:  # no duplicate that stays, but a former name
                 clean = self._distinctive[value].replacement
                 self.masked += 1
             else:  # the names of a message's own fields vary, such as msg and text
@@ -240,14 +230,14 @@ class Copies:
         return replaced(text, masks)[0]
 
     def _is_removed(self, name: str) -> bool:
-        return any(map(self._names.__contains__, (name, *owners(name, is_log=False)))) or self._named.selects(name)
+        return any(map(self.names.__contains__, (name, *owners(name, is_log=False)))) or self.named.selects(name)
 
     @cached_property
     def _emptied(self) -> set[str]:
         """The JSON objects of which all flattened fields are gone. Their names may be data too."""
-        parents = {parent for name in self._names for parent in owners(name, is_log=False)}
-        parents -= {parent for name in self._kept for parent in owners(str(name), is_log=False)}
-        return {name for name in parents if not any(map(self._kept.__contains__, (name, *owners(name, is_log=False))))}
+        parents = {parent for name in self.names for parent in owners(name, is_log=False)}
+        parents -= {parent for name in self.kept for parent in owners(str(name), is_log=False)}
+        return {name for name in parents if not any(map(self.kept.__contains__, (name, *owners(name, is_log=False))))}
 
     def _replaced(self, text: str, masks: list[Mask]) -> str:
         text, count = replaced(text, masks)

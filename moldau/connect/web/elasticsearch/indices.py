@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Any
 from urllib.parse import quote
@@ -43,22 +44,20 @@ _MILLIS = {"moldau_timestamp": {"path_match": "timestamp", "match_mapping_type":
 _MESSAGE = {"moldau_message": {"path_match": "message", "match_mapping_type": "date", "mapping": _TEXT}}
 
 
+@dataclass
 class Indices:
     """Where the user lacks the right to prepare, the cluster's own templates and automatic creation apply."""
 
-    def __init__(
-        self, settings: ElasticsearchSettings, endpoint: Endpoint, require_success: Callable[[HttpResponse], None]
-    ) -> None:
-        self._settings = settings
-        self._endpoint = endpoint
-        self._require_success = require_success
-        self._known: set[str] = set()
+    settings: ElasticsearchSettings
+    endpoint: Endpoint
+    require_success: Callable[[HttpResponse], None]
+    _known: set[str] = field(default_factory=set)
 
     def prepare(self, action: Action) -> None:
         """Raises TargetUnavailable, ConnectorTaskFailed."""
         if action.index in self._known:
             return
-        settings = self._settings
+        settings = self.settings
         if not (action.schema or action.has_millis or settings.is_stream or settings.resources):
             return
         name, mapping = quote(action.index, safe=""), self._mapping(action)
@@ -90,26 +89,26 @@ class Indices:
         if response.status != HTTPStatus.OK:  # the documents would create an ordinary index of that name
             raise ConnectorTaskFailed(
                 f"the data stream {stream} needs an index template with `data_stream`; create one, because "
-                f"{self._endpoint.describe(response)}"
+                f"{self.endpoint.describe(response)}"
             )
         return self._request("PUT", f"/_data_stream/{name}")
 
     def _request(self, method: str, path: str, content: Any = None) -> HttpResponse:
-        response = self._endpoint.request(method, path, None if content is None else msgspec.json.encode(content))
+        response = self.endpoint.request(method, path, None if content is None else msgspec.json.encode(content))
         if response.status in (401, 408, 429, 502, 503, 504):
-            self._require_success(response)
+            self.require_success(response)
         # A block of metadata lets documents pass, and so does OpenSearch's block of new indices.
         lets_documents_pass = response.status == HTTPStatus.FORBIDDEN and (
             path.endswith("/_mapping") or b"index_create_block_exception" in response.body
         )
         if is_outage(request_error(response)) and not lets_documents_pass:
-            raise TargetUnavailable(self._endpoint.describe(response))
+            raise TargetUnavailable(self.endpoint.describe(response))
         return response
 
     def _report(self, action: Action, response: HttpResponse) -> None:
         if response.status != HTTPStatus.OK and b"resource_already_exists_exception" not in response.body:
-            why = self._endpoint.describe(response)
-            logger.warning("%s leaves the mapping of %s to the cluster: %s", self._settings.name, action.index, why)
+            why = self.endpoint.describe(response)
+            logger.warning("%s leaves the mapping of %s to the cluster: %s", self.settings.name, action.index, why)
 
     def _mapping(self, action: Action) -> dict[str, Any]:
         mapping: dict[str, Any] = {}
@@ -126,12 +125,12 @@ class Indices:
         if schema.type == "array":
             return self._field(schema.items)
         if schema.type == "struct":
-            dots = self._settings.dot_replacement
+            dots = self.settings.dot_replacement
             fields = {name if dots is None else name.replace(".", dots): of for name, of in schema.fields.items()}
             return {"properties": {name: self._field(of) for name, of in fields.items()}}
         if schema.type != "map":
             return {"type": "keyword" if schema.type == "time" and schema.micros else _TYPES[schema.type]}
-        if is_entry_list(schema, self._settings.compact_maps):
+        if is_entry_list(schema, self.settings.compact_maps):
             return {"properties": {"key": self._field(schema.keys), "value": self._field(schema.items)}}
         return {"type": "object"}
 
