@@ -50,6 +50,7 @@ _ONCE_SILENCE_S = 60.0  # longer than a rebalance that waits for a killed member
 _LOGIN = ("bootstrap.servers", "security.", "sasl.", "ssl.", "enable.ssl.", "enable.sasl.")
 _NEW_TOPICS_MS = 10_000  # how often a sink looks for new topics, and for those that are gone
 _REFRESH_MAX_MS = 3_600_000  # librdkafka's limit
+_EOF = KafkaError._PARTITION_EOF
 _BATCH = 5000  # the maximum number of records per put
 
 
@@ -131,6 +132,7 @@ class SinkTask:
         self._held: list[Message] = []  # read, but not converted because the schema registry is unavailable
         self._paused: set[TopicPartition] = set()
         self._assignments = 0  # how many it has had
+        self._connection_failures = 0
         self._is_joining = True  # it waits for an assignment, so having no partitions is not the end for --once
         self._failure: BaseException | None = None  # from a rebalance callback, which must not raise
         self._sink: SinkConnector
@@ -172,7 +174,7 @@ class SinkTask:
                     # How long a killed worker's partitions stay unassigned.
                     "session.timeout.ms": 15_000,
                     "topic.metadata.refresh.interval.ms": _NEW_TOPICS_MS,
-                    "error_cb": self._tls_errors,
+                    "error_cb": self._connection_failed,
                     "enable.partition.eof": self._task.once,
                     "fetch.wait.max.ms": 100,
                     "queued.max.messages.kbytes": 65_536,
@@ -361,20 +363,35 @@ class SinkTask:
         if first is None:
             self._delivery.await_in_flight()  # nothing to do meanwhile
             return []
-        assignments = self._assignments
+        assignments, connection_failures = self._assignments, self._connection_failures
         messages = [first, *self._consumer.consume(self._batch - 1, 0)] if self._batch > 1 else [first]
         if self._failure is not None:
             raise self._failure
         if self._assignments != assignments:
             del messages[0]  # read before a rebalance: the new assignment decides where to resume
-        if not any(map(Message.error, messages)):
-            return messages
-        return [message for message in messages if message.error() is None or self._is_record(message)]
+        is_checked = isinstance(self._sink, FingerprintingSink)
+        if is_checked and self._connection_failures != connection_failures:
+            # Some may be from before a restore and others from after it, so all are read again.
+            for place, offset in _last_offsets(messages[::-1]).items():
+                if place in self._assigned and offset is not None and offset >= 0:
+                    self._consumer.seek(KafkaPartition(*place, offset))
+            messages = [message for message in messages if (error := message.error()) and error.code() != _EOF]
+        if any(map(Message.error, messages)):
+            messages = [message for message in messages if message.error() is None or self._is_record(message)]
+        if is_checked:
+            self._history.read(self._config.name, messages)
+        return messages
+
+    def _connection_failed(self, error: KafkaError) -> None:
+        """The consumer calls this in order with its messages: those that it fetches later come after the call."""
+        self._tls_errors(error)
+        self._connection_failures += 1
+        self._history.unchecked |= self._assigned
 
     def _is_record(self, message: Message) -> bool:
         error = message.error()
         assert error is not None
-        if error.code() == KafkaError._PARTITION_EOF:
+        if error.code() == _EOF:
             self._at_end.add(_place(message))
         elif error.code() == KafkaError.UNKNOWN_TOPIC_OR_PART and message.topic() in self._found_topics:
             self._found_topics.discard(message.topic() or "")

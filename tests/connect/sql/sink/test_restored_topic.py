@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import shutil
+import threading
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
+from confluent_kafka import TopicPartition
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.connect.runtime.config import validate_config
 from moldau.connect.runtime.offsets import offset_admin
 from moldau.connect.runtime.sink.history_check import SinkHistoryLost
+from moldau.connect.runtime.sink.sink_task import SinkTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from tests.connect.sql.conftest import Target
 from tests.support.apps.connect_rig import QUICK, ConnectRig, until
@@ -58,9 +62,21 @@ class Node:
     def back_up(self) -> None:
         shutil.copytree(self._directory / "data", self._directory / "backup")
 
-    def restore(self) -> None:
+    def fork(self, *numbers: int) -> None:
+        """Take a backup, and add these records to it. Both logs continue in one leader epoch, which hides a restore."""
+        self.back_up()
+        elsewhere = {**self._settings, "listeners": "PLAINTEXT://127.0.0.1:0"}
+        with InProcessBroker(self._directory / "backup", elsewhere) as broker:
+            producer = Connection.build(f"127.0.0.1:{broker.port}", "").producer({})
+            for number in numbers:
+                producer.produce("lines", b'{"n":%d}' % number, partition=0)
+            producer.flush()
+            del producer
+        self.restore("data")
+
+    def restore(self, directory: str = "backup") -> None:
         self.broker.stop()
-        self.broker = InProcessBroker(self._directory / "backup", self._settings)
+        self.broker = InProcessBroker(self._directory / directory, self._settings)
         self.broker.start()
         self.admin = Admin(self.connection)
 
@@ -157,6 +173,68 @@ def test_a_sink_that_runs_through_a_restore_does_not_write_the_topic_again(node:
         node.produce(101)
         until(lambda: isinstance(task.failure, SinkHistoryLost) or len(node.rows()) > 4)
     assert node.rows() == [1, 2, 3, 4]
+
+
+def test_a_running_sink_stops_although_the_log_has_grown_past_its_offset(node: Node) -> None:
+    node.config["consumer.override.session.timeout.ms"] = "60000"
+    with node.rig.worker() as worker:
+        (task,) = worker.create(node.config).tasks
+        node.produce(1, 2)
+        until(lambda: task.records == 2)
+        node.fork(101, 102, 103)
+        node.produce(3, 4)
+        until(lambda: task.records == 4)
+        node.restore()
+        until(lambda: isinstance(task.failure, SinkHistoryLost) or len(node.rows()) > 4)
+    assert node.rows() == [1, 2, 3, 4]
+
+
+def test_a_lagging_sink_does_not_mix_records_from_before_and_after_a_restore(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node.config["consumer.override.session.timeout.ms"] = "60000"
+    read, may_read, stalled = SinkTask._read, threading.Event(), list[Any]()
+
+    def read_when_allowed(task: SinkTask) -> Any:
+        if not may_read.is_set():
+            stalled.append(task._consumer)
+            may_read.wait()
+        return read(task)
+
+    def has_fetched(end: int) -> bool:
+        return bool(stalled[0].get_watermark_offsets(TopicPartition(*PLACE), cached=True)[1] == end)
+
+    may_read.set()
+    monkeypatch.setattr(SinkTask, "_read", read_when_allowed)
+    with node.rig.worker() as worker:
+        (task,) = worker.create(node.config).tasks
+        node.produce(1, 2)
+        until(lambda: task.records == 2)
+        node.fork(101, 102, 103)
+        may_read.clear()
+        try:
+            until(lambda: bool(stalled))
+            node.produce(3, 4)
+            until(lambda: has_fetched(4))
+            node.restore()
+            until(lambda: has_fetched(5))
+        finally:
+            may_read.set()
+        until(lambda: 103 in node.rows())
+    assert node.rows() == [1, 2, 101, 102, 103]
+
+
+def test_a_restart_of_the_broker_does_not_disturb_a_sink(node: Node, caplog: pytest.LogCaptureFixture) -> None:
+    node.config["consumer.override.session.timeout.ms"] = "60000"
+    with node.rig.worker() as worker:
+        (task,) = worker.create(node.config).tasks
+        node.produce(1, 2)
+        until(lambda: task.records == 2)
+        node.restore("data")
+        node.produce(3)
+        until(lambda: task.records == 3)
+    assert (node.rows(), task.restarts) == ([1, 2, 3], 0)
+    assert not [record for record in caplog.records if record.name == "moldau.connect"]
 
 
 def test_transactions_dropped_records_and_retention_do_not_stop_a_sink(node: Node, sqlite: Target) -> None:
