@@ -27,7 +27,7 @@ class FetchSessionClient:
         self._epoch = FULL_EPOCH
         self._known: dict[Key, None] = {}  # in the leader's session, once it has the last request
         self._changed: dict[Key, None] = {}
-        self._forgotten: dict[Key, None] = {}
+        self._forgotten: dict[Key, None] = {}  # also if wanted again, since that may be undone before the request
 
     def __bool__(self) -> bool:
         """Whether any partition is being fetched."""
@@ -41,7 +41,6 @@ class FetchSessionClient:
     def want(self, key: Key) -> None:
         """Include a partition, with its current offset, in the next request."""
         self._changed[key] = None
-        self._forgotten.pop(key, None)
 
     def forget(self, key: Key) -> None:
         self._changed.pop(key, None)
@@ -59,7 +58,7 @@ class FetchSessionClient:
         if not self._forgotten:
             return
         gone: dict[bytes, ForgottenTopic] = {}
-        for topic_id, index in self._forgotten:
+        for topic_id, index in (key for key in self._forgotten if key not in changed):
             gone.setdefault(topic_id, ForgottenTopic(topic_id=topic_id)).partitions.append(index)
         request.forgotten_topics_data = list(gone.values())
         self._forgotten.clear()

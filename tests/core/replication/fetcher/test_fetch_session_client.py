@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse
@@ -63,6 +63,7 @@ def test_a_leader_without_room_for_a_session_is_told_everything_each_time() -> N
 KEYS = [(ORDERS, 0), (ORDERS, 1), (PAYMENTS, 0)]
 
 
+@example([("want", KEYS[0]), *((action, KEYS[1]) for action in ("want", "ask", "forget", "want", "forget"))])
 @given(st.lists(st.tuples(st.sampled_from(["want", "forget", "ask", "fail"]), st.sampled_from(KEYS)), max_size=40))
 def test_the_session_on_the_leader_equals_the_wanted_partitions(steps: list[tuple[str, Key]]) -> None:
     numbers = iter(range(1, 1000))
