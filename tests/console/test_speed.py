@@ -145,7 +145,7 @@ def test_a_large_map_loads_with_all_its_nodes(
         for _ in range(MAP_LOADS):
             tab.page.goto(f"{console.url}/c/127.0.0.1%3A{broker.port}/map?q=map-")
             times.append(tab.page.evaluate("performance.getEntriesByType('navigation')[0].loadEventStart"))
-            assert tab.page.locator(".node").count() == MAP_NODES
+            assert tab.page.locator(".node").count() == 2 * len(names)
     result(nodes=MAP_NODES, first_load_ms=round(times[0]), load_ms=round(statistics.median(times)))
     if scale.proving():
         assert statistics.median(times) < MAP_MS, times

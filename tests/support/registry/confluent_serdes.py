@@ -23,6 +23,7 @@ CONVERTERS = {
     "JSON": "io.confluent.connect.json.JsonSchemaConverter",
 }
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+PROTOBUF_FORMAT = {"use.deprecated.format": False}  # old versions of the client have no default
 
 
 def message_class(text: str) -> Any:
@@ -37,7 +38,7 @@ def serialized(url: str, kind: str, topic: str, text: str, value: Any, **setting
     with SchemaRegistryClient({"url": url}) as client:
         if kind == "PROTOBUF":
             message = message_class(text)
-            return ProtobufSerializer(message, client, settings)(message(**value), context)
+            return ProtobufSerializer(message, client, PROTOBUF_FORMAT | settings)(message(**value), context)
         if kind == "AVRO":
             return AvroSerializer(client, text, conf=settings)(value, context)
         return JSONSerializer(text, client, conf=settings)(value, context)
@@ -50,7 +51,9 @@ def deserialized(url: str, topic: str, records: list[Any]) -> list[Any]:
         for data in records:
             schema = client.get_schema(int.from_bytes(data[1:5], "big"))
             if schema.schema_type == "PROTOBUF":
-                values.append(_of_message(ProtobufDeserializer(message_class(schema.schema_str))(data, context)))
+                values.append(
+                    _of_message(ProtobufDeserializer(message_class(schema.schema_str), PROTOBUF_FORMAT)(data, context))
+                )
             elif schema.schema_type == "JSON":
                 read = JSONDeserializer(None, schema_registry_client=client)  # it validates
                 values.append(_of_json(read(data, context), json.loads(schema.schema_str)))
