@@ -32,7 +32,8 @@ OPERATIONS = tuple(each for each in AclOperation if each > AclOperation.ANY)
 PERMISSIONS = (AclPermissionType.ALLOW, AclPermissionType.DENY)
 
 PREFIXED, FROM, ON = "prefixed", "from", "on"
-_WORD = re.compile(r'\s*(?:(?P<comment>#.*)|"(?P<quoted>(?:[^"\\]|\\.)*)"|(?P<plain>[^\s"#]+))')
+# A `#` begins a comment before a word or a space. Elsewhere it is part of a name, as in `team#1`.
+_WORD = re.compile(r'\s*(?:(?P<comment>#.*)|"(?P<quoted>(?:[^"\\]|\\.)*)"|(?P<plain>(?:[^\s"#]|#(?!\s))+))')
 _PLAIN = re.compile(r'[^\s"#]+')
 
 E = TypeVar("E", bound=IntEnum)

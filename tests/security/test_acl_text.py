@@ -85,3 +85,11 @@ def test_a_malformed_entry_is_rejected_with_its_line(line: str, words: str) -> N
     with pytest.raises(AclSyntaxError, match=words) as raised:
         parse(f"# first\n{line}")
     assert str(raised.value).startswith("line 2: ")
+
+
+@pytest.mark.parametrize(
+    ("written", "name"), [("app#2", "app#2"), ("app#", "app#"), ("app #2", "app"), ("app# a comment", "app")]
+)
+def test_a_number_sign_inside_a_name_begins_no_comment(written, name):
+    rule = "allow User:bob read on group "
+    assert parse(rule + written) == parse(f'{rule}"{name}"')
