@@ -43,13 +43,15 @@ class RecordPath(NamedTuple):
         return steps[1:] if is_bare else self.root + steps
 
     def of(self, record: DisplayRecord) -> Any:
-        """The field's value after masking, or MISSING."""
-        value = _root(record, self.root)
+        """The field's value after masking, or MISSING. `user.id` also finds a flattened field."""
+        value = root = _root(record, self.root)
         for step in self.steps:
             if isinstance(value, list) and isinstance(step, int) and step < len(value):
                 value = value[step]
             else:
                 value = value.get(step, MISSING) if isinstance(value, dict) else MISSING
+        if value is MISSING and isinstance(root, dict):
+            return root.get(".".join(map(str, self.steps)), MISSING)
         return value
 
 

@@ -145,11 +145,26 @@ def _without(value: Any, path: FieldPath, text: str) -> Any:
         return [_without(each, inner, text) if chosen in (None, index) else each for index, each in enumerate(value)]
     if not isinstance(value, dict):
         return value
-    if name == "**":
-        deeper = {key: _without(each, path, text) for key, each in value.items()}
-        return _without(deeper, rest, text) if rest else text
-    whole = ".".join(path)  # a name may have dots in it
-    return {
-        key: text if key == whole else _without(each, rest, text) if name in ("*", key) else each
-        for key, each in value.items()
-    }
+    if path == ("**",):
+        return text
+    return {key: mask_fields(field, _paths_below(str(key), path), text) for key, field in value.items()}
+
+
+def _paths_below(key: str, path: FieldPath) -> list[FieldPath]:
+    """What remains of `path` inside a field. A flattened name such as `bank.iban` counts as nested fields."""
+    remaining = set(_after(key, path))
+    if "." in key:
+        flattened = {path}
+        for name in key.split("."):
+            skipped = flattened if name.isdigit() else set()  # list items need no path element
+            flattened = skipped | {rest for before in flattened for rest in _after(name, before)}
+        remaining |= flattened
+    return sorted(remaining)
+
+
+def _after(name: str, path: FieldPath) -> list[FieldPath]:
+    if not path or path == ("**",):
+        return [()]
+    if path[0] == "**":
+        return [path, *_after(name, path[1:])]
+    return [path[1:]] if path[0] in ("*", name) else []

@@ -68,3 +68,23 @@ def test_a_malformed_rules_file_is_rejected(tmp_path: Path, text: str) -> None:
 def test_a_missing_rules_file_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="No such file"):
         read(str(tmp_path / "none"))
+
+
+@pytest.mark.parametrize(
+    ("path", "key"),
+    [
+        ("**.iban", "bank.iban"),
+        ("card.*", "card.number"),
+        ("address", "address.street"),
+        ("a.b", "a.0.b"),
+        ("*", "a.b"),
+    ],
+)
+def test_a_flattened_field_is_masked_like_a_nested_one(path, key):
+    assert mask_fields({key: 1}, [tuple(path.split("."))], HIDDEN) == {key: HIDDEN}
+    assert mask_fields({f"x{key}x": 1}, [tuple(path.split("."))], HIDDEN) == {f"x{key}x": HIDDEN if path == "*" else 1}
+
+
+def test_a_path_continues_inside_a_flattened_field():
+    masked = mask_fields({"a.b": {"c": 1, "d": 2}}, [("a", "b", "c")], HIDDEN)
+    assert masked == {"a.b": {"c": HIDDEN, "d": 2}}
