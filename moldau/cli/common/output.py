@@ -7,9 +7,11 @@ Tables are plain aligned text, the same on a terminal and in a pipe, so they nee
 from __future__ import annotations
 
 import json
+import os
 import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from decimal import Decimal
 from itertools import islice
 from typing import Any
 
@@ -48,10 +50,10 @@ class ClientErrorPrinter:
 def emit_rows(form: str, columns: Sequence[str], rows: Sequence[OutputRow]) -> None:
     """Print a list. `columns` are the keys that a table shows, in order; json and ndjson show every key."""
     if form == "json":
-        click.echo(json.dumps(list(rows), indent=2))
+        click.echo(_json(list(rows), indent=2))
     elif form == "ndjson":
         for row in rows:
-            click.echo(json.dumps(row))
+            click.echo(_json(row))
     elif form == "name":
         for row in rows:
             click.echo(_cell(row[columns[0]]))
@@ -136,6 +138,13 @@ def _aligned(cells: Sequence[str], widths: Sequence[int], right: Sequence[bool])
     return "  ".join(parts).rstrip()
 
 
+def _json(value: object, **options: Any) -> str:
+    """`json.dumps` that writes a Decimal as a number. The encoder has no hook for that, so its quotes are removed."""
+    mark = os.urandom(16).hex()
+    text = json.dumps(value, default=lambda number: f"{mark}{Decimal.__str__(number)}{mark}", **options)
+    return text.replace(f'"{mark}', "").replace(f'{mark}"', "")
+
+
 def _cell(value: object) -> str:
     if value is None:
         return "-"
@@ -144,7 +153,7 @@ def _cell(value: object) -> str:
     if isinstance(value, (list, tuple)):
         return ",".join(map(str, value)) or "-"
     if isinstance(value, dict):
-        return json.dumps(value, ensure_ascii=False)
+        return _json(value, ensure_ascii=False)
     return str(value)
 
 

@@ -7,6 +7,7 @@ import json
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime
+from decimal import Decimal
 from typing import Any, TypeVar
 
 import click
@@ -160,9 +161,13 @@ def _time(time_ms: int) -> str:
 
 def _json_or_text(data: bytes) -> Any:
     try:
-        return json.loads(data)
-    except (ValueError, RecursionError):
+        return json.loads(data, parse_float=_exact_number)
+    except (ValueError, ArithmeticError, RecursionError):
         return data.decode("utf-8", "replace")
+
+
+def _exact_number(digits: str) -> float | Decimal:
+    return float(digits) if Decimal(repr(float(digits))) == Decimal(digits) else Decimal(digits)
 
 
 @eventstore.command()

@@ -154,6 +154,9 @@ def test_a_long_number_keeps_its_digits(broker: str, capsys: pytest.CaptureFixtu
         return [each.data for each in page.events]
 
     assert asyncio.run(stored()) == [event.encode()]
+    for form in ("table", "json", "ndjson"):
+        printed = said(capsys, 0, "read", "exact", "s", "--output", form, "-b", broker)[0]
+        assert '"amount": 1234567890.12345678901234567890' in printed
 
 
 def test_streams_are_listed_with_metadata_and_receipts(broker: str, capsys: pytest.CaptureFixture[str]) -> None:
