@@ -325,7 +325,7 @@ class SinkConnector(Connector, ABC):
         """Change the offsets in the target, when a user alters or resets those of the stopped sink.
 
         Implement it only if the sink stores offsets in the target. The worker calls it between `start` and `stop`,
-        before it changes the consumer group's offsets.
+        after it has changed the consumer group's offsets. If it raises, the user has to repeat the request.
 
         Args:
             offsets: The new offset of each partition to change, or None for a partition to reset. If the argument

@@ -164,32 +164,32 @@ def _change_sink(
     assert isinstance(sink, SinkConnector)
     try:
         sink.start()
+        # The group comes first, because the cluster may reject the change. The offsets in the target take precedence
+        # and show whether the topic has lost records, so they must stay as they are in that case.
+        _change_group(config.name, connection, offsets)
         sink.change_offsets(offsets)
     finally:
         sink.stop()
-    group = group_of(config.name)
+
+
+def _change_group(name: str, connection: Connection, offsets: Mapping[TopicPartition, int | None] | None) -> None:
+    cluster, group = Admin(connection), group_of(name)
     try:
-        _change_group(group, connection, offsets)
+        if offsets is None:
+            cluster.delete_group(group)
+            return
+        if new := {(topic, number): offset for (topic, number), offset in offsets.items() if offset is not None}:
+            cluster.commit(group, new)
+        if gone := [(topic, number) for (topic, number), offset in offsets.items() if offset is None]:
+            cluster.delete_offsets(group, gone)
     except (KafkaException, KafkaError) as error:
         code = error.args[0].code() if isinstance(error, KafkaException) else error.code
-        if code in (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.COORDINATOR_NOT_AVAILABLE) and offsets is None:
-            return  # the group does not exist, or is already deleted
+        if code == ErrorCode.GROUP_ID_NOT_FOUND or (code == ErrorCode.COORDINATOR_NOT_AVAILABLE and offsets is None):
+            return  # the group does not exist, so it has no offsets to delete
         if code in _HAS_MEMBERS:
             raise OffsetsNotAltered(
-                f"group {group} has members: the tasks of {config.name} have not stopped completely yet, or another "
-                f"worker runs it. Try again in a moment"
+                f"group {group} has members: the tasks of {name} have not stopped completely yet, or another worker "
+                "runs it. Members from before a crash or a restore stay until their session expires (15 s by default). "
+                "No offset was changed: try again before you resume the connector"
             ) from None
         raise
-
-
-def _change_group(group: str, connection: Connection, offsets: Mapping[TopicPartition, int | None] | None) -> None:
-    cluster = Admin(connection)
-    if offsets is None:
-        cluster.delete_group(group)
-        return
-    new = {(topic, number): offset for (topic, number), offset in offsets.items() if offset is not None}
-    if new:
-        cluster.commit(group, new)
-    gone = [(topic, number) for (topic, number), offset in offsets.items() if offset is None]
-    if gone:
-        cluster.delete_offsets(group, gone)

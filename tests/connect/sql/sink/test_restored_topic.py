@@ -25,6 +25,8 @@ from tests.support.brokers.in_process import InProcessBroker
 pytestmark = pytest.mark.slow
 
 PLACE = ("lines", 0)
+FIRST = {"kafka_topic": "lines", "kafka_partition": 0}
+STORED_OFFSET = """SELECT next_offset FROM moldau_connect_offsets WHERE topic = 'lines' AND "partition" = 0"""
 
 
 class Node:
@@ -117,6 +119,32 @@ def test_other_records_at_its_offsets_stop_a_sink_until_the_offsets_are_set(node
     offset_admin.alter_offsets(validate_config(node.config, settings), settings, node.connection, changes)
     assert node.run_sink() is None
     assert node.rows() == [1, 2, 3, 4, 5, 101, 102, 103, 104]
+
+
+@pytest.mark.parametrize("changes", [None, [(FIRST, {"kafka_offset": 0})], [(FIRST, None)]])
+def test_a_change_of_offsets_that_the_group_rejects_keeps_the_stored_offsets(
+    node: Node, sqlite: Target, changes: list[offset_admin.ConnectorOffsetChange] | None
+) -> None:
+    settings = WorkerSettings(QUICK)
+    with node.rig.worker() as worker:
+        worker.create(node.config)
+        node.produce(1, 2)
+        until(lambda: node.admin.committed("connect-c").get(PLACE) == 2)
+        with pytest.raises(offset_admin.OffsetsNotAltered, match=r"has members.*No offset was changed"):
+            offset_admin.alter_offsets(validate_config(node.config, settings), settings, node.connection, changes)
+        assert sqlite.sql(STORED_OFFSET) == [(2,)]
+
+
+@pytest.mark.parametrize("changes", [None, [(FIRST, None)]])
+def test_stored_offsets_are_reset_although_the_group_does_not_exist(
+    node: Node, sqlite: Target, changes: list[offset_admin.ConnectorOffsetChange] | None
+) -> None:
+    node.produce(1, 2)
+    assert node.run_sink() is None
+    node.admin.delete_group("connect-c")
+    settings = WorkerSettings(QUICK)
+    offset_admin.alter_offsets(validate_config(node.config, settings), settings, node.connection, changes)
+    assert sqlite.sql(STORED_OFFSET) == []
 
 
 def test_a_shorter_log_stops_a_sink_also_after_the_evidence_is_gone(node: Node) -> None:
