@@ -11,6 +11,7 @@ import msgspec
 
 from moldau.eventstore.errors import InvalidEvent, KeyMissing, UnknownEvent
 from moldau.eventstore.events.event_types import WRAPPED, EventTypes, NamedType, parse_members, stored_names, tag_of
+from moldau.eventstore.events.fields import lost_field, nests_objects
 from moldau.eventstore.events.personal import ENVELOPE, FORGOTTEN_TYPE, Forgotten
 from moldau.eventstore.events.personal_fields import check_markers
 from moldau.eventstore.events.typed_json import ENCODER, JsonMismatch, check_depth, decode_hook, describe
@@ -61,6 +62,7 @@ class EventCodec:
                 if tag is not None and tag not in self._classes and tag not in upcast:  # stored before it got a name
                     self._named[tag], self._classes[tag] = self._named[name], kind
         self._tags = frozenset(self._tagged.values())
+        self._nesting = frozenset(filter(nests_objects, self._tagged))
         self._only_tagged = len(self._tagged) == len(self.names)
         union: Any = Union[tuple(self._tagged) or (Forgotten,)]  # noqa: UP007 - built at run time
         self._one = msgspec.json.Decoder(union, dec_hook=decode_hook)
@@ -72,13 +74,16 @@ class EventCodec:
 
     def round_trip(self, event: Any) -> tuple[EncodedEvent, Any]:
         """The stored form of an event, and the event that readers will get from it. Raises as `encode`."""
-        name = self._tagged.get(type(event))
+        kind = type(event)
+        name = self._tagged.get(kind)
         try:
             if name is None:
                 return self._named_round_trip(event)
             data = ENCODER.encode(event)
             decoded = self._one.decode(data)
             check_depth(data)
+            if kind in self._nesting and (lost := lost_field(event, decoded)):
+                raise JsonMismatch(f"`{lost}` would be lost, since its object is decoded as the declared base class")
         except RecursionError:
             raise InvalidEvent(f"{type(event).__name__} was not appended: it is nested too deeply") from None
         except _UNREADABLE as error:

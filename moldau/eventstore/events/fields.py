@@ -5,11 +5,13 @@ from __future__ import annotations
 import dataclasses
 import functools
 import typing
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from datetime import datetime
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar, get_args, get_origin
 
 import msgspec
+
+_ARRAYS = (list, tuple, set, frozenset)
 
 
 class Field(NamedTuple):
@@ -49,6 +51,72 @@ def fields_of(kind: Any) -> tuple[Field, ...] | None:
         return None
     hints = typing.get_type_hints(kind, include_extras=True)
     return tuple(Field(name, at if positional else name, hints.get(name, Any)) for at, name in enumerate(names))
+
+
+def resolved(annotation: Any) -> Any:
+    """Without `NewType`, `type` aliases and `Final`."""
+    while True:
+        if get_origin(annotation) is typing.Final:
+            (annotation,) = get_args(annotation)
+        elif isinstance(annotation, typing.NewType):
+            annotation = annotation.__supertype__
+        elif type(annotation).__name__ == "TypeAliasType":
+            annotation = annotation.__value__
+        else:
+            return annotation
+
+
+def annotation_parts(annotation: Any, seen: set[Any], *, deep: bool) -> Iterator[Any]:
+    """An annotation and all that it is made of; if `deep`, also the annotations of its classes' fields."""
+    yield annotation
+    inner = [*get_args(annotation), *filter(None, [get_origin(annotation)])]
+    if (target := resolved(annotation)) is not annotation or isinstance(annotation, type):
+        if annotation in seen:
+            return
+        seen.add(annotation)
+        if target is not annotation:
+            inner = [target]
+        elif issubclass(annotation, dict) and hasattr(annotation, "__total__"):  # a TypedDict
+            inner = list(typing.get_type_hints(annotation, include_extras=True).values())
+        elif deep:
+            inner = [field.annotation for field in fields_of(annotation) or ()]
+    for each in inner:
+        yield from annotation_parts(each, seen, deep=deep)
+
+
+def nests_objects(kind: type) -> bool:
+    """Whether the declared fields of a class can hold objects that have fields of their own."""
+    _, *parts = annotation_parts(kind, set(), deep=True)
+    return any(isinstance(part, TypeVar) or (isinstance(part, type) and fields_of(part) is not None) for part in parts)
+
+
+def lost_field(given: Any, read: Any) -> str | None:
+    """A field, as `Class.name`, that `read` lacks because an object in `given` was decoded as its base class.
+
+    Unlike `difference`, it accepts values that were converted to their declared types.
+    """
+    try:
+        if given == read:
+            return None
+    except ArithmeticError:  # a signalling NaN cannot be compared
+        pass
+    if isinstance(given, read.__class__) and (kept := fields_of(read.__class__)) is not None:
+        names = [field.name for field in kept]
+        for field in fields_of(given.__class__) or ():
+            if field.name not in names:
+                return f"{type(given).__name__}.{field.name}"
+        losses = (lost_field(getattr(given, name, None), getattr(read, name, None)) for name in names)
+    elif isinstance(given, Mapping) and isinstance(read, Mapping) and len(given) == len(read):
+        losses = (lost_field(value, other) for value, other in zip(given.values(), read.values(), strict=True))
+    elif isinstance(given, _ARRAYS) and isinstance(read, list | tuple) and len(given) == len(read):
+        losses = (lost_field(item, other) for item, other in zip(given, read, strict=True))
+    elif isinstance(given, _ARRAYS) and isinstance(read, set | frozenset) and read:
+        # A set has no order, so an item has lost a field only if that holds for each possible counterpart.
+        suspects = (item for item in given if all(lost_field(item, other) for other in read))
+        losses = (lost_field(item, next(iter(read))) for item in suspects)
+    else:
+        return None
+    return next(filter(None, losses), None)
 
 
 def difference(given: Any, read: Any, path: str = "$") -> str | None:

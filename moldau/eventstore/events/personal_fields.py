@@ -11,7 +11,7 @@ from uuid import UUID
 
 import msgspec
 
-from moldau.eventstore.events.fields import Field, fields_of, is_pydantic
+from moldau.eventstore.events.fields import Field, annotation_parts, fields_of, is_pydantic, resolved
 from moldau.eventstore.events.personal import Personal
 from moldau.eventstore.events.typed_json import JsonMismatch, TypedJson, parse_exactly
 
@@ -61,39 +61,8 @@ def personal_values(
     return search.found
 
 
-def _resolved(annotation: Any) -> Any:
-    """Without `NewType`, `type` aliases and `Final`."""
-    while True:
-        if get_origin(annotation) is typing.Final:
-            (annotation,) = get_args(annotation)
-        elif isinstance(annotation, typing.NewType):
-            annotation = annotation.__supertype__
-        elif type(annotation).__name__ == "TypeAliasType":
-            annotation = annotation.__value__
-        else:
-            return annotation
-
-
-def _parts(annotation: Any, seen: set[Any], *, deep: bool) -> Iterator[Any]:
-    """An annotation and all that it is made of; if `deep`, also the annotations of its classes' fields."""
-    yield annotation
-    inner = [*get_args(annotation), *filter(None, [get_origin(annotation)])]
-    if (target := _resolved(annotation)) is not annotation or isinstance(annotation, type):
-        if annotation in seen:
-            return
-        seen.add(annotation)
-        if target is not annotation:
-            inner = [target]
-        elif issubclass(annotation, dict) and hasattr(annotation, "__total__"):  # a TypedDict
-            inner = list(typing.get_type_hints(annotation, include_extras=True).values())
-        elif deep:
-            inner = [field.annotation for field in fields_of(annotation) or ()]
-    for each in inner:
-        yield from _parts(each, seen, deep=deep)
-
-
 def _markers(annotation: Any, seen: set[Any], *, deep: bool) -> Iterator[Personal]:
-    for part in _parts(annotation, seen, deep=deep):
+    for part in annotation_parts(annotation, seen, deep=deep):
         if part is Personal:
             raise TypeError("Personal needs a mask: Annotated[str, Personal(mask='...')]")
         if isinstance(part, Personal):
@@ -109,7 +78,7 @@ def _rules(kind: Any) -> tuple[tuple[Field, _Rule], ...] | None:
 def _rule(owner: type, field: Field, annotation: Any) -> _Rule:
     if not any(_markers(annotation, set(), deep=False)):
         return None
-    where, annotation = f"{owner.__name__}.{field.name}", _resolved(annotation)
+    where, annotation = f"{owner.__name__}.{field.name}", resolved(annotation)
     origin, arguments = get_origin(annotation), get_args(annotation)
     if origin is Annotated:
         marker = next((each for each in arguments[1:] if isinstance(each, Personal)), None)
@@ -160,7 +129,7 @@ def _check_subjects(kind: type, outer: Mapping[str, _Rule], enclosing: frozenset
     rules = _rules(kind) or ()
     visible = {**outer, **{field.name: rule for field, rule in rules}}
     for field, _ in rules:
-        for part in _parts(field.annotation, set(), deep=False):
+        for part in annotation_parts(field.annotation, set(), deep=False):
             if isinstance(part, Personal) and part.subject is not None:
                 where = f"{kind.__name__}.{field.name}: the subject {part.subject!r}"
                 if part.subject not in visible:
