@@ -73,8 +73,14 @@ def was_copied_and_rewritten(
         return False
     if not _is_unchanged(sources.files, tracker):
         return False
-    for listing in listings.around(tracker.key, wide=is_complete and not _is_rotated_nearby(listings, tracker.key)):
-        for path in listing.named_after(os.path.basename(tracker.key)):
+    may_be_header = is_first_scan and position.end <= HEAD_BYTES  # with which the log begins after each truncation
+    is_wide = (is_complete or may_be_header) and not _is_rotated_nearby(listings, tracker.key)
+    near, name = listings.around(tracker.key, wide=False), os.path.basename(tracker.key)
+    for listing in listings.around(tracker.key, wide=is_wide):
+        for path in listing.named_after(name):
+            namesake = os.path.join(os.path.dirname(path), name)
+            if not is_complete and namesake in sources.generations.by_key and listing not in near:
+                continue  # another followed log may have the same header
             if listing.files[path].modified_ns >= stat.modified_ns or not _is_named_for(listings, path, tracker.key):
                 continue
             if copied_ns(sources.plain_files, path, listing.files[path]) > seen_ns:
@@ -275,13 +281,15 @@ class RotationSearch:
         sources, known = self._sources, self._known_rotations()
         current = [file for file in sources.trackers.of(self._key) if file.path == self._key and file.matched]
         for path in filter(self._may_be_rotation, sorted(self._seen)):
+            stat = self._seen[path]
             if path in known:  # an earlier generation with the same lines may have taken it
                 later, after_ms = [self._key], current[0].began_ms if current else math.inf
-            elif self._seen[path].id not in sources.trackers.by_id and self._seen[path].size:
-                later, after_ms = [self._key, *sorted(known)], since_ms
+            elif stat.id not in sources.trackers.by_id and stat.size and not self._is_being_compressed(path):
+                newer = (other for other in sorted(known) if self._seen[other].modified_ns >= stat.modified_ns)
+                later, after_ms = [self._key, *newer], since_ms
             else:
                 continue
-            made_ms = copied_ns(sources.plain_files, path, self._seen[path]) // 1_000_000
+            made_ms = copied_ns(sources.plain_files, path, stat) // 1_000_000
             for other in later if made_ms > after_ms else ():
                 with suppress(OSError):  # the search reports it
                     if size := prefix_size(sources.files, path, other):
@@ -292,12 +300,14 @@ class RotationSearch:
 
         Nothing in a file that was never read proves where it came from, so these are reported and not read.
         """
-        if not self._names and self.path_exists and not _is_rotated_nearby(self._listings, self._key):
+        if self._has_little_content and self.path_exists and not _is_rotated_nearby(self._listings, self._key):
             self.suspects += [
                 path
                 for listing in self._listings.around(self._key, wide=True)
                 for path in listing.named_after(os.path.basename(self._key))
                 if listing.files[path].modified_ns > self._since_ns
+                and path not in self._history
+                and self._namesake(path) not in self._sources.generations.by_key
                 and _is_named_for(self._listings, path, self._key)
                 and os.path.dirname(path) not in self._listings.archives.get(os.path.basename(self._key), ())
             ]
@@ -406,7 +416,15 @@ class RotationSearch:
         namesakes = {os.path.join(folder, name) for name in self._originals} - {self._key, self._target}
         if not self._is_beside(path) and any(namesake in self._listings.of(folder).files for namesake in namesakes):
             return False  # it is a rotation of that folder's own log
-        return _looks_archived(path, self._target) and self._positions[self._names[-1]].end >= _SHORTEST_PROOF
+        if self._has_little_content:
+            is_selected = folder in self._listings.archives.get(os.path.basename(self._key), ())
+            return self._is_in_olddir(path, is_likely=is_selected or self._is_below(path))
+        return _looks_archived(path, self._target)
+
+    @property
+    def _has_little_content(self) -> bool:
+        """Whether too little was read to show where the log is rotated to: nothing, or only a short header."""
+        return not self._names or self._positions[self._names[-1]].end < _SHORTEST_PROOF
 
     def _claim(self, path: str, names: list[str], *, quiet: bool = False) -> None:
         """Continue in this file, if it holds one of these generations that no other file was found to hold."""
@@ -555,16 +573,20 @@ class RotationSearch:
     def _may_be_rotation(self, path: str) -> bool:
         return self._has_usual_name(path) or _is_named_for(self._listings, path, self._key)
 
-    def _is_in_olddir(self, path: str) -> bool:
+    def _is_in_olddir(self, path: str, *, is_likely: bool = False) -> bool:
+        """With `is_likely`, a usual name is enough, unless the log is rotated in place or another has that folder."""
         if not self._may_be_rotation(path):
             return False
         namesake = self._namesake(path)
         # Before a log's first line is read, no content can show where it is rotated to.
-        is_below = not self._names and os.path.dirname(os.path.dirname(path)) == os.path.dirname(self._key)
-        is_unclaimed = is_below and namesake not in self._sources.generations.by_key
+        is_likely |= not self._names and self._is_below(path)
+        is_unclaimed = is_likely and namesake not in self._sources.generations.by_key
         if is_unclaimed and not self._listings.has_rotations(self._key):
             return True
         return self._sources.owner_of(namesake) == self._key
+
+    def _is_below(self, path: str) -> bool:
+        return os.path.dirname(os.path.dirname(path)) == os.path.dirname(self._key)
 
     def _namesake(self, path: str) -> str:
         return os.path.join(os.path.dirname(path), os.path.basename(self._key))
@@ -572,14 +594,21 @@ class RotationSearch:
     def _is_current(self, path: str) -> bool:
         return self._current is not None and self._seen[path].id == self._current.id
 
+    def _is_being_compressed(self, path: str) -> bool:
+        return path.endswith(GZIP) and rotation_names.uncompressed(path) in self._seen
+
     def _is_unread(self, path: str, *, was_rotated: bool) -> bool:
         sources = self._sources
-        if path.endswith(GZIP) and rotation_names.uncompressed(path) in self._seen:
-            return False  # still being compressed
+        if self._is_being_compressed(path):
+            return False
         with self._opened(path) as (handle, found):
             if self._is_copy_of_current(handle, found):
                 return False
             others = sources.trackers.of(self._key) if path.endswith(GZIP) else []
+            # A copy that was made after a file's last write is not shorter than that file.
+            others = [
+                file for file in others if file.stat.size <= found.size or file.stat.modified_ns >= found.modified_ns
+            ]
             if any(sources.trackers.is_copy(handle, found.size, other) for other in others):
                 return False
             head = sources.files.pread(handle, HEAD_BYTES, 0)

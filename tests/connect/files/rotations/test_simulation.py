@@ -80,6 +80,12 @@ class World:
         self.written += lines
         self.files.append(self.log, "".join(f"{line}\n" for line in lines).encode())
 
+    def header(self) -> None:
+        self.append(["app: id"])
+
+    def long_header(self) -> None:
+        self.append(BANNER[:1])
+
     def write_other(self) -> None:
         self.history.append("other")
         self.files.append(self.log.with_name("other.log"), f"other: {self.files.now_ms}\n".encode())
@@ -244,11 +250,62 @@ def play(folder: Path, setup: Setup, script: str) -> tuple[World, list[str]]:
             "poll stop write rotate write",
             id="olddir of a log that was never read",
         ),
+        *(
+            pytest.param(
+                Setup(mode, "compress", "unique", pattern, olddir),
+                "header poll stop write rotate header write rotate header write",
+                id=f"only a header was read, {mode} to {olddir}",
+            )
+            for mode in ("create", "copytruncate")
+            for pattern, olddir in (("logs/*.log", "old"), ("**/*", "../archive/of/app"))
+        ),
+        pytest.param(
+            Setup("copytruncate", "compress", "unique", "logs/*.log", "../old"),
+            "long_header poll stop write rotate long_header write",
+            id="only a long header was read, copytruncate to ../old",
+        ),
+        pytest.param(
+            Setup("create", "compress", "unique", "logs/*.log", "."),
+            "header write poll stop write rotate header rotate header write rotate",
+            id="unread rotation with only a header",
+        ),
+        pytest.param(
+            Setup("create", "delay", "unique", "logs/*.log*", "."),
+            "header write poll rotate header poll rotate poll header write poll rotate_slowly",
+            id="rotation with only a header while it is compressed",
+        ),
     ],
 )
 def test_each_line_is_delivered_once_without_a_warning(tmp_path: Path, setup: Setup, script: str) -> None:
     world, warnings = play(tmp_path, setup, script)
     assert (world.delivered, warnings) == ([(str(world.log), line) for line in world.written], [])
+
+
+def test_rotations_in_a_sibling_folder_are_reported_if_only_a_header_was_read(tmp_path: Path) -> None:
+    setup = Setup("create", "compress", "unique", "logs/*.log", "../old")
+    _, warnings = play(tmp_path, setup, "header poll stop write rotate header write")
+    assert any("old/app.log.1.gz is not read: it may be a rotation" in warning for warning in warnings)
+
+
+def test_the_rotation_of_another_followed_log_with_the_same_header_is_read_once(tmp_path: Path) -> None:
+    world = World(tmp_path, Setup("nocreate", "none", "unique", "*/*.log", "../other"), random.Random(0))
+    other = tmp_path / "other/app.log"
+
+    def steps() -> None:
+        world.header()
+        world.files.append(other, b"app: id\napp: theirs\n")
+        world.poll()
+        world.stop()
+        world.pause(1500)
+        world.files.append(other, b"app: their last\n")
+        other.rename(f"{other}.1")
+        world.pause(1500)
+        world.write()
+        world.settle()
+
+    assert world.run(steps) == []
+    assert [line for key, line in world.delivered if key == str(world.log)] == world.written
+    assert len(world.delivered) == len(world.written) + 3
 
 
 def test_a_rotation_between_the_last_search_and_a_stop_is_read(tmp_path: Path) -> None:
