@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from itertools import repeat
 from typing import Any
 
 from moldau.core.base.errors import ErrorCode, KafkaError
@@ -29,6 +30,7 @@ from moldau.core.server.authorization.topic_guards import serve_allowed_topics
 from moldau.core.server.dispatch.api_registry import Handler
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.handlers.add_partitions_to_txn import SEVERAL_SINCE, problem_of
+from moldau.core.server.handlers.write_txn_markers import markers_response
 from moldau.security.acl import AclOperation, AclResourceType
 
 DENIED = ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
@@ -91,9 +93,9 @@ def end(handler: Handler, ctx: RequestContext, request: EndTxnRequest, version: 
 def write_markers(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
     """ALTER on the cluster, for administrators, or CLUSTER_ACTION, for brokers."""
     ask = AccessCheck(ctx)
-    if ctx.tenant is not None or not ask.cluster(AclOperation.ALTER):
-        ask.require_cluster(AclOperation.CLUSTER_ACTION)
-    return handler(ctx, request, version)
+    if (ctx.tenant is None and ask.cluster(AclOperation.ALTER)) or ask.cluster(AclOperation.CLUSTER_ACTION):
+        return handler(ctx, request, version)
+    return markers_response(request.markers, repeat(ErrorCode.CLUSTER_AUTHORIZATION_FAILED))
 
 
 def commit_offsets(handler: Handler, ctx: RequestContext, request: TxnOffsetCommitRequest, version: int) -> Any:

@@ -7,6 +7,7 @@ Deviations: none known.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import partial
 
 from moldau.core.base.errors import ErrorCode
@@ -40,10 +41,10 @@ def write_txn_markers(
             asked.transaction_version,
         )
         written += [write((topic.name, index), marker) for topic in asked.topics for index in topic.partition_indexes]
-    return map_pending(gather_pending(written), partial(_response, request.markers))
+    return map_pending(gather_pending(written), partial(markers_response, request.markers))
 
 
-def _response(markers: list[WritableTxnMarker], errors: list[ErrorCode]) -> WriteTxnMarkersResponse:
+def markers_response(markers: list[WritableTxnMarker], errors: Iterable[ErrorCode]) -> WriteTxnMarkersResponse:
     """One result per producer: Apache Kafka's coordinator would ignore all but the last, and wait forever."""
     producers: dict[int, dict[str, dict[int, ErrorCode]]] = {}
     error = iter(errors)

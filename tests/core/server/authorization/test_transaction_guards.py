@@ -4,16 +4,22 @@ from __future__ import annotations
 
 import pytest
 
+from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.delete_groups import DeleteGroupsRequest, DeleteGroupsResponse
 from moldau.core.protocol.messages.describe_transactions import (
     DescribeTransactionsRequest,
     DescribeTransactionsResponse,
 )
 from moldau.core.protocol.messages.list_transactions import ListTransactionsRequest, ListTransactionsResponse
-from moldau.core.protocol.messages.write_txn_markers import WriteTxnMarkersRequest, WriteTxnMarkersResponse
+from moldau.core.protocol.messages.write_txn_markers import (
+    WritableTxnMarker,
+    WritableTxnMarkerTopic,
+    WriteTxnMarkersRequest,
+    WriteTxnMarkersResponse,
+)
 from moldau.security.acl import AclOperation, AclResourceType
 from tests.support.security.authorized_broker import STRANGER, TOPIC_DENIED, allow
-from tests.support.wire.connection import Closed, Wire
+from tests.support.wire.connection import Wire
 from tests.support.wire.transactional_producer import Producer, errors
 
 ID_DENIED, GROUP_DENIED, NOT_ATTEMPTED = 53, 30, 55
@@ -62,8 +68,6 @@ def test_many_denied_names_are_answered_in_linear_time(stranger: Wire) -> None:
 
 def test_markers_are_for_administrators(me: Wire, stranger: Wire) -> None:
     assert me.call(WriteTxnMarkersRequest(), WriteTxnMarkersResponse, 1).markers == []
-    try:
-        answer = stranger.call(WriteTxnMarkersRequest(), WriteTxnMarkersResponse, 1)
-    except Closed:
-        return  # it has no place for an error
-    assert answer.markers == []
+    marker = WritableTxnMarker(7, 0, False, [WritableTxnMarkerTopic("orders", [0, 1])], 0)
+    (result,) = stranger.call(WriteTxnMarkersRequest([marker]), WriteTxnMarkersResponse, 1).markers
+    assert [part.error_code for part in result.topics[0].partitions] == [ErrorCode.CLUSTER_AUTHORIZATION_FAILED] * 2
