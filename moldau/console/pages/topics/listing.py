@@ -139,8 +139,12 @@ def _configs(form: Mapping[str, str]) -> dict[str, str]:
     """The config overrides of a new topic. Raises PageError."""
     configs = {"cleanup.policy": form.get("cleanup", ""), "retention.ms": _retention(form.get("retention", "").strip())}
     with input_errors("Further settings: "):
-        configs.update(parse_properties(form.get("more", "")))
-    return {name: value for name, value in configs.items() if value}
+        further = parse_properties(form.get("more", ""))
+    if empty := [name for name, value in further.items() if not value]:
+        raise PageError(f"Further settings: {empty[0][:80]} has no value. Write NAME=VALUE.")
+    if configs["retention.ms"] and further.get("retention.ms", configs["retention.ms"]) != configs["retention.ms"]:
+        raise PageError("Retention and retention.ms in the further settings differ. Remove one of them.")
+    return {name: value for name, value in (configs | further).items() if value}
 
 
 def _retention(text: str) -> str:

@@ -35,6 +35,12 @@ def test_an_invalid_partition_count_or_an_empty_name_is_rejected(web: Web) -> No
     assert web.post("/topics", {"name": " "}).status == 400
 
 
+def test_further_settings_without_a_value_or_against_the_form_are_rejected(web: Web) -> None:
+    for more, reason in (("compact", "compact has no value"), ("retention.ms=5", "differ")):
+        refused = web.post("/topics", {"name": "x", "retention": "7 d", "more": more})
+        assert (refused.status, reason in refused.text) == (400, True)
+
+
 def test_internal_topics_are_shown_on_demand(web: Web) -> None:
     web.post("/topics", {"name": "plain", "partitions": "1", "replicas": "1"})
     assert web.get("/topics?internal=1&sort=-name").status == 200
