@@ -241,7 +241,7 @@ def test_a_tenants_registry_runs_within_bounds_and_names_its_limit(site: Site, r
     limit(site, BOUNDS)
     with closing(RegistryServer(red, RegistrySettings(port=0))) as registry:
         registry.start()
-        wait_until("it leads", lambda: registry.leads)
+        wait_until("it leads", lambda: registry.leadership.leads)
         with RegistryClient(registry.url, user="red/admin", password=PASSWORD, timeout_s=60) as client:
             client.register("first", '"int"')
             limit(site, {"max.storage.bytes": "0"})
