@@ -44,6 +44,7 @@ class ProjectionStatus:
         self._events = 0
         self._rate: float | None = None
         self._retried: PipelineError | None = None
+        self._outage: PipelineError | None = None
         self.last_failure = LastFailure(0, ProjectionReport)  # replaced once the port is known
 
     def committed(self, position: Sequence[int], events: int = 0) -> None:
@@ -53,6 +54,10 @@ class ProjectionStatus:
 
     def retrying(self, error: Exception) -> None:
         self._retried = reported_error(f"{error}; trying again")
+
+    def set_outage(self, error: PipelineError | None) -> None:
+        """The cluster is unavailable, or with None it responds."""
+        self._outage = error
 
     async def follow_end(self, store: Store) -> None:
         """Keep lag and rate current until cancelled. The projection itself learns the end only as fast as it reads."""
@@ -72,7 +77,7 @@ class ProjectionStatus:
             self._backlog = _Backlog()
 
     def report(self) -> ProjectionReport:
-        position, backlog, retried = self._position, self._backlog, self._retried
+        position, backlog, retried = self._position, self._backlog, self._retried or self._outage
         lag = _offsets_between(position, backlog.end)
         if lag is not None and backlog.position:
             lag = min(lag, backlog.events)  # the checkpoint may have advanced since the count

@@ -15,6 +15,7 @@ from moldau.client.errors import Unreachable
 from moldau.client.pipeline.model import RecordPosition
 from moldau.core.base.backoff import Backoff
 from moldau.core.base.errors import MoldauError
+from moldau.eventstore.cluster_watch import watching_cluster
 from moldau.eventstore.errors import EventsDeleted, StoreError
 from moldau.eventstore.feed import EventFeed
 from moldau.eventstore.logs.outages import is_outage
@@ -61,6 +62,10 @@ class ProjectionRunner:
     status: ProjectionStatus | None
 
     async def run(self) -> None:
+        with watching_cluster(self.store.parts, f"view {self.name}", self.status.set_outage if self.status else None):
+            await self._run_with_retries()
+
+    async def _run_with_retries(self) -> None:
         backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
         while True:
             try:

@@ -17,6 +17,7 @@ from msgspec import structs
 from moldau.client.errors import NotFound
 from moldau.core.base.backoff import Backoff
 from moldau.core.base.errors import MoldauError
+from moldau.eventstore.cluster_watch import watching_cluster
 from moldau.eventstore.errors import StoreError
 from moldau.eventstore.events.personal import Forgotten
 from moldau.eventstore.feed import end_offsets
@@ -167,7 +168,8 @@ class Subscriber(ABC):
                 skip_deleted=skip_deleted,
                 is_private=is_private,
             )
-            await _GroupMember(context, factory).run()
+            with watching_cluster(parts, f"{self.kind} {self.name}", context.status.set_outage):
+                await _GroupMember(context, factory).run()
 
     def _group(self, parts: StoreParts, parked: EventLog, *, skip_deleted: bool) -> Group:
         if not isinstance(parts.log, TopicLog):

@@ -41,6 +41,7 @@ class SubscriptionStatus:
         self._topic = topic
         self._errors: list[PipelineError] = []
         self._failures = 0
+        self._outage: PipelineError | None = None
         self.has_joined = False
         self.partitions: dict[int, PartitionReport] = {}
         self.events = 0
@@ -50,14 +51,19 @@ class SubscriptionStatus:
         self._failures += 1
         self._errors = [error, *self._errors[: RECENT_MAX - 1]]
 
+    def set_outage(self, error: PipelineError | None) -> None:
+        """The cluster is unavailable, or with None it responds."""
+        self._outage = error
+
     def report(self) -> SubscriptionReport:
-        partitions = self.partitions.copy()
-        state = NodeState.RUNNING if self.has_joined else NodeState.STARTING
+        partitions, outage = self.partitions.copy(), self._outage
+        errors = [outage, *self._errors] if outage else self._errors
+        state = NodeState.RUNNING if self.has_joined and not outage else NodeState.STARTING
         if any(each.problem for each in partitions.values()):
             state = NodeState.FAILED
         lag, parked = sum(each.lag for each in partitions.values()), sum(each.parked for each in partitions.values())
         return SubscriptionReport(
-            self._name, self._topic, state, partitions, lag, parked, self.events, self._failures, self._errors
+            self._name, self._topic, state, partitions, lag, parked, self.events, self._failures, errors
         )
 
     def routes(self) -> list[RestRoute]:

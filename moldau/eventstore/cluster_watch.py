@@ -1,0 +1,71 @@
+"""Notices that a projection or subscription waits for the cluster.
+
+Their readers retry without raising, so that a leader change costs no restart. This only observes and reports.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import logging
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+from moldau.client.pipeline.model import PipelineError
+from moldau.core.base.errors import MoldauError
+from moldau.eventstore.logs.log import EventLog
+from moldau.eventstore.logs.outages import is_outage
+from moldau.eventstore.logs.topic_log import TopicLog
+from moldau.eventstore.parts import StoreParts
+from moldau.worker.failures import reported_error
+
+CHECK_EVERY_S = 1.0
+TOLERATED_CHECKS = 5  # counted and not timed, so that a handler that blocks the event loop does not look like an outage
+
+logger = logging.getLogger("moldau.eventstore")
+
+OutageListener = Callable[[PipelineError | None], None]
+
+
+@contextmanager
+def watching_cluster(parts: StoreParts, reader: str, report: OutageListener | None) -> Iterator[None]:
+    """Log outages while the block runs. `report` gets an error when one begins, and None when it ends."""
+    if not isinstance(parts.log, TopicLog):
+        yield
+        return
+    task = asyncio.create_task(watch(parts.log, parts.topic, reader, report or (lambda _: None)))
+    try:
+        yield
+    finally:
+        task.cancel()
+
+
+async def watch(log: EventLog, topic: str, reader: str, report: OutageListener) -> None:
+    """Ask the partitions in turn, until cancelled."""
+    for partition in itertools.cycle(range(log.partitions)):
+        await asyncio.sleep(CHECK_EVERY_S)
+        response, checks = asyncio.create_task(_wait_for_leader(log, partition)), 0
+        try:
+            while not (await asyncio.wait([response], timeout=CHECK_EVERY_S))[0]:
+                checks += 1
+                if checks == TOLERATED_CHECKS:
+                    text = f"the cluster is unreachable, or {topic}-{partition} has no leader; trying again"
+                    logger.warning("%s: %s", reader, text)
+                    report(reported_error(text))
+        finally:
+            response.cancel()
+            report(None)
+        if checks >= TOLERATED_CHECKS:
+            logger.warning("%s: the cluster responds again", reader)
+
+
+async def _wait_for_leader(log: EventLog, partition: int) -> None:
+    while True:
+        try:
+            await log.end(partition)
+        except MoldauError as error:
+            if not is_outage(error):
+                return  # the reader raises it
+            await asyncio.sleep(CHECK_EVERY_S)
+        else:
+            return
