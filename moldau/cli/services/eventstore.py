@@ -45,16 +45,9 @@ for _command in SUBSCRIPTION_COMMANDS:
     eventstore.add_command(_command)
 
 
-def _with_log(
-    connection: Connection,
-    topic: str,
-    work: Callable[[EventLog], Awaitable[T]],
-    partitions: int = 0,
-    replication_factor: int | None = None,
-) -> T:
-    """Open the topic, which is created only if `partitions` is given, and run `work`."""
+def _with_log(log: TopicLog, work: Callable[[EventLog], Awaitable[T]]) -> T:
     with interrupted_by_signals():
-        return asyncio.run(TopicLog(connection, topic, partitions, replication_factor=replication_factor).run(work))
+        return asyncio.run(log.run(work))
 
 
 @eventstore.command()
@@ -69,7 +62,7 @@ def create(connection: Connection, topic: str, partitions: int, replication_fact
     async def work(log: EventLog) -> int:
         return log.partitions
 
-    there = _with_log(connection, topic, work, partitions, replication_factor)
+    there = _with_log(TopicLog(connection, topic, partitions, replication_factor=replication_factor), work)
     if there != partitions:
         raise CliError(f"{topic} already exists with {there} partitions; that cannot be changed")
     factor = replication_factor and Admin(connection).new_topics([topic])[0].replication_factor
@@ -100,7 +93,7 @@ def read(
             return await _read_all(log, after, limit + 1, modes["receipts"])
         return await _read_stream(log, stream, after, limit + 1, modes["backwards"])
 
-    found = _with_log(connection, topic, work)
+    found = _with_log(TopicLog(connection, topic, partitions=0, operations="read"), work)
     shown = found[:limit]
     columns = (*COLUMNS, "metadata") if any(event.metadata for event in shown) else COLUMNS
     emit_rows(output, columns, [_row(event) for event in shown])
@@ -184,8 +177,7 @@ def streams(
     """List the most recently written streams, newest first."""
     scan_bytes = SCAN_BYTES * max(scan, SCAN_OFFSETS) // SCAN_OFFSETS
     found = _with_log(
-        connection,
-        topic,
+        TopicLog(connection, topic, partitions=0, operations="read"),
         lambda log: recent_streams(
             log, limit, prefix=prefix, receipts=receipts, scan_offsets=scan, scan_bytes=scan_bytes
         ),
@@ -239,7 +231,7 @@ def append(
     payloads = [_payload(text)._replace(metadata=encoded) for text in events]
     with usage_errors():
         stream, id = writable_stream(stream), checked_id(id or None)
-    _with_log(connection, topic, lambda log: log.append(stream, payloads, expected, id))
+    _with_log(TopicLog(connection, topic, partitions=0), lambda log: log.append(stream, payloads, expected, id))
     version = expected + len(payloads)
     emit_object(output, {"stream": stream, "version": version}, lambda: [f"{stream} is at version {version}"])
 

@@ -45,7 +45,10 @@ T = TypeVar("T")
 
 
 class TopicLog:
-    """`partitions` applies when the topic is created. With 0 the topic must already exist."""
+    """`partitions` applies when the topic is created. With 0 the topic must already exist.
+
+    `operations` are the ACL operations to recommend to a user who may not open the topic.
+    """
 
     def __init__(
         self,
@@ -57,6 +60,7 @@ class TopicLog:
         retention_ms: int = -1,
         index: str = "",
         producers_max: int = PRODUCERS_MAX,
+        operations: str = "read,write",
     ) -> None:
         self.partitions = partitions
         self.identity = ""
@@ -64,6 +68,7 @@ class TopicLog:
         self._replication_factor = replication_factor
         self._configs = {**CONDITIONS, "retention.ms": str(retention_ms)}
         self._index_path = index
+        self._operations = operations
         self._topic = GuardedTopic(connection, topic, checked=True)
         self._writer = CheckedWriter(
             self, self._topic, connection, admit=self._topic.admit, producers_max=producers_max
@@ -85,9 +90,7 @@ class TopicLog:
     async def open(self) -> None:
         topic = self._topic
         operations = "describe-configs,create" if self.partitions else "describe-configs"
-        rights = [
-            RequiredAcl(operations, "topic", topic.name, optional="read,write")
-        ]  # a program may only read or append
+        rights = [RequiredAcl(operations, "topic", topic.name, optional=self._operations)]
         if missing := await asyncio.to_thread(missing_permissions, self.connection, rights):
             raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, explanation(self.connection, missing))
         try:

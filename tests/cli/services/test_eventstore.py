@@ -16,6 +16,7 @@ from moldau.eventstore.logs.log import EncodedEvent
 from moldau.eventstore.logs.topic_log import TopicLog
 from tests.support.apps.event_store_connections import connection_to
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.security.limited_user import advised, team_in
 from tests.support.wire.topic_admin import delete_records
 
 SHOP = """
@@ -188,3 +189,13 @@ def test_streams_are_listed_with_metadata_and_receipts(broker: str, capsys: pyte
     assert [(row["stream"], row["version"]) for row in rows("streams", "listed")] == [("b", 1), ("a", 3)]
     assert "raise --limit" in said(capsys, 0, "streams", "listed", "--limit", "1", "-b", broker)[1]
     assert "raise --scan" in said(capsys, 0, "streams", "listed", "--scan", "2", "-b", broker)[1]
+
+
+def test_a_reader_is_not_advised_to_get_write_access(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    with team_in(tmp_path) as team:
+        login = ["-b", team.bob.bootstrap, *(f"-X{key}={value}" for key, value in team.bob.settings.items())]
+        for command in ("read", "streams"):
+            assert run(["eventstore", command, "bank", *login]) != 0
+            assert advised(capsys.readouterr().err) == ["describe-configs,read on topic bank"]
+        assert run(["eventstore", "append", "bank", "a", '{"type": "paid"}', "--expected", "0", *login]) != 0
+        assert advised(capsys.readouterr().err) == ["describe-configs,read,write on topic bank"]
