@@ -335,7 +335,7 @@ class Store:
         run = TransactionRun(self.parts, self._loader, self._transactions, function, checked_id(id), metadata)
         return await run.run(self._queues, self._conflict_timeout_s)
 
-    async def forget(self, subject: str | UUID) -> None:
+    async def forget(self, subject: str | UUID | int) -> None:
         """Destroy a subject's encryption key, so that its personal fields read as their masks.
 
         This cannot be undone. It also appends a `Forgotten` event, and other processes see the masks within five
@@ -349,7 +349,7 @@ class Store:
             KeysUnavailable: The key database failed or did not respond.
             StoreError: The store has no `keys`.
         """
-        subject = text_of(subject, "subject")
+        subject = str(subject) if type(subject) is int else text_of(subject, "subject")
         self._require_writable()
         if self.parts.privacy is None:
             raise StoreError('forget needs the key database: pass keys="sqlite:///keys.db" to the store')

@@ -361,7 +361,7 @@ class SyncStore:
         committed: Committed = self._lifecycle.submit(work).result()
         return committed
 
-    def forget(self, subject: str | UUID) -> None:
+    def forget(self, subject: str | UUID | int) -> None:
         """Destroy a subject's encryption key, so that its personal fields read as their masks.
 
         This cannot be undone. It also appends a `Forgotten` event, and other processes see the masks within five

@@ -121,6 +121,18 @@ def test_marked_values_are_encrypted_wherever_they_are_and_forgotten_by_subject(
     check({"met": Met, "moved": Moved, "joined": Joined}, case)
 
 
+def test_an_int_subject_is_forgotten_by_its_number() -> None:
+    def met(name: str) -> Met:
+        return Met([Person(1, name), Person(2, "Bob")], [], {}, Pair("a", "b"), ("c", "d"), "e")
+
+    async def case(store: Store) -> None:
+        await store.append("s", [met("Ann")])
+        await store.forget(1)
+        assert await read(store) == [met("?")]
+
+    check({"met": Met}, case)
+
+
 class Contacts(TypedDict):
     phone: Name
 
