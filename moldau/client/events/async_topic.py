@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
+from collections.abc import Awaitable
 from typing import Any, NamedTuple, TypeVar
 
 from moldau.client.config import Connection, split_address
@@ -270,12 +271,16 @@ class AsyncTopic:
         data = TopicProduceData(self.name, self.id, [PartitionProduceData(partition, batch)])
         timeout_ms = int(self._connection.timeout_s * 1000)
         request = ProduceRequest(None, ACKS_ALL, timeout_ms, [data])
-        answer = await self._ask_leader(partition, leader, request, ProduceResponse)
+        answer = await self._produce(partition, leader, request)
         part = answer.responses[0].partition_responses[0]
         if part.error_code:
             self._failed(partition, part.error_code)
             raise produce_error(part)
         return part.base_offset
+
+    def _produce(self, partition: int, leader: LeaderAndEpoch, request: ProduceRequest) -> Awaitable[ProduceResponse]:
+        """Send a Produce request. The event store overrides this to check the kind of broker first."""
+        return self._ask_leader(partition, leader, request, ProduceResponse)
 
     async def fetch(self, partition: int, offset: int, max_wait_ms: int = 0) -> FetchedBatches:
         """Committed batches from `offset` on; waits for some up to `max_wait_ms`. Raises Unreachable, KafkaError.

@@ -60,7 +60,6 @@ def test_an_append_whose_answer_was_lost_is_sent_again(broker: InProcessBroker) 
             return offset
 
         log._topic.append = append  # type: ignore[method-assign]
-        log._verified = True
         assert await log.append("a", EVENT, 0, "one") == 0
         assert await log.append("a", EVENT, 1, "two") == 1
         with pytest.raises(Conflict):

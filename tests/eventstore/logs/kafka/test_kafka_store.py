@@ -250,10 +250,9 @@ def test_a_writer_for_the_other_kind_of_broker_sends_nothing(
                 logs = [await opened(stack, port, topic) for _ in range(2)]
                 for log in logs:
                     log._is_checked = not is_checked
-                    log._writer._verified = True  # or the canary would notice first
                 calls = [log.append("a", EVENT, 0, f"id{number}") for number, log in enumerate(logs)]
-                outcomes = Counter(type(each) for each in await asyncio.gather(*calls, return_exceptions=True))
-                assert outcomes == {int: 1, Conflict: 1}
+                outcomes = await asyncio.gather(*calls, return_exceptions=True)
+                assert Counter(map(type, outcomes)) == {int: 1, Conflict: 1}, outcomes
                 assert [event.stream for event in (await logs[0].fetch(0, 0)).events] == ["a"]
                 assert any(log._is_checked == is_checked for log in logs)
 
