@@ -145,9 +145,12 @@ class JournalReader:
         """
         cursor, fields = entry.fields["__CURSOR"], cursor_fields(last)
         for other in files:
-            is_successor = other.sequence_id == file.sequence_id and other.first > entry.sequence
+            if other.sequence_id == file.sequence_id:
+                is_successor, after = other.first > entry.sequence, entry.sequence
+            else:  # the machine's journal may continue in a new sequence
+                is_successor, after = other.machine == file.machine != "" and other.sequence_id != fields["s"], 0
             may_have_last = other is file or (is_successor and other.first_us <= int(fields["t"], 16) <= other.last_us)
-            if may_have_last and self._sequence_of_copy(last, other) > entry.sequence:
+            if may_have_last and self._sequence_of_copy(last, other) > after:
                 return True
         return any(
             0 < self._sequence_of_copy(cursor, other) <= self.offset.of(other).sequence

@@ -308,6 +308,17 @@ def test_a_flush_is_recognized_after_entries_of_another_journal(journal: Journal
     assert journal.messages() == ["05", "20c", "22"]
 
 
+def test_a_flush_that_continues_in_a_new_sequence_repeats_nothing(journal: Journal) -> None:
+    machine = "f" * 32
+    journal.settings = {"topic": "t", "journal.files": f"{journal.folder}/*/*/*.journal"}
+    journal.say_in_one_boot(f"volatile/{machine}/system", "10", "20", "30")
+    assert journal.messages() == ["10", "20", "30"]
+    journal.say_in_one_boot(f"disk/{machine}/system@1", "10", "20")
+    journal.say_in_one_boot(f"disk/{machine}/system", "30", "40")
+    shutil.rmtree(journal.folder / "volatile")
+    assert journal.messages() == ["40"]
+
+
 def test_a_folder_named_run_does_not_hide_the_late_entries_of_another_journal(journal: Journal) -> None:
     journal.settings = {"topic": "t", "journal.files": f"{journal.folder}/*/*.journal"}
     journal.say_in_one_boot("run/system", "10", "30")
