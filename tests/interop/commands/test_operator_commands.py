@@ -16,8 +16,9 @@ from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.client.reassignment.reassignments import encode_plan, list_reassignments, partition_sizes
+from moldau.client.reassignment.reassignments import encode_plan, list_reassignments
 from moldau.client.reassignment.throttle import FOLLOWERS, LEADERS, rates, replica_lists
+from moldau.core.protocol.messages.describe_log_dirs import DescribeLogDirsRequest, DescribeLogDirsResponse
 from tests.support import requirements
 from tests.support.brokers.cluster import Cluster, KafkaCluster, Nodes
 from tests.support.cli.commands import Commands
@@ -132,7 +133,10 @@ def check_a_move_finishes_at_a_higher_rate_and_its_throttle_is_removed(
     connection = Connection.build(moldau.bootstrap, "")
 
     def copied() -> bool:
-        return partition_sizes(connection, [3]).get(("raised", 0), 0) > 0
+        with BrokerPool(connection) as brokers:
+            response = brokers.node(3).ask(DescribeLogDirsRequest(topics=None), DescribeLogDirsResponse)
+        topics = [topic for result in response.results for topic in result.topics if topic.name == "raised"]
+        return any(part.partition_size for topic in topics for part in topic.partitions)
 
     with ThreadPoolExecutor(1) as pool:
         line = ["reassign", "apply", str(plan(tmp_path, "raised", 3)), "--throttle", "10", "-y", "-b", moldau.bootstrap]
