@@ -16,6 +16,7 @@ from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import message_factory
 
 from moldau.serialization.schemas.protobuf import ProtobufSchema
+from moldau.serialization.schemas.protobuf.parser import is_repeated
 
 CONVERTERS = {
     "AVRO": "io.confluent.connect.avro.AvroConverter",
@@ -81,7 +82,7 @@ def _of_message(message: Any) -> Any:
     found = {}
     for field in message.DESCRIPTOR.fields:
         value = getattr(message, field.name)
-        if field.is_repeated:
+        if is_repeated(field):
             found[field.name] = dict(value) if hasattr(value, "items") else list(map(_of_message, value))
         else:
             found[field.name] = None if field.has_presence and not message.HasField(field.name) else _of_message(value)
