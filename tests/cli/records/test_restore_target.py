@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import sys
 from collections.abc import Callable, Iterator
@@ -163,7 +164,7 @@ def test_partitions_that_no_directory_has_are_reported(tmp_path: Path, capfd: py
     for name in ("__cluster_metadata-0", "prices-0", "prices-2"):
         shutil.copytree(tmp_path / "data" / name, tmp_path / "one" / name)
     assert run(["log", "records", "prices", str(tmp_path / "data")]) == Exit.OK
-    assert "not in these directories" not in capfd.readouterr().err, "partition 4 was never written to"
+    assert not own_messages(capfd), "partition 4 was never written to"
     assert run(["log", "records", "prices", str(tmp_path / "one")]) == Exit.OK
     assert "3 of the 5 partitions of prices are not in these directories (1, 3, 4)" in capfd.readouterr().err
 
@@ -177,7 +178,12 @@ def test_damage_fails_the_command_and_preallocated_space_does_not(
     content = segment.read_bytes().rstrip(b"\0")
     segment.write_bytes(content + bytes(4096))
     assert run(["log", "records", "prices", str(tmp_path / "one")]) == Exit.OK
-    assert "damage" not in capfd.readouterr().err
+    assert not own_messages(capfd)
     segment.write_bytes(content[:-2])
     assert run(["log", "records", "prices", str(tmp_path / "one")]) == Exit.CHECK_FAILED
     assert "missing because of damage" in capfd.readouterr().err
+
+
+def own_messages(capfd: pytest.CaptureFixture[str]) -> list[str]:
+    """The lines of standard error, without those that librdkafka logs for the clients of other tests."""
+    return [line for line in capfd.readouterr().err.splitlines() if not re.match(r"%\d\|", line)]
