@@ -1,6 +1,6 @@
 """Writes the figures of bench/results.json into the docs: `python -m bench.report`.
 
-All figures go to docs/reference/benchmarks.md and a few to the README, each between two marker lines.
+All figures go to docs/internals/benchmarks.md and a few to the README, each between two marker lines.
 """
 
 from __future__ import annotations
@@ -96,7 +96,7 @@ def with_figures(page: str, figures: str) -> str:
 def pages() -> dict[Path, str]:
     """The pages as they should be for the stored results."""
     results = json.loads(RESULTS.read_text())
-    figures = {ROOT / "docs" / "reference" / "benchmarks.md": all_figures, ROOT / "README.md": headlines}
+    figures = {ROOT / "docs" / "internals" / "benchmarks.md": all_figures, ROOT / "README.md": headlines}
     return {path: with_figures(path.read_text(), render(results)) for path, render in figures.items()}
 
 

@@ -83,7 +83,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "a log directory of {{ $labels.instance }} failed"
-          action: "The broker's log names it and the reason. See \"Disks\" in docs/operations.md."
+          action: "The broker's log names it and the reason. See \"Disks\" in docs/operate/operations.md."
       - alert: MoldauWriteFailures
         expr: increase(moldau_log_write_failures_total[5m]) > 0
         labels: {severity: critical}
@@ -210,4 +210,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.program }} drops records: {{ $labels.reason }}"
-          action: "Records came too late, or could not be read: see docs/streams.md."
+          action: "Records came too late, or could not be read: see docs/streams/index.md."

@@ -4,7 +4,7 @@
 #   docker compose -f deploy/cluster.yaml --profile dashboards up --build    # also Prometheus, Alertmanager and Grafana
 #
 # Clients: localhost:9091,localhost:9092,localhost:9093. Grafana: http://localhost:3000. On one machine this shows how a
-# cluster behaves; for data that outlives a machine run one node on each (docs/cluster.md).
+# cluster behaves; for data that outlives a machine run one node on each (docs/operate/cluster.md).
 name: moldau-cluster
 
 x-node: &node

@@ -3,5 +3,5 @@
 There are two transports. librdkafka (confluent-kafka) handles group membership, ordinary producing and consuming, and
 most of `Admin`, the interface of commands and workers for topics and groups. Our own codec handles the other admin
 APIs, the console's polling, bulk fetching, a transactional bulk producer, and the event store's appends.
-docs/decisions/012-own-kafka-client.md says why both exist, and which one new code should use.
+docs/internals/decisions/012-own-kafka-client.md says why both exist, and which one new code should use.
 """

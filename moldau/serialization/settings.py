@@ -285,7 +285,7 @@ def _renamed(key: str, text: str) -> tuple[str, str]:
     if key.startswith((f"{_SSL}truststore.", f"{_SSL}keystore.")):
         raise ConfigError(f"{key}: {_PEM_ONLY}")
     close = difflib.get_close_matches(key, rows, 1, 0.85)
-    hint = f"did you mean {close[0]}?" if close else "docs/serialization.md lists the settings"
+    hint = f"did you mean {close[0]}?" if close else "docs/schemas/index.md lists the settings"
     raise ConfigError(f"{key} is not a supported serializer setting; {hint}")
 
 

@@ -6,7 +6,7 @@
         producer.flush()
         assert moldau_consumer(moldau_topic).poll(5.0).value() == b"one"
 
-See docs/testing.md. Imports nothing until something is used: pytest loads the plugin in every run.
+See docs/develop/testing.md. Imports nothing until something is used: pytest loads the plugin in every run.
 """
 
 __all__ = ["Fault", "Faults", "Frozen", "FullDisk", "MovedClock", "ThreadedBroker"]

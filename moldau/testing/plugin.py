@@ -1,6 +1,6 @@
 """The pytest plugin: fixtures for a broker, topics and clients. pytest finds it by the entry point `pytest11`.
 
-Nothing of Moldau is imported before a fixture is used. See docs/testing.md.
+Nothing of Moldau is imported before a fixture is used. See docs/develop/testing.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Two transcripts compared, and the table of what may differ.
 
-`deviations.json` is that table: rows with the first column of a row of docs/deviations.md, a reason, and the exact
+`deviations.json` is that table: rows with the first column of a row of docs/internals/deviations.md, a reason, and the exact
 places with both values. A difference that no row has, a row whose difference is gone, and a row that the document does
 not have, all fail.
 """
@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 TABLE = Path(__file__).with_name("deviations.json")
-DOCUMENT = Path(__file__).parents[2] / "docs" / "deviations.md"
+DOCUMENT = Path(__file__).parents[2] / "docs" / "internals" / "deviations.md"
 ABSENT = "<absent>"
 
 
@@ -32,7 +32,7 @@ class Difference(NamedTuple):
 
 
 class Row(NamedTuple):
-    """One known deviation: `what` is the row of docs/deviations.md that says the same in words."""
+    """One known deviation: `what` is the row of docs/internals/deviations.md that says the same in words."""
 
     what: str
     reason: str
@@ -83,7 +83,7 @@ def _json(value: Any) -> str:
 
 
 def documented() -> frozenset[str]:
-    """The first column of the tables in docs/deviations.md."""
+    """The first column of the tables in docs/internals/deviations.md."""
     lines = DOCUMENT.read_text(encoding="utf-8").splitlines()
     return frozenset(line.split("|")[1].strip() for line in lines if line.startswith("| "))
 

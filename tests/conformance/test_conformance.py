@@ -51,7 +51,7 @@ def test_a_change_of_any_response_field_is_reported_as_a_difference(transcripts:
 def test_the_table_and_the_document_say_the_same() -> None:
     names = SCENARIOS.keys() | load_cluster_scenarios().keys()
     for row in table():
-        assert row.what in documented(), f"docs/deviations.md has no row {row.what!r}"
+        assert row.what in documented(), f"docs/internals/deviations.md has no row {row.what!r}"
         assert row.reason
         for difference in row.differs:
             assert any(fits(difference.scenario, name) for name in names), f"{row.what}: {difference.scenario}"

@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.brokers.in_process import InProcessBroker
 
-PAGE = Path(__file__).parents[2] / "docs" / "eventstore.md"
+PAGE = Path(__file__).parents[2] / "docs" / "eventstore" / "index.md"
 
 pytestmark = pytest.mark.interop
 

@@ -132,5 +132,5 @@ def test_client_certificates_and_the_inherited_ca_are_used(tmp_path: Path) -> No
 
 
 def test_the_documentation_lists_every_setting() -> None:
-    page = (Path(__file__).parents[2] / "docs" / "serialization.md").read_text()
+    page = (Path(__file__).parents[2] / "docs" / "schemas" / "index.md").read_text()
     assert [key for key in options.table(SerializerSettings) if f"`{key}`" not in page] == []

@@ -1,4 +1,4 @@
-"""The examples of docs/testing.md, run as they stand there."""
+"""The examples of docs/develop/testing.md, run as they stand there."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.brokers.process import clean_environment
 
-PAGE = Path(__file__).parents[2] / "docs" / "testing.md"
+PAGE = Path(__file__).parents[2] / "docs" / "develop" / "testing.md"
 EXAMPLE = re.compile(r"```(\w+)\n(.*?)```", re.DOTALL)
 
 

@@ -234,7 +234,7 @@ def plain(text: str) -> str:
     text = re.sub(r"(?<=Observers: \[).*(?=}\])", lambda found: "}, ".join(sorted(found[0].split("}, "))), text)
     text = re.sub(r"(?m)(^\d .*Observer.*\n)+", lambda found: "".join(sorted(found[0].splitlines(True))), text)
     text = re.sub(r"ReplicaKey\(id=\d, directoryId=ID\)(, ReplicaKey\(id=\d, directoryId=ID\))+", "VOTERS", text)
-    # docs/deviations.md: one format is written, and some features are not served yet.
+    # docs/internals/deviations.md: one format is written, and some features are not served yet.
     return re.sub(r"(?m)^Feature: (metadata|share|streams)\.version.*\n", "", text)
 
 

@@ -115,7 +115,7 @@ class Load:
 
 
 class Growing:
-    """A cluster that is changed with the commands of docs/cluster.md."""
+    """A cluster that is changed with the commands of docs/operate/cluster.md."""
 
     def __init__(self, directory: Path, stack: ExitStack) -> None:
         self._directory, self._stack = directory, stack

@@ -1,4 +1,4 @@
-"""The examples of docs/cli.md, typed in their order against the broker that the page starts.
+"""The examples of docs/develop/cli.md, typed in their order against the broker that the page starts.
 
 Every command ends with 0, and prints the lines that the page shows below it. Only addresses and one path are replaced.
 """
@@ -21,7 +21,7 @@ from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
 from tests.support.cli.in_process import ADMIN_COMMANDS, run_in_process
 
-PAGE = Path(__file__).parents[3] / "docs" / "cli.md"
+PAGE = Path(__file__).parents[3] / "docs" / "develop" / "cli.md"
 CONSOLE = re.compile(r"^```console\n(.*?)^```", re.DOTALL | re.MULTILINE)
 COMMENT = re.compile(r"\s{2,}# .*")
 PLAIN = re.compile(r"\$ moldau [\w =:,./@-]+")  # nothing that a shell would interpret

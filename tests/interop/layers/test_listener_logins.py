@@ -48,7 +48,7 @@ RIGHTS = (
     "User:team read on group connect-team.sink",
     "User:team read on topic words-counts-changelog",
     "User:team describe on group words",
-    # What docs/security.md names.
+    # What docs/security/index.md names.
     "User:program read on topic lines",
     "User:program read on group words",
     "User:program write on transactional-id prefixed words-",

@@ -286,7 +286,7 @@ def test_every_topic_setting_is_described_alike(wire: Wire, topic: Topic) -> Non
     assert len([name for name in rows if not name.startswith("moldau.")]) == 33
 
 
-# Where our default is another than Kafka's (docs/deviations.md), or a test's broker is told something.
+# Where our default is another than Kafka's (docs/internals/deviations.md), or a test's broker is told something.
 OTHER_DEFAULTS = {
     *("listeners", "listener.security.protocol.map", "max.connections", "metadata.log.segment.bytes"),
     *("socket.listen.backlog.size", "node.id", "process.roles"),

@@ -1,4 +1,4 @@
-"""The examples of docs/clients.md, run in their order as they stand there, against the broker that the page sets up.
+"""The examples of docs/security/clients.md, run in their order as they stand there, against the broker that the page sets up.
 
 Only names are replaced: of the broker, and of the identity provider, which is an HTTPS server of this test.
 """
@@ -26,7 +26,7 @@ from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
 from tests.support.security.token_issuer import claims, key_set, token
 
-PAGE = Path(__file__).parents[3] / "docs" / "clients.md"
+PAGE = Path(__file__).parents[3] / "docs" / "security" / "clients.md"
 EXAMPLE = re.compile(r"^```(\w+)\n(.*?)^```", re.DOTALL | re.MULTILINE)
 WRITES = re.compile(r'"(from [\w -]+)"')
 CONSOLE_PRODUCER = shlex.join(peer.java("org.apache.kafka.tools.ConsoleProducer")[1:])

@@ -1,4 +1,4 @@
-"""The rights that docs/security.md names for each kind of program are enough, also at its second start."""
+"""The rights that docs/security/index.md names for each kind of program are enough, also at its second start."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from tests.support.apps.connectors import written
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.security.sasl_logins import SETTINGS
 
-PAGE = Path(__file__).parents[3] / "docs" / "security.md"
+PAGE = Path(__file__).parents[3] / "docs" / "security" / "index.md"
 RIGHT = re.compile(r"`([a-z,-]+ on [^`]+)`")
 RULES = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",

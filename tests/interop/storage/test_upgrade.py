@@ -1,4 +1,4 @@
-"""From an older version to today's and back, as docs/upgrade.md says: one node, and a cluster under load."""
+"""From an older version to today's and back, as docs/operate/upgrade.md says: one node, and a cluster under load."""
 
 from __future__ import annotations
 

@@ -117,7 +117,7 @@ def test_an_unreachable_cluster_fails_the_permission_check(guarded: Connection) 
 
 
 def test_the_rights_that_the_manual_names_are_enough(guarded: Connection) -> None:
-    """docs/registry.md says what the registry's own user needs."""
+    """docs/schemas/registry.md says what the registry's own user needs."""
     for line in (
         "read,write,describe,describe-configs,create on topic schemas",
         "read on group registries",

@@ -11,7 +11,7 @@ be redirected to another replica, which it can read up to that replica's high wa
 
 With the tagged field `stream_queries` it reads single streams of a conditional topic: see `stream_fetch`.
 
-Deviations: see docs/deviations.md.
+Deviations: see docs/internals/deviations.md.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ acks=all fails with NOT_ENOUGH_REPLICAS while fewer than min.insync.replicas are
 moldau.append.condition=key-version needs acks=all, and rejects a record whose version does not follow that of its key
 with INVALID_RECORD, before v8 with POLICY_VIOLATION.
 
-Deviations: see docs/deviations.md (elsewhere a record broken inside a batch whose CRC is right is stored).
+Deviations: see docs/internals/deviations.md (elsewhere a record broken inside a batch whose CRC is right is stored).
 """
 
 from __future__ import annotations
