@@ -9,48 +9,8 @@ import sys
 
 import pytest
 
+from tests.support.public_objects import MODULES, NOT_CONSTRUCTED, PACKAGES, is_fixture, members, public_objects
 from tests.support.public_surface import exported
-
-PACKAGES = ("moldau.streams", "moldau.eventstore", "moldau.connect", "moldau.testing")
-MODULES = (
-    *PACKAGES,
-    "moldau.eventstore.testing",
-    "moldau.connect.converters",
-    "moldau.connect.testing",
-    "moldau.connect.transforms",
-)
-# Return annotations lead to the other classes, but these are imported only for type checkers, or only by pytest.
-UNANNOTATED = {
-    "moldau.streams.runtime.queries.table_views": ["TableView"],
-    "moldau.testing.clients": ["ProducerFactory", "ConsumerFactory", "AdminFactory"],
-    "moldau.testing.plugin": [
-        f"moldau_{name}" for name in ("config", "broker", "topic", "faults", "producer", "consumer", "admin")
-    ],
-}
-INTERNAL = "For internal use."  # what such a member returns is not public
-NOT_CONSTRUCTED = "Do not create it directly"  # the arguments of such a class are not public
-
-
-def members(cls):
-    """Yield the name, function and docstring of each public method and property that our packages define."""
-    for name in dir(cls):
-        owners = [base for base in cls.__mro__ if name in vars(base)]
-        if (name.startswith("_") and name != "__call__") or not owners or not owners[0].__module__.startswith(PACKAGES):
-            continue
-        member = vars(owners[0])[name]
-        if isinstance(member, property | functools.cached_property):
-            function = member.fget if isinstance(member, property) else member.func
-        else:
-            function = member.__func__ if isinstance(member, classmethod) else member
-        if inspect.isfunction(function):
-            docstrings = (inspect.getdoc(vars(base)[name]) for base in owners)  # an override inherits the docstring
-            yield f"{owners[0].__name__}.{name}", member, function, next(filter(None, docstrings), "")
-
-
-def returned_classes(function):
-    namespace = vars(sys.modules[function.__module__])
-    values = (namespace.get(name) for name in re.findall(r"\w+", str(function.__annotations__.get("return"))))
-    return [value for value in values if inspect.isclass(value) and value.__module__.startswith(PACKAGES)]
 
 
 def sections(docstring):
@@ -108,27 +68,18 @@ def class_problems(cls):
 @functools.cache
 def public_api():
     """The docstring and the problems of each public object, by its package and name."""
-    names = {module: exported(importlib.import_module(module)) for module in MODULES} | UNANNOTATED
-    pending = [getattr(importlib.import_module(module), name) for module in names for name in names[module]]
-    seen, api = set(), {}
-    while pending:
-        value = pending.pop()
-        module = getattr(value, "__module__", "")
-        if not module.startswith("moldau") or value in seen:  # a type alias belongs to the standard library
-            continue
-        seen.add(value)
-        package, docstring = ".".join(module.split(".")[:2]), inspect.cleandoc(value.__doc__ or "")
-        if module == "moldau.testing.plugin":  # pytest passes the arguments of a fixture
+    api = {}
+    for value in public_objects():
+        package, docstring = ".".join(value.__module__.split(".")[:2]), inspect.cleandoc(value.__doc__ or "")
+        if is_fixture(value):
             api[package, value.__name__] = docstring, summary_problems(docstring)
         elif inspect.isclass(value):
             api[package, value.__name__] = docstring, class_problems(value)
             for name, member, function, docstring in members(value):
                 is_method = not isinstance(member, property | functools.cached_property)
                 api[package, name] = docstring, function_problems(function, docstring, needs_result=is_method)
-                pending += [] if INTERNAL in docstring else returned_classes(function)
         else:
             api[package, value.__name__] = docstring, function_problems(value, docstring)
-            pending += returned_classes(value)
     return api
 
 

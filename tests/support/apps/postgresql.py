@@ -66,7 +66,9 @@ def _programs(version: int | None) -> Path:
 class PostgreSQL:
     """A server that runs from here until `stop`."""
 
-    def __init__(self, *, settings: str = "", version: int | None = None, standby_of: PostgreSQL | None = None) -> None:
+    def __init__(
+        self, *, settings: str = "", version: int | None = None, standby_of: PostgreSQL | None = None, port: int = 0
+    ) -> None:
         self.programs = programs = standby_of.programs if standby_of else _programs(version)
         self._directory = Path(tempfile.mkdtemp(prefix="moldau-postgresql-"))
         self._user: dict[str, Any] = {}
@@ -74,7 +76,7 @@ class PostgreSQL:
             self._user = {"user": "postgres", "group": pwd.getpwnam("postgres").pw_gid}
             shutil.chown(self._directory, "postgres")
         self.data = self._directory / "data"
-        self.port = free_port()
+        self.port = port or free_port()
         self.address = f"postgresql://postgres@127.0.0.1:{self.port}/postgres"
         if standby_of is None:
             self._run(programs / "initdb", "-D", self.data, "-U", "postgres", "-A", "trust", "-N", "--locale=C.UTF-8")

@@ -1,0 +1,67 @@
+"""`python -m tests.manual.run PAGE [-v] [--pictures]`: runs the samples of one page.
+
+The page gets an empty home folder and namespaces of its own. Its samples therefore use the default ports as they
+stand, cannot reach a broker or database on the developer's machine, and leave no process behind.
+"""
+
+import argparse
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+from contextlib import ExitStack
+from pathlib import Path
+
+from tools.manual.pages import ROOT
+
+
+def isolated(*command):
+    """The command in new namespaces. Bash is their first process, because that one has to collect orphans."""
+    user = [] if os.geteuid() == 0 else ["--user", "--map-current-user", "--keep-caps"]
+    script = 'PATH=$PATH:/usr/sbin ip link set lo up && "$@"; exit'
+    return ["unshare", *user, "--net", "--pid", "--mount-proc", "--kill-child", "bash", "-c", script, "-", *command]
+
+
+def run_isolated(page, *flags, **popen_arguments):
+    with tempfile.TemporaryDirectory(prefix="moldau-manual-") as folder:
+        home = Path(folder) / "home"
+        home.mkdir()
+        environment = {
+            "HOME": str(home),
+            "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
+            "LANG": "C.UTF-8",
+            "TZ": "UTC",
+            "POLARS_MAX_THREADS": "1",
+            "REPOSITORY": str(ROOT),
+        } | {name: os.environ[name] for name in ("SAMPLE_TIMEOUT", "REQUIRE_PEERS") if name in os.environ}
+        command = isolated(sys.executable, "-m", "tests.manual.run", str(page), "--inside", *flags)
+        return subprocess.run(command, cwd=ROOT, env=environment, **popen_arguments)
+
+
+def follow(page, *, verbose, pictures):
+    from tests.manual.reader import Reader
+    from tests.manual.shell import Shell
+
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # children would inherit that it is ignored
+    os.chdir(Path.home())
+    sys.path.insert(0, "")
+    with ExitStack() as resources:
+        Reader(Shell(Path.home().parent, verbose=verbose), resources, pictures=pictures).follow(page)
+    times = os.times()
+    print(f"{page.name} passed in {sum(times[:4]):.0f} CPU seconds")
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("page", type=Path)
+    parser.add_argument("-v", "--verbose", action="store_true", help="print the output of each command")
+    parser.add_argument("--pictures", action="store_true", help="take the page's pictures of the console again")
+    parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
+    arguments = parser.parse_args()
+    if arguments.inside:
+        follow(arguments.page, verbose=arguments.verbose, pictures=arguments.pictures)
+    else:
+        signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the namespaces end too
+        flags = [word for word in sys.argv[1:] if word.startswith("-")]
+        sys.exit(run_isolated(arguments.page.resolve(), *flags).returncode)

@@ -1,0 +1,23 @@
+"""`python -m tools.manual.words [PATH...]`: counts the manual's written words, including those of samples."""
+
+from __future__ import annotations
+
+import re
+import sys
+from pathlib import Path
+
+from tools.manual.pages import ROOT, manual_pages, written_text
+
+
+def word_count(page: Path) -> int:
+    """Count what stands between spaces and has a letter or digit, except in comments and generated text."""
+    text = re.sub(r"<!--.*?-->", "", written_text(page), flags=re.DOTALL)
+    return sum(any(map(str.isalnum, word)) for word in text.split())
+
+
+if __name__ == "__main__":
+    roots = [Path(argument).resolve() for argument in sys.argv[1:]] or [ROOT]
+    counts = {page: word_count(page) for page in manual_pages() if any(map(page.is_relative_to, roots))}
+    for page, count in counts.items():
+        print(f"{count:6} {page.relative_to(ROOT)}")
+    print(f"{sum(counts.values()):6} in all")
