@@ -11,15 +11,15 @@ LATER_FILES := .pytest_cache/later_files.txt
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-run setup-check setup-prove run check test prove bench dist clean
+.PHONY: help setup setup-run setup-check setup-docs setup-prove run check test prove bench docs reference dist clean
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-8s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 setup: ## what `make test` needs: Python and system packages, Apache Kafka, clients in other languages
 	@$(STAGE) setup tools/setup.sh test
 
-setup-run setup-check setup-prove: setup-%:
+setup-run setup-check setup-docs setup-prove: setup-%:
 	@tools/setup.sh $*
 
 run: setup-run ## the whole platform on this machine's log files (FOR=SECONDS, ARGS=flags of `moldau up`)
@@ -44,10 +44,19 @@ prove: setup-prove ## the tests marked `prove`, then long runs of simulations, f
 bench: setup-prove ## Moldau beside its peers; updates bench/results.json and the figures in the docs
 	@$(VENV_PYTHON) -m bench --save
 
+# Material announces that it does not support MkDocs 2, which the recorded versions exclude.
+docs: export NO_MKDOCS_2_WARNING = 1
+docs: setup-docs ## build the manual into site/, and serve it until Ctrl-C (ADDRESS=HOST:PORT)
+	@.venv/bin/mkdocs build
+	@exec .venv/bin/mkdocs serve $(if $(ADDRESS),--dev-addr $(ADDRESS))
+
+reference: setup-check ## regenerate docs/reference from the code
+	@$(VENV_PYTHON) -m tools.manual.reference
+
 dist: setup-check ## build the wheel and the sdist into dist/, and check them
 	@rm -rf dist
 	@$(VENV_PYTHON) -m build --no-isolation --outdir dist
 	@$(PYTEST) -q tests/test_release.py tests/test_wheel.py
 
 clean: ## remove what was built (not the caches of other tools)
-	@rm -rf .venv dist bench/build .mypy_cache .ruff_cache .pytest_cache .import_linter_cache
+	@rm -rf .venv dist site bench/build .mypy_cache .ruff_cache .pytest_cache .import_linter_cache

@@ -18,12 +18,18 @@ BEGIN, END = "<!-- figures: python -m bench.report -->", "<!-- end of figures --
 
 Result = Mapping[str, Any]
 
-# (name, mode) of a figure -> its label in the README
+# (row, figure) -> its label in the README
 HEADLINES = {
-    ("start to first acknowledged record", "page-cache"): "start to first acknowledged record",
-    ("idle memory", "page-cache"): "idle memory",
-    ("small produce, 10 connections: rate", "page-cache"): "single records, acknowledged from the page cache",
-    ("small produce, 10 connections: rate", "synced"): "single records, acknowledged after a sync to disk",
+    ("start", "start to first acknowledged record"): "Broker: start to first record",
+    ("start", "idle memory"): "Broker: idle memory",
+    ("small-10-page-cache", "rate"): "Broker: single records, page cache",
+    ("small-10-synced", "rate"): "Broker: single records, synced to disk",
+    ("connect-nginx", "rate per CPU second"): "Connectors: parsing nginx logs, per core",
+    ("capture-postgresql", "rate"): "Connectors: PostgreSQL capture",
+    ("streams-count", "rate"): "Streams: windowed count",
+    ("streams-process", "bids"): "Streams: a Python function with state",
+    ("events-append-1", "events appended one at a time, 1 client"): "Event store: appends, 1 writer",
+    ("events-append-32", "events appended one at a time, 32 clients"): "Event store: appends, 32 writers",
 }
 
 
@@ -65,10 +71,13 @@ def cells(result: Result) -> tuple[str, ...]:
 
 
 def headlines(results: Sequence[Result]) -> str:
-    by_key = {(result["name"], result["mode"]): result for result in results}
+    by_key = {(result["row"], result["name"].rpartition(": ")[2]): result for result in results}
     chosen = [(label, by_key[key]) for key, label in HEADLINES.items()]
-    rows = [(label, value(each, "moldau"), value(each, "peer"), f"`{each['row']}`") for label, each in chosen]
-    return table(("", "Moldau", APACHE_KAFKA, "row"), rows)
+    rows = [
+        (label, value(result, "moldau"), value(result, "peer"), result["against"], f"`{result['row']}`")
+        for label, result in chosen
+    ]
+    return table(("", "Moldau", "Peer", "Which peer", "Row"), rows)
 
 
 def value(result: Result, side: str) -> str:

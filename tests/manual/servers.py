@@ -10,11 +10,16 @@ def broker():
 
 
 @contextmanager
-def postgresql():
+def postgresql(port=5432):
     from tests.support.apps.postgresql import PostgreSQL
 
-    server = PostgreSQL(settings="wal_level = logical\n", port=5432)
+    server = PostgreSQL(settings="wal_level = logical\n", port=port)
     try:
         yield
     finally:
         server.stop()
+
+
+def tutorial_postgresql():
+    """The tutorial's server avoids the port of one that its reader may already have."""
+    return postgresql(port=5440)

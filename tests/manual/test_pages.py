@@ -1,0 +1,61 @@
+"""The manual stays short and for users, and its reference equals the code."""
+
+import importlib
+import re
+
+import pytest
+
+from tools.manual.docstrings import as_markdown
+from tools.manual.pages import DOCS, PRINTED_PAGES, ROOT, manual_pages
+from tools.manual.reference import regenerated
+from tools.manual.settings import declarations
+from tools.manual.words import word_count
+
+
+def mentions(pattern):
+    pages = [*manual_pages(), *PRINTED_PAGES, ROOT / "CHANGELOG.md"]
+    return {str(page.relative_to(ROOT)) for page in pages if re.search(pattern, page.read_text())}
+
+
+def test_the_manual_has_at_most_60000_written_words():
+    assert 0 < sum(map(word_count, manual_pages())) <= 60_000
+
+
+def test_the_manual_names_no_test_files():
+    assert mentions(r"\btests/\w") == set()
+
+
+def test_only_the_table_of_versions_has_commit_hashes():
+    assert mentions("e63c651|e7dcdba|bfc2333") == {"docs/versions.md"}
+
+
+def test_the_reference_is_current():
+    outdated = [page.name for page in manual_pages() if regenerated(page.read_text()) != page.read_text()]
+    assert outdated == [], "run: make reference"
+
+
+def test_generated_text_is_replaced_and_not_counted(tmp_path):
+    directive = "<!-- generated: text tools.manual.pages -->\n"
+    page = tmp_path / "page.md"
+    page.write_text(regenerated(f"# One\n{directive}two\n{directive}outdated\n<!-- end -->\nthree\n"))
+    assert page.read_text().count("Which pages belong") == 2
+    assert "outdated" not in page.read_text()
+    assert word_count(page) == 3
+
+
+def test_a_docstring_keeps_its_placeholders_and_hides_its_implementation():
+    docstring = "Read <topic> or `<id>`.\n\nArgs:\n    n: The\n        count.\n\nImplementation:\n    A heap."
+    assert as_markdown(docstring) == "Read &lt;topic> or `<id>`.\n\n**Arguments:**\n\n- `n`: The count."
+
+
+@pytest.mark.slow
+def test_the_reference_has_every_setting():
+    reference = "".join(page.read_text() for page in (DOCS / "reference").rglob("*.md"))
+    missing = set()
+    for path in (ROOT / "moldau").rglob("*.py"):
+        if re.search(r"= (Setting|\w*option)\(", path.read_text()) and "quickstart" not in path.parts:
+            module = importlib.import_module(".".join(path.relative_to(ROOT).with_suffix("").parts))
+            for owner in (value for value in vars(module).values() if isinstance(value, type)):
+                names = (getattr(setting, "key", None) or setting.name for setting in declarations(owner))
+                missing |= {f"{owner.__name__}: {name}" for name in names if f"`{name}`" not in reference}
+    assert missing == set()
