@@ -62,8 +62,8 @@ class MissingSourceTopic(MoldauError):
 
     def __init__(self, topic: str, *, may_be_share: bool = False) -> None:
         share = ". If another tenant shared it, ask the cluster's operator to share it again instead"
-        advice = f"create it with `moldau topic create {topic}`{share if may_be_share else ''}"
-        super().__init__(f"topic {topic} does not exist; {advice}")
+        advice = f"unless a connector or producer is about to write to it, create it with `moldau topic create {topic}`"
+        super().__init__(f"topic {topic} does not exist; {advice}{share if may_be_share else ''}")
 
 
 class NotCopartitioned(MoldauError):

@@ -998,5 +998,9 @@ def _result_type(function: Callable[[Any], Any], given: Any, *, many: bool) -> V
         if many and given is not None:
             (given, *_) = typing.get_args(given) or (None,)
     if given is None:
-        raise TypeError(f"the result type of {function_name(function)} is unknown: pass value=..., or annotate it")
+        annotation = "list[dict]" if many else "dict"
+        raise TypeError(
+            f"the result type of {function_name(function)} is unknown: pass it as in value=dict or value=YourClass, "
+            f"or annotate the function, as in `-> {annotation}`"
+        )
     return value_type(given)

@@ -16,10 +16,14 @@ class ProgramChanged(StateMismatch):
     """`reasons` are by step or output."""
 
     def __init__(self, app: str, reasons: Mapping[str, str], *, may_keep: bool) -> None:
-        text = "; ".join(f"{name}: {reason}" for name, reason in reasons.items())
-        keep = f" If the change kept the meaning, or new steps may start empty, use `{KEEP_STATE}`." * may_keep
+        names_by_reason: dict[str, list[str]] = {}
+        for name, reason in reasons.items():
+            names_by_reason.setdefault(reason, []).append(name)
+        text = "; ".join(f"{', '.join(names)}: {reason}" for reason, names in names_by_reason.items())
+        # The rebuild comes first, because keeping the state after a real change leaves wrong results.
+        keep = f". Only if the change kept the meaning, or new steps may start empty, use `{KEEP_STATE}`" * may_keep
         MoldauError.__init__(
-            self, f"the stored state of {app} does not fit the program: {text}.{keep} Compute it again with `{REBUILD}`"
+            self, f"the stored state of {app} does not fit the program: {text}. Compute it again with `{REBUILD}`{keep}"
         )
 
 

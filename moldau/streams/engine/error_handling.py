@@ -44,6 +44,8 @@ REPEATED = "repeated"
 RECORD_ERRORS = cast(tuple[type[Exception], ...], (Exception, PanicException, CancelledError))
 
 _HINT = '; errors="skip" skips such records, dead_letters="TOPIC" keeps them'
+_CHANGES_HINT = '; the record is a change event, so read its topic with changes="debezium"'
+_ENVELOPE_FIELDS = (b'"after":', b'"op":', b'"source":')
 _ERRORS = "__streams.errors."
 _EXAMPLES = RECENT_MAX // 2  # from one batch
 _MESSAGE_MAX = 2000  # characters in a header
@@ -103,7 +105,8 @@ class ErrorPolicy:
     def fail(self, record: OriginalRecord, error: Exception) -> None:
         """Raises TaskFailed unless the stream tolerates errors."""
         if not self.source.tolerant:
-            raise _task_failed(record, f"{describe_failure(error)}{_HINT}") from error
+            lacks_changes = not self.source.changes and isinstance(error, Broken) and _is_change_event(record)
+            raise _task_failed(record, describe_failure(error) + (_CHANGES_HINT * lacks_changes) + _HINT) from error
         kind, text, stack = type(error).__name__, error_text(error), ""
         example = text if isinstance(error, Broken) else f"{kind}: {text}"
         if failure := user_failure(error):
@@ -213,6 +216,11 @@ def reported_row(frame: pl.DataFrame, at: int = 0) -> dict[str, Any]:
         with suppress(*RECORD_ERRORS):
             (row[column.name],) = column.to_list()
     return row
+
+
+def _is_change_event(record: OriginalRecord) -> bool:
+    """Whether the value looks like Debezium's envelope in JSON."""
+    return all(field in (record.value or b"") for field in _ENVELOPE_FIELDS)
 
 
 def _error_headers(told: dict[str, str]) -> Headers:

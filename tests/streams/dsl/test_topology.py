@@ -38,7 +38,7 @@ def views() -> Stream:
         (lambda: views().filter(col("pgae") == "x"), "no field 'pgae'; the fields are user, page, at"),
         (lambda: views().filter(col("page")), "needs a condition"),
         (lambda: views().filter("page"), "an expression or a function"),
-        (lambda: views().map(lambda view: view), "the result type of <lambda> is unknown"),
+        (lambda: views().map(lambda view: view), "the result type of <lambda> is unknown: pass it as in value=dict"),
         (lambda: views().group_by(), "needs a field"),
         (lambda: views().group_by("page").aggregate("t"), "needs an aggregate"),
         (lambda: views().group_by("page").aggregate("t", page=count()), "two columns named page"),

@@ -68,7 +68,7 @@ def written(driver: TestDriver, field: str, topic: str = "out") -> list:
 def test_an_edited_filter_of_a_table_stops_until_a_rebuild_writes_the_differences() -> None:
     calls = []
     driver = started(large(0, calls))
-    with pytest.raises(StateMismatch, match=r"step 'large'.*--keep-state.*--rebuild"):
+    with pytest.raises(StateMismatch, match=r"step 'large'.*--rebuild.*--keep-state"):
         driver.restart(large(100))
     driver.restart(large(100, calls), rebuild=True)
     assert (written(driver, "cents"), len(calls)) == ([("x", 200), ("y", None)], 4)
