@@ -1,0 +1,23 @@
+"""The topics that a capture connector will write, as far as its settings name them.
+
+The connector creates a topic with its first record, so an empty table has none. A program that reads that table would
+wait for it, or fail with `--once`. So `up` creates those of these topics that another part reads.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+_PLAIN_TABLE = re.compile(r"([\w-]+)\\?\.([\w-]+)", re.ASCII)
+
+
+def captured_topics(settings: Mapping[str, str]) -> list[str]:
+    """Return the topics of the tables that `table.include.list` names without a pattern."""
+    if not {"database.hostname", "topic.prefix", "table.include.list"} <= settings.keys():
+        return []
+    if any(name.startswith("topic.creation.") for name in settings):
+        return []  # the topics must get those settings, not the broker's defaults
+    tables = (_PLAIN_TABLE.fullmatch(name.strip()) for name in settings["table.include.list"].split(","))
+    delimiter = settings.get("topic.delimiter", ".")
+    return [delimiter.join((settings["topic.prefix"], *table.groups())) for table in tables if table]
