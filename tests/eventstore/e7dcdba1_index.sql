@@ -1,4 +1,4 @@
--- The index of a store with two events, as commit e7dcdba1 wrote it.
+-- The index of a store with two events, as release 0.2 wrote it.
 BEGIN TRANSACTION;
 CREATE TABLE about (name TEXT PRIMARY KEY, value TEXT);
 INSERT INTO "about" VALUES('identity','abababababababababababababababab');

@@ -1,4 +1,4 @@
--- The view of a store with two events, as commit e7dcdba1 wrote it.
+-- The view of a store with two events, as release 0.2 wrote it.
 BEGIN TRANSACTION;
 CREATE TABLE balances (
 	account VARCHAR(50) NOT NULL,

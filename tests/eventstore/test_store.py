@@ -372,7 +372,7 @@ def test_an_index_that_another_topic_took_over_raises(tmp_path: Path) -> None:
     asyncio.run(case())
 
 
-def test_an_index_and_a_view_of_e7dcdba1_are_continued(tmp_path: Path) -> None:
+def test_an_index_and_a_view_of_0_2_are_continued(tmp_path: Path) -> None:
     for name in ("index", "view"):
         with closing(sqlite3.connect(tmp_path / name)) as database:
             database.executescript(Path(__file__).with_name(f"e7dcdba1_{name}.sql").read_text())

@@ -195,7 +195,7 @@ class LogPipeline:
     def _positions(self) -> dict[str, FilePosition]:
         """The last position in each file generation.
 
-        Releases up to e7dcdba1 stored no source offsets: `quickstart.json` held the positions up to its offsets, and
+        Releases up to 0.2 stored no source offsets: `quickstart.json` held the positions up to its offsets, and
         the headers of the records after those offsets had the rest.
         """
         positions = dict(self.counts.positions)

@@ -1,6 +1,6 @@
 """Decides whether a worker with connectors in its own files stays alone, although it has `config.storage.topic`.
 
-Release e7dcdba1 ignored that setting, so that a file written for Kafka Connect could be used. Such a worker may lack
+Release 0.2 ignored that setting, so that a file written for Kafka Connect could be used. Such a worker may lack
 the rights of a cluster, or name the topic and group that Kafka Connect used. Its connectors need no cluster.
 """
 

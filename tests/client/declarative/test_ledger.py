@@ -38,7 +38,7 @@ def test_a_new_set_has_its_own_topic_and_an_old_one_stays(connection: Connection
     cluster = Admin(connection)
     Ledger(connection, cluster, "default").prepare()
     producer = connection.producer({})
-    producer.produce("_moldau-applied", b'{"id":"V797"}', b'["old","topic","orders",""]')  # as e7dcdba1 writes it
+    producer.produce("_moldau-applied", b'{"id":"V797"}', b'["old","topic","orders",""]')  # as release 0.2 writes it
     assert producer.flush(30) == 0
     assert made(connection, "old") == {ORDERS: "V797"}
     Ledger(connection, cluster, "old").record({BOB: ""})

@@ -1,4 +1,4 @@
-"""Offsets that release e7dcdba1 stored still identify their files."""
+"""Offsets that release 0.2 stored still identify their files."""
 
 from __future__ import annotations
 

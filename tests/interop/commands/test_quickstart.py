@@ -68,7 +68,7 @@ def test_a_second_run_reads_only_what_is_new(tmp_path: Path) -> None:
 
 
 def test_a_directory_of_an_earlier_version_is_resumed(tmp_path: Path) -> None:
-    """It was made by commit e63c651, which read five lines of app.log and was killed when three were counted.
+    """It was made by release 0.1, which read five lines of app.log and was killed when three were counted.
 
     Its name for the file is /proc/self/cwd/app.log, so that the file can be anywhere.
     """

@@ -1,4 +1,4 @@
-"""Windows and float sums resume: those of bfc23334, and those of a program that stopped while a window closed."""
+"""Windows and float sums resume: those of 0.3, and those of a program that stopped while a window closed."""
 
 import json
 from base64 import b64decode
@@ -45,7 +45,7 @@ def results(driver, table):
 
 
 @pytest.mark.parametrize("from_snapshot", [False, True])
-def test_windows_of_bfc23334_are_revised_and_stay_expired(from_snapshot):
+def test_windows_of_0_3_are_revised_and_stay_expired(from_snapshot):
     """The sample has 1.5 for shop a in an expired window at 0 s, a revisable one at 1 s and an open one at 50 s."""
     driver = resumed("bfc23334", partitions=2)
     if from_snapshot:

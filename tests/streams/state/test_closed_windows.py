@@ -175,7 +175,7 @@ def test_another_group_expression_stops_with_the_reset_hint() -> None:
 
 @pytest.mark.parametrize("start", ["changelog", "snapshot"])
 @pytest.mark.parametrize("path", ["moved", "by-key", "joined"])
-def test_state_of_e7dcdba1_continues(path: str, start: str, tmp_path: Path) -> None:
+def test_state_of_0_2_continues(path: str, start: str, tmp_path: Path) -> None:
     """The sample holds what that version left after records at the seconds 0, 1 and 15."""
     sample = json.loads(Path(__file__).with_name("state_e7dcdba1.json").read_text())[path]
     driver = TestDriver(program(path))

@@ -1,6 +1,6 @@
 """Goes on writing a key as JSON text, such as `{"id":7}`, to a table that has such keys.
 
-Releases up to bfc23334 stored a captured key like that if StringConverter had read it and one key column was named.
+Releases up to 0.3 stored a captured key like that if StringConverter had read it and one key column was named.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A sink that works keeps working: log records may gain fields, and the sinks of e7dcdba1 may round."""
+"""A sink that works keeps working: log records may gain fields, and the sinks of release 0.2 may round."""
 
 from __future__ import annotations
 
@@ -191,7 +191,7 @@ def test_any_other_record_beyond_the_column_limit_is_rejected(postgresql: Target
         sink.put(records(numbered_fields(1601)))
 
 
-def as_left_by_bfc23334(target: Target, *stored: dict[str, Any]) -> None:
+def as_left_by_0_3(target: Target, *stored: dict[str, Any]) -> None:
     with started(target.url) as sink:
         sink.put(records(*stored))
     target.sql("DELETE FROM moldau_connect_offsets WHERE topic <> 't'")
@@ -211,7 +211,7 @@ def test_a_gained_field_stays_out_of_the_own_column_of_an_older_sink(
     target: Target, batch: Any, columns: str, field: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     target.sql(with_columns(columns))
-    as_left_by_bfc23334(target, LINE)
+    as_left_by_0_3(target, LINE)
     for _ in range(2):  # also after a reset
         with started(target.url) as sink:
             sink.put(batch(LINE | {name: PRECISE[name] for name in ("timestamp", field)}))
@@ -228,7 +228,7 @@ def test_an_older_sink_keeps_writing_what_it_has_written_to_a_column_with_a_defa
             "level varchar(9) DEFAULT 'none', \"time\" timestamp(6) DEFAULT CURRENT_TIMESTAMP, t int DEFAULT 0"
         )
     )
-    as_left_by_bfc23334(target, PRECISE)
+    as_left_by_0_3(target, PRECISE)
     with started(target.url) as sink:
         sink.put(records(PRECISE | {"t": 25}))
     assert target.sql('SELECT count(DISTINCT level), count(DISTINCT "time"), max(t) FROM t') == [(1, 1, 25)]
@@ -237,7 +237,7 @@ def test_an_older_sink_keeps_writing_what_it_has_written_to_a_column_with_a_defa
 
 def test_an_older_sink_that_may_not_read_its_table_leaves_its_own_column_alone(postgresql: Target) -> None:
     postgresql.sql(with_columns("level text DEFAULT 'gold'"))
-    as_left_by_bfc23334(postgresql, LINE)
+    as_left_by_0_3(postgresql, LINE)
     with started(postgresql.url) as sink:
         with sink._db.transaction():
             sink._db.execute("SET ROLE pg_write_all_data")
@@ -276,7 +276,7 @@ def test_a_new_sink_fills_a_column_with_a_default_also_after_a_restart(target: T
 @pytest.mark.parametrize("settings", [{"moldau.log.columns.required": "true"}, {"fields.whitelist": "message,level"}])
 def test_a_setting_lets_an_older_sink_fill_its_own_column(sqlite: Target, settings: dict[str, str]) -> None:
     sqlite.sql(with_columns("level text DEFAULT 'none'"))
-    as_left_by_bfc23334(sqlite, LINE)
+    as_left_by_0_3(sqlite, LINE)
     with started(sqlite.url, settings) as sink:
         sink.put(records(LINE | {"level": "INFO"}))
     assert sqlite.sql("SELECT level FROM t") == [("none",), ("INFO",)]
@@ -413,7 +413,7 @@ def test_it_warns_when_all_recent_records_were_rejected(sqlite: Target, caplog: 
     assert "the last 10 records were all rejected, so the cause may not be in them: CHECK" in caplog.text
 
 
-def as_left_by_e7dcdba1(target: Target, *connectors: str) -> None:
+def as_left_by_0_2(target: Target, *connectors: str) -> None:
     target.sql(WITHOUT_TOPIC_IDS)
     for connector in connectors:
         target.sql(f"INSERT INTO moldau_connect_offsets VALUES ('{connector}', 't', 0, 0)")
@@ -437,7 +437,7 @@ def test_only_a_sink_that_has_always_rounded_keeps_rounding(
 ) -> None:
     target: Target = request.getfixturevalue(kind)
     target.sql(f"CREATE TABLE t (v {column})")
-    as_left_by_e7dcdba1(target, "c")
+    as_left_by_0_2(target, "c")
     with started(target.url, name="new") as sink, pytest.raises(BadRecords):
         sink.put(records({"v": value}))
     with started(target.url) as sink:  # the other sink has already added the column of topic ids
@@ -449,7 +449,7 @@ def test_only_a_sink_that_has_always_rounded_keeps_rounding(
 
 def test_the_setting_overrides_the_history_of_a_sink_and_a_reset_does_not(sqlite: Target) -> None:
     sqlite.sql("CREATE TABLE t (v double)")
-    as_left_by_e7dcdba1(sqlite, "c")
+    as_left_by_0_2(sqlite, "c")
     inexact = records({"v": 2**53 + 1})
     with started(sqlite.url, {"moldau.rounding": "reject"}) as sink:
         with pytest.raises(BadRecords, match="would round"):
