@@ -99,6 +99,11 @@ class FileSource(FileSettings, SourceConnector):
         return self.topic
 
     @property
+    def gives_plain_lines(self) -> bool:
+        """Whether each value is the text of a line, without fields."""
+        return self.parser is None and self.container_format is None
+
+    @property
     def left_out(self) -> dict[str, str]:
         """The files that are not read, with the reason."""
         return {} if self._follower is None else self._follower.notices.left_out.copy()

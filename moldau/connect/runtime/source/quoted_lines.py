@@ -1,0 +1,31 @@
+"""Warns that the default converter puts the unparsed lines of a file in quotes.
+
+The default must stay JSON: existing topics have it, and a sink with the default converter cannot read plain text.
+"""
+
+from __future__ import annotations
+
+import logging
+
+from moldau.connect.runtime.config import ConnectorConfig
+from moldau.connect.runtime.worker_settings import WorkerSettings
+
+logger = logging.getLogger("moldau.connect")
+
+_QUOTED_LINES = (
+    "%s: each line is written as a JSON string, in quotes. Set parser=auto for fields, or "
+    "value.converter=StringConverter for plain text, here and in the topic's sinks. "
+    "To keep the quotes without this warning, set value.converter.schemas.enable=false."
+)
+
+
+def warn_of_quoted_lines(config: ConnectorConfig, worker: WorkerSettings) -> None:
+    """Warn if the connector `gives_plain_lines`, and no setting shows that the user has thought about their format."""
+    if not hasattr(config.kind, "gives_plain_lines") or config.transform_settings:
+        return
+    if worker.value_converter or worker.converters["value"]:
+        return
+    if any(name.startswith("value.converter") for name in config.given):
+        return
+    if getattr(config.make(), "gives_plain_lines", False):
+        logger.warning(_QUOTED_LINES, config.name)
