@@ -23,3 +23,25 @@ def postgresql(port=5432):
 def tutorial_postgresql():
     """The tutorial's server avoids the port of one that its reader may already have."""
     return postgresql(port=5440)
+
+
+def secured():
+    import os
+    from pathlib import Path
+
+    from tests.manual.secured_platform import secured_platform
+
+    os.environ["MOLDAU_COMMAND_CONFIG"] = "operator.properties"
+    return secured_platform(Path.cwd())
+
+
+def opensearch():
+    from tests.support.apps.fake_search import FakeSearch
+
+    return FakeSearch(port=9200)
+
+
+def s3():
+    from tests.support.apps.fake_s3 import FakeS3
+
+    return FakeS3(port=9000)

@@ -24,8 +24,8 @@ def _xml(name: str, content: str, status: int = 200) -> Reply:
 class FakeS3(WebServer):
     """One bucket of any name. It checks no signature."""
 
-    def __init__(self) -> None:
-        super().__init__(self._respond)
+    def __init__(self, port: int = 0) -> None:
+        super().__init__(self._respond, port=port)
         self.objects: dict[str, bytes] = {}
         self._lock = threading.Lock()
 

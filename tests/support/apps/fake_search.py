@@ -56,8 +56,8 @@ class _Refused(Exception):
 class FakeSearch(WebServer, SearchApi):
     """`item_status` may fail an item of a bulk request before it is applied."""
 
-    def __init__(self) -> None:
-        super().__init__(self._respond)
+    def __init__(self, port: int = 0) -> None:
+        super().__init__(self._respond, port=port)
         self.indices: dict[str, _Index] = {}
         self.item_status: Callable[[Any], int | None] = lambda _: None
         self._templates: dict[str, Any] = {}  # by their one pattern

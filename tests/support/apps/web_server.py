@@ -32,7 +32,9 @@ class Reply(NamedTuple):
 class WebServer:
     """`script` has the next replies. After them `respond` decides. `accepted` has the requests that got a 2xx."""
 
-    def __init__(self, respond: Callable[[Request], Reply] = lambda _: Reply(), tls: ssl.SSLContext | None = None):
+    def __init__(
+        self, respond: Callable[[Request], Reply] = lambda _: Reply(), tls: ssl.SSLContext | None = None, port: int = 0
+    ):
         self.respond = respond
         self.script: list[Reply] = []
         self.requests: list[Request] = []
@@ -62,7 +64,7 @@ class WebServer:
             def log_message(self, format: str, *args: Any) -> None:
                 """Silent."""
 
-        self._server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        self._server = ThreadingHTTPServer(("127.0.0.1", port), Handler)
         if tls is not None:
             self._server.socket = tls.wrap_socket(self._server.socket, server_side=True)
         self.url = f"{'https' if tls else 'http'}://127.0.0.1:{self._server.server_port}"
