@@ -103,18 +103,25 @@ def _events(files: Iterable[tuple[str, Iterable[bytes]]]) -> Iterator[dict[str, 
                 event = json.loads(line)
                 data = event["data"]
                 what = [data.get(key) for key in ("request", "mechanism", "result", "reason")]
+                denials = ("denied {operation} on {resource} {name}".format(**one) for one in data.get("denied", ()))
+                what.append("; ".join(denials))
                 row = {
                     "time": event["time"],
                     "type": event["type"].rpartition(".")[2],
                     "tenants": tenants_of(data),
                     "principal": data.get("principal"),
-                    "event": " ".join(str(each) for each in (*what, *data.get("errors", ())) if each),
+                    "event": _escaped(" ".join(str(each) for each in (*what, *data.get("errors", ())) if each)),
                     "data": data,
                 }
             except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
                 message(f"warning: line {number} of {name} is not an audit event")
             else:
                 yield row
+
+
+def _escaped(text: str) -> str:
+    """Clients choose the names in an event, which must neither add rows nor control the terminal."""
+    return "".join(character if character.isprintable() else repr(character)[1:-1] for character in text)
 
 
 def _files(paths: tuple[str, ...], stack: ExitStack) -> Iterator[tuple[str, Iterable[bytes]]]:

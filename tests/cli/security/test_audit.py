@@ -1,4 +1,4 @@
-"""`moldau audit verify` on files."""
+"""`moldau audit` on files."""
 
 from __future__ import annotations
 
@@ -52,3 +52,15 @@ def test_a_missing_log_or_a_malformed_expectation_is_rejected(
     assert run(["audit", "verify", str(tmp_path)]) == Exit.NOT_FOUND
     assert run(["audit", "verify", str(tmp_path), "--expect", "5"]) == Exit.USAGE
     assert "is not SEQUENCE:HASH" in capsys.readouterr().err
+
+
+def test_show_names_what_was_denied_without_control_characters(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    denied = [{"operation": "read", "resource": "group", "name": name} for name in ("billing", "two\nlines\x1b")]
+    event = {"time": "", "type": "moldau.audit.authorization", "data": {"request": "OffsetFetch", "denied": denied}}
+    (tmp_path / "log").write_text(json.dumps(event))
+    assert run(["audit", "show", str(tmp_path / "log")]) == Exit.OK
+    _, row = capsys.readouterr().out.splitlines()
+    assert "OffsetFetch denied read on group billing; denied read on group two" in row
+    assert row.isprintable()
