@@ -1,8 +1,16 @@
-"""ACLs and the authorizer, with the semantics of Kafka's StandardAuthorizer. Pure.
+"""ACLs give the same results as with Kafka's StandardAuthorizer.
 
-A deny wins over every allow. READ, WRITE, DELETE and ALTER imply DESCRIBE, and ALTER_CONFIGS implies DESCRIBE_CONFIGS;
-a deny implies nothing. ACLs are indexed by resource, so a decision looks only at those of the name, its prefixes and
-"*".
+- Without a matching ACL, only `super.users` have access. A deny wins over every allow.
+- Allowing `read`, `write`, `delete` or `alter` also allows `describe`. Allowing `alter-configs` also allows
+  `describe-configs`. A deny implies nothing.
+- Each group in a user's token is a principal, such as `Group:devs`. It can appear in ACLs, roles, `super.users` and a
+  tenant's administrators. A deny for the user or for any of its groups wins. Re-authentication replaces the groups.
+- An Apache Kafka controller ignores groups. While such a controller is active, only the user's own ACLs apply to the
+  admin requests that brokers forward to it.
+- The user with which nodes log in to each other needs `cluster-action` on the cluster, or must be a super user.
+
+Implementation:
+Pure. ACLs are indexed by resource, so a decision looks only at those of the name, its prefixes and "*".
 """
 
 from __future__ import annotations

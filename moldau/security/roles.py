@@ -1,11 +1,30 @@
-"""Named roles: the sets of ACLs that common programs need. Pure.
+"""Each option of a role grants some ACLs. Options may be repeated, and `PREFIX*` matches several names.
 
-A grant consists of parts, such as "the reader reads `orders`". Each part is recorded by one more ACL, its marker:
+| Role | Option | Key in files | Grants |
+|---|---|---|---|
+| `reader` | `--topic` | `topics` | `read` |
+| `reader` | `--group` | `groups` | `read` |
+| `writer` | `--topic` | `topics` | `write,create` |
+| `writer` | `--transactional-id` | `transactional_ids` | `write` |
+| `stream-program` | `--name` | `name` | its group, and the topics and transactional ids `NAME-*` |
+| `stream-program` | `--read` | `reads` | `read` |
+| `stream-program`, `connector` | `--write` | `writes` | `write,create` |
+| `connector` | `--read` | `reads` | `read` on the topic and on the group `connect-NAME` |
+| `connector` | `--dead-letters` | `dead_letters` | `write,create` |
+| `connector` | `--worker-group` | `worker_group` | `GROUP-offsets`, and the ids `GROUP-NAME-*` and `GROUP-NAME@*` |
+| `event-store` | `--topic` | `topics` | its topics, its transactional ids, and the groups of its subscriptions |
 
-    allow User:alice describe on topic role:reader::topics:orders
+`--name` defaults to the user's name, and `--worker-group` to `connect`. An event store's topics are `TOPIC`, and
+`TOPIC` followed by `-snapshots`, `-keys`, `-parked`, `-processes` or `-turns`. An operator grants a role to `red/alice`
+with the tenant's own names, such as `orders`.
 
-No topic can have such a name, so a marker permits nothing. Markers tell which roles exist and which ACLs they still
-need. Being ACLs, they work with Apache Kafka, and are exported, backed up and kept apart by tenant like the rest.
+`moldau acl list` shows one more ACL for each option, on a name such as `role:reader::topics:orders`. This marker
+records the role. No topic can have such a name, so it permits nothing.
+
+Implementation:
+Pure. A grant consists of parts, such as "the reader reads `orders`", and each part has a marker. Markers tell which
+roles exist and which ACLs they still need. Being ACLs, they work with Apache Kafka, and are exported, backed up and
+kept apart by tenant like the rest.
 """
 
 from __future__ import annotations

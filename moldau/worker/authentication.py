@@ -1,4 +1,13 @@
-"""Authenticates HTTP callers and looks up their permissions, both at the broker and with their own credentials.
+"""The broker checks each HTTP login, and its ACLs decide what the caller may do. This works with Apache Kafka too.
+
+Results are cached for 15 seconds, so suspending a tenant takes that long to reach a listener. While the broker is
+unreachable, the response is 503. On a cluster without an authorizer, every user may do everything.
+
+A worker or program belongs to the tenant of its own login. It rejects users of other tenants with 403, and a tenant's
+listener also rejects operators. Restart the process if its tenant is deleted and created again.
+
+Implementation:
+Authenticates HTTP callers and looks up their permissions, both at the broker and with their own credentials.
 
 Results are cached for a few seconds; credentials are not. Permissions are checked by name, and names repeat between
 tenants, so a caller must be in the server's own tenant. Each tenant has its own cluster id, which tells.

@@ -1,4 +1,19 @@
-"""Opens the HTTP listener of a Connect worker, a stream program or a projection, with TLS and logins as configured."""
+"""Connect workers, stream programs and projections listen on 127.0.0.1 without a login by default.
+
+- `--certificate PATH` turns on HTTPS. The path is a PEM file with key and certificate, or a directory with `tls.key`
+  and `tls.crt`. Renewed files are used without a restart.
+- `--login` makes callers log in as users of the cluster: with Basic for PLAIN and SCRAM, or Bearer for OAUTHBEARER. The
+  process itself must connect with SASL.
+- `--name HOST` adds a host name that callers may use without `--login`, besides addresses and the machine's name. Other
+  names are rejected, to prevent DNS rebinding.
+
+A listener that other machines can reach prints a warning if it has no login, or a login without TLS.
+
+`/health` and `/metrics` need no login, so that probes and Prometheus keep working. With `--login`, an anonymous caller
+gets only totals, because labels name topics and connectors. For the labels, let Prometheus log in as a user with
+`describe on cluster`. A projection's `/status` needs `describe` on the event store's topic, and its error messages need
+`read`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""`moldau tenant`: create, change, describe, share between, suspend and delete tenants."""
+"""The `moldau tenant` commands are for operators who have `describe-configs` and `alter-configs` on the cluster.
+
+- `create` and `delete` also need `describe` on all groups and transactional ids.
+- `--save` also needs `alter` on the cluster.
+- `delete` also needs `describe` on the cluster, and `delete` on the tenant's topics.
+- A tenant's administrator can list and describe its own tenant.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,16 @@
-"""`moldau tenant create --save`: a new SCRAM login in a properties file that Kafka's tools read too.
+"""`--save FILE` creates a SCRAM user with a random password, and makes it an administrator of the tenant.
 
+- The cluster needs a SASL listener with SCRAM.
+- The file has mode 600. It contains the login, the cluster's addresses, and the certificates that your own connection
+  trusts. It works with `--command-config`, `[client] config`, Kafka's tools and Java clients.
+- The addresses are the one that you connect to and those of the other brokers. If you connect without SASL, they are
+  those of the brokers' SASL listener. `--address SASL_SSL://HOST:PORT,...` names others.
+- Programs need one of these addresses to reconnect, so add more when a single node grows into a cluster.
+  `MOLDAU_BOOTSTRAP` and a profile's address take precedence over the file.
+- An existing file or password is not overwritten. If the file is lost, run
+  `moldau tenant alter red --save FILE --user admin2`.
+
+Implementation:
 The file is written before the user is created, so a password is never lost. A file whose user does not exist is the
 remnant of an interrupted run, and the only kind that is replaced.
 """
@@ -26,6 +37,7 @@ from moldau.client.errors import NotFound, Unreachable
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import MoldauError
+from moldau.core.base.syncs import sync_file
 from moldau.core.protocol.messages.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
 from moldau.security.sasl.scram import ScramMechanism
 from moldau.security.tenants.tenant import Tenant
@@ -216,7 +228,7 @@ def _write_private(path: Path, text: str, *, replace: bool) -> None:
         with open(handle, "w", encoding="utf-8") as file:
             file.write(text)
             file.flush()
-            os.fsync(handle)
+            sync_file(handle)
         if not replace:
             os.close(os.open(path, os.O_CREAT | os.O_EXCL, 0o600))  # fails if it has appeared meanwhile
         os.replace(temporary, path)

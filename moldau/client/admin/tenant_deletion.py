@@ -1,4 +1,16 @@
-"""List what a tenant has, and delete the tenant with all of it.
+"""`moldau tenant delete` suspends the tenant, aborts its open transactions, and deletes everything that it has.
+
+- It deletes transactional ids, groups, offsets, topics, shares, users, delegation tokens, quotas, group settings, the
+  tenant's ACLs, and other principals' ACLs on its names. A later tenant with the same name inherits none of these, and
+  has another cluster id. Schemas and the lines of the audit log stay.
+- `--keep-data` keeps topics, groups and transactional ids under their full names, without ACLs.
+- After an interruption, the tenant stays in the state `deleting`. Run the command again, or `resume` the tenant with
+  what is left.
+- Deleting works while a broker is down, if the coordinators' partitions have leaders. When that broker returns, it
+  keeps its copies of the topics in directories that end in `-stray`, and logs their names. Remove them by hand.
+
+Implementation:
+List what a tenant has, and delete the tenant with all of it.
 
     suspend, and mark as deleting   the brokers then abort its transactions, and delete its groups and transactional ids
     delete its topics               which ends their shares, and deletes other groups' offsets in them

@@ -1,6 +1,10 @@
 """Create, change, list and share between tenants. Rejections are raised as KafkaError, an unknown tenant as NotFound.
 
 Settings are those of `moldau.security.tenants.settings`. A change returns once every reachable broker has applied it.
+
+A tenant is a config resource of type 127, managed with IncrementalAlterConfigs, DescribeConfigs and
+ListConfigResources. The controller cannot see groups and transactional ids, so the client checks for those before a
+creation, and waits for their removal before a deletion.
 """
 
 from __future__ import annotations

@@ -1,5 +1,19 @@
-"""Fits the configs of the topics that our own layers create to a tenant's bounds.
+"""Moldau's programs create their own topics with the nearest values inside a tenant's bounds.
 
+They warn if the retention becomes shorter. A bound on `retention.ms` or `retention.bytes` has these effects:
+
+- Compacted topics are not affected: changelogs, the key for queries, Connect's topics, `_schemas`, and the topic of
+  `moldau apply`.
+- Repartition topics get the bound. If records expire before they are processed, the stream program stops until you run
+  `moldau streams reset`.
+- An event store's snapshots get the bound. A state without a snapshot is loaded from its events.
+- An event store's topics for events, parked events, processes and keys are not created, because they must never expire.
+  The error names the bound.
+
+Stream programs, dead letter queues and `moldau produce` keep their batches within a topic's `max.message.bytes`, if
+they may describe its configs. Otherwise a stream program changes to batches of 16 KiB after a rejection.
+
+Implementation:
 The bounds are taken from the controller's rejection, because describing the tenant needs a right on the cluster.
 """
 

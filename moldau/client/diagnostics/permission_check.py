@@ -1,4 +1,22 @@
-"""Checks a program's permissions at startup, and lists all missing ones as `moldau acl create` commands.
+"""The rights below are sufficient. Write each after `moldau acl create allow User:NAME`.
+
+`create` is needed only if the topic does not exist yet.
+
+- **An event store** needs `read,write,create,describe-configs on topic TOPIC`. A program that only reads needs no
+  `write`. On Apache Kafka a writer needs more, which the role `event-store` includes.
+- **Snapshots, keys, subscriptions and process managers** need the same rights on those of `TOPIC-snapshots`,
+  `TOPIC-keys`, `TOPIC-parked` and `TOPIC-processes` that they use. Subscriptions and process managers also need
+  `read on group TOPIC.subscription.NAME`.
+- **An event store's transactions across partitions** need `write on transactional-id prefixed TOPIC`.
+- **`moldau apply --set SET`** needs `read,write,create on topic _moldau-applied-SET`, and rights for the resources in
+  its files.
+
+If the schema registry requires logins, a writer that reads its subject's schemas also needs `read` on its output topic.
+Without that right it waits, and logs why. This applies to stream programs with a schema format. It also applies to
+source connectors with Protobuf, JSON Schema, `auto.register.schemas=false`, or values without a schema.
+
+Implementation:
+Checks a program's permissions at startup, and lists all missing ones as `moldau acl create` commands.
 
 Without this check they show up one at a time, some only after a timeout. The check is advisory: whatever the cluster
 does not reveal counts as allowed, and a later request reports it.

@@ -1,7 +1,8 @@
-"""Names the limit of a tenant that an error may stand for.
+"""Moldau's programs name the limit in their log and status, even if the error has no text.
 
-librdkafka shows only the code of a rejected Produce, and some responses have no field for a text. A tenant's users
-cannot read the broker's log, so the tenant's usage is looked up instead.
+librdkafka and aiokafka show only the code of a rejected Produce, and some responses have no field for a text. A
+tenant's users cannot read the broker's log, so the program looks up the tenant's usage. Without `describe-configs` on
+the virtual cluster, it names all limits that can cause the error.
 """
 
 from __future__ import annotations

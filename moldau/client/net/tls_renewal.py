@@ -1,4 +1,19 @@
-"""Replaces librdkafka clients when their certificate files change: librdkafka reads them only when a client is created.
+"""Moldau's programs use new certificates without a restart.
+
+They watch the files that their TLS settings name, and inline certificates in the file of `--command-config` or
+`[client] config`. Unusable files, such as a new key beside the old certificate, are logged, and the previous ones stay
+in use. A program that cannot verify a broker logs that TLS failed, and continues once its files are right.
+
+After a change:
+
+- Nodes, the console, HTTPS clients, log listeners, event stores, projections and Faust apps use the new files for their
+  next connection.
+- Connect tasks and stream programs commit, and start again inside their process, as after a rebalance.
+- Connect workers, registries and subscriptions leave their group and join it again.
+- `moldau consume` and `moldau produce` finish their batch, and continue with a new client.
+
+Implementation:
+Replaces librdkafka clients when their certificate files change: librdkafka reads them only when a client is created.
 
 Every client that lives long has one of two owners:
 

@@ -1,11 +1,14 @@
-"""The hash chain: each line ends with a hash of itself and of the previous line's hash.
+"""Each line ends with a SHA-256 hash of itself and of the previous line's hash, across files and restarts.
 
+Changing, removing, adding or moving a line breaks this chain, unless all later lines are rewritten.
+`moldau audit verify --expect` detects even that, given a recent hash from elsewhere. The broker logs the last hash when
+it stops, and the audit topic has all hashes. Without such a hash, a truncated log looks like the log of a killed
+broker.
+
+Implementation:
     {"specversion":"1.0", ... ,"sequence":"00000000000000000042","chain":"SHA-256 in hex"}
 
     chain = SHA-256(chain of the line before + this line up to the comma before "chain")
-
-Changing, removing, adding or moving a line requires rewriting every later line. Even that is detected if the last hash
-is known from elsewhere (the broker's log, a topic, a note).
 """
 
 from __future__ import annotations

@@ -1,7 +1,14 @@
-"""The bounded queue of audit events that wait to be written. It never blocks.
+"""Produce and Fetch requests never wait for the audit log.
 
-Denials and failed logins may use at most half of it and are rate-limited per address, and identical denials are logged
-once a minute. So a flood of them neither displaces other events nor fills the disk.
+- Events reach the disk after about 50 ms, so a crash can lose the last ones.
+- Events that arrive faster than they can be written are dropped and counted. With `moldau.audit.when.full=refuse`,
+  logins and administrative requests fail with `KAFKA_STORAGE_ERROR` instead.
+- A repeated denial is logged once a minute. `moldau.audit.refusals.per.minute.max` limits the denials and failed logins
+  that are logged for each address.
+
+Implementation:
+The bounded queue of events that wait to be written. It never blocks. Denials and failed logins may use at most half of
+it, so a flood of them neither displaces other events nor fills the disk.
 """
 
 from __future__ import annotations

@@ -1,4 +1,22 @@
-"""Events as CloudEvents 1.0 in JSON (https://github.com/cloudevents/spec), one object each.
+"""Each line of the audit log is a CloudEvent in JSON. `moldau.audit.dir` and `moldau.audit.topic` get the same lines.
+
+| Type | Content |
+|---|---|
+| `moldau.audit.authentication` | a successful or failed login, with the user's groups |
+| `moldau.audit.authorization` | a denied request: user, address, operation and resource |
+| `moldau.audit.administration` | an administrative request, its content and its errors |
+| `moldau.audit.limit` | a rejection by a tenant's limit, and the number of rejections so far |
+| `moldau.audit.opened`, `moldau.audit.closed` | the beginning of a file, and an orderly shutdown |
+| `moldau.audit.lost` | the number of events that were dropped because the queue was full |
+| `moldau.audit.suppressed` | the number of an address's denials and failed logins that were not logged |
+
+Broker settings with the same names select how much of the first three types is logged. The others are always logged.
+
+Events contain no passwords, tokens, keys, or settings that may hold secrets. An unknown user name is left out too,
+because it may be a password in the wrong field.
+
+Implementation:
+Events as CloudEvents 1.0 in JSON (https://github.com/cloudevents/spec), one object each.
 
 `sequence` and `chain` are extensions that are added when an event is sealed (`chain.py`).
 """

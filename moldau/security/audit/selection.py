@@ -1,4 +1,9 @@
-"""Which tenants an audit event concerns. Pure."""
+"""Audit events of a tenant's users have the field `tenant`, and contain full names such as `red.orders`.
+
+An operator's request has the field `tenants` if it manages a tenant, or names a tenant's topic, group, transactional
+id, user or principal. `moldau audit show --tenant` selects by both fields. Each node writes at most one
+`moldau.audit.limit` event in 10 seconds for each tenant and limit.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,19 @@
-"""Parses JSON Web Tokens (RFC 7519) and validates their claims. Signatures are verified elsewhere.
+"""The broker accepts a JSON Web Token under these conditions:
+
+- It is signed with RS256, RS384, RS512, ES256, ES384 or ES512.
+- It contains a key id (`kid`), an expiry (`exp`), an issue time (`iat`) and a user. Its type (`typ`) may be `JWT`,
+  `at+jwt` or `JOSE`.
+- Its issuer is `sasl.oauthbearer.expected.issuer`, if that is set.
+- Its audience is in `sasl.oauthbearer.expected.audience`. Without that setting, the token must have no audience.
+- Its groups are one string, or a list of at most `moldau.oauthbearer.groups.max` strings. A token that refers to the
+  identity provider for its groups is rejected. The claim's name may select a nested claim, as in `realm_access.roles`.
+
+Only a listener whose `sasl.server.callback.handler.class` is Kafka's class with `Unsecured` in its name accepts
+unsigned tokens. They need no `iat`, and may have an audience if none is expected. Anyone can forge them, so use them
+only in tests.
+
+Implementation:
+Parses JSON Web Tokens (RFC 7519) and validates their claims. Signatures are verified elsewhere.
 
 Anything ambiguous is rejected: non-canonical base64, duplicate names, headers that change what is signed. Unsigned
 tokens are accepted only with `unsigned`. Pure. An error message never contains a token or a claim's value.

@@ -1,4 +1,10 @@
-"""SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802, 7677), server side, and the stored credentials.
+"""SCRAM sends a salt to the client before the password is checked.
+
+For an unknown user, the broker sends a fake salt with the format and iteration count of an existing user's. Create all
+users with the same tool, so that real and fake salts look alike.
+
+Implementation:
+SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802, 7677), server side, and the stored credentials.
 
     client: n,,n=alice,r=CNONCE          server: r=CNONCE+SNONCE,s=SALT,i=ITERATIONS
     client: c=biws,r=CNONCE+SNONCE,p=PROOF      server: v=SIGNATURE

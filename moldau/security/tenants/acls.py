@@ -1,11 +1,19 @@
-"""A tenant's ACLs in its own names and in stored form. Pure.
+"""An operator sees a tenant's ACLs in their stored form.
 
-    topic, group, transactional id, token    orders        ->  red.orders        *  ->  the prefix red.
-    user                                     User:alice    ->  User:red/alice    *  ->  the prefix User:red/
-    cluster                                  kafka-cluster ->  kafka-cluster
+| The tenant `red` writes | Stored as |
+|---|---|
+| the principal `User:alice`, `User:*` or `Group:devs` | `User:red/alice`, `User:red/*` or `Group:red/devs` |
+| the topic, group, transactional id or token `orders` | `red.orders`, with the same pattern type |
+| `*` for one of those resources | the prefix `red.` |
+| the user resource `User:alice` or `*` | `User:red/alice` or the prefix `User:red/`; other names are rejected |
+| the cluster | `kafka-cluster`, which means the tenant's virtual cluster |
 
-A tenant's ACLs are those that it could have written: for one of its principals, on one of these resources. An ACL on a
-shared topic names the alias.
+A tenant lists and deletes only ACLs of this form, whoever created them. It cannot see ACLs for outside principals, or
+on the literal `*`. So an operator's deny for `User:red/alice` on `*` stays in force. An ACL on a shared topic uses the
+reader's name for the topic.
+
+Implementation:
+Pure.
 """
 
 from __future__ import annotations

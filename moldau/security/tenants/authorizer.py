@@ -1,8 +1,12 @@
-"""The authorizer of a cluster with tenants. Pure.
+"""An ACL belongs to the tenant of its principal, and has no effect on anyone else.
 
-An ACL belongs to the tenant of its principal. Each tenant has its own index and cache, built on first use, so its ACLs
-neither slow down nor change the decisions for anyone else. A tenant's principal is denied everything outside the
-tenant, whatever the ACLs say. The cluster resource stands for its virtual cluster.
+A tenant's principal is denied everything outside the tenant. `super.users`, the cluster's `User:*` and
+`allow.everyone.if.no.acl.found` do not apply to it. The last setting does not open a tenant's resources to others
+either.
+
+Implementation:
+Pure. Each tenant has its own index and cache, built on first use, so its ACLs do not slow down the decisions for anyone
+else. The cluster resource stands for its virtual cluster.
 """
 
 from __future__ import annotations

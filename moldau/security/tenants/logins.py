@@ -1,4 +1,31 @@
-"""Whether a client with valid credentials may log in, as far as tenants decide. Pure."""
+"""A client's tenant follows from its login.
+
+| Login | The tenant comes from |
+|---|---|
+| SCRAM, PLAIN | the user name, such as `red/alice` |
+| delegation token | the token's owner |
+| OAUTHBEARER | the claim that `moldau.oauthbearer.tenant.claim.name` names |
+| client certificate | `moldau.ssl.tenant.mapping.rules` |
+
+These rules turn the certificate `CN=alice,OU=red` into `User:red/alice`:
+
+    ssl.principal.mapping.rules=RULE:^CN=([^,]+),.*$/$1/
+    moldau.ssl.tenant.mapping.rules=RULE:^.*,OU=([^,]+).*$/$1/L
+
+A token without the claim, or a certificate that matches no rule, has no tenant. Such a login is rejected if its user
+name starts with a tenant's name and a slash. `moldau.oauthbearer.tenant.claim.required=true` rejects all tokens without
+the claim.
+
+A login is also rejected if its tenant is suspended, or if its claim or rule names a tenant that does not exist.
+SASL clients get the reason. Clients with a
+certificate are disconnected, and the reason is in the audit log.
+
+On a listener without a tenant claim or rule, the name alone decides. `red/alice` and her groups then belong to `red` if
+that tenant exists. Otherwise she is an ordinary user.
+
+Implementation:
+Whether a client with valid credentials may log in, as far as tenants decide. Pure.
+"""
 
 from __future__ import annotations
 

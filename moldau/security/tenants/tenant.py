@@ -1,4 +1,11 @@
-"""A tenant, and the names under which its things are stored.
+"""A tenant's name has up to 32 lower-case letters, digits and `-`.
+
+The prefix counts towards the 249 characters of a topic name, so a topic of `red` may have 245.
+
+Inside a tenant, and in `--admin`, write `alice`. There, `red/alice` would mean `red/red/alice`, so commands reject it.
+
+Implementation:
+A tenant, and the names under which its things are stored.
 
     topic, group, transactional id     orders       ->  red.orders
     user, principal                    User:alice   ->  User:red/alice

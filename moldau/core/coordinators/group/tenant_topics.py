@@ -1,4 +1,13 @@
-"""Topic names in the groups of tenants. Pure.
+"""Subscriptions and regular expressions use the tenant's names, including those of topics that are shared with it.
+
+- A KIP-848 group gains or loses a shared topic's partitions at its next assignment after the share changes.
+- Offsets in a shared topic belong to the reader's group. After the share ends they are hidden, and they expire like
+  those of any topic that the group no longer reads.
+- An operator can manage a tenant's group under its full name, but should not consume in it. Regular expressions and the
+  migration to KIP-848 would read the operator's topic names as the tenant's.
+
+Implementation:
+Topic names in the groups of tenants. Pure.
 
 A group belongs to the tenant whose prefix its id has. For the group `blue.g`, which reads `red.orders` as `sales`:
 

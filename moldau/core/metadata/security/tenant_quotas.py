@@ -1,10 +1,17 @@
-"""The stored form of a tenant's client quota entities. Pure.
+"""Each client quota of a tenant is stored with one of its users, so clients of different tenants never share a quota.
 
-Each one has a user of the tenant, so that it cannot apply to anyone else:
+| The tenant `red` writes | Stored as |
+|---|---|
+| the user `alice` | the user `red/alice` |
+| the default user | the user `red/<default>` |
+| a client id, or the default one, without a user | the same with the user `red/<any>` |
+| an IP address | rejected with `CLUSTER_AUTHORIZATION_FAILED` |
 
-    user=alice               user=red/alice
-    the default user         user=red/<default>
-    client-id=app            user=red/<any>, client-id=app
+Kafka's order of precedence applies first to the tenant's quotas, and then to the cluster's defaults. So a tenant can
+override those defaults, and only its limits bind it. If a quota and a limit both apply, the longer throttle time wins.
+
+Implementation:
+Pure.
 """
 
 from __future__ import annotations

@@ -1,6 +1,11 @@
-"""Shared topics: a tenant's setting `share.ALIAS` names the stored topic of another tenant. Pure.
+"""A shared topic has one name in each tenant that reads it. That name is reserved while the share lasts.
 
-An alias occupies a name among the reader's topics for as long as the share lasts, and a share ends with its topic.
+A share ends with `unshare`, or when the topic or either tenant is deleted. A new topic with the same name is not
+shared. Stream programs that read the topic then stop. Sinks log a warning within a minute, stay `RUNNING`, and resume
+when the topic is shared again.
+
+Implementation:
+Pure. A tenant's setting `share.ALIAS` names the stored topic of another tenant.
 """
 
 from __future__ import annotations

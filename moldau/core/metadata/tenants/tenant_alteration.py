@@ -1,4 +1,10 @@
-"""IncrementalAlterConfigs on tenants: create one, change its settings, delete it. Pure.
+"""Tenants can be created only while every broker and voter has an authorizer, and runs a release with tenants.
+
+While a tenant exists, other nodes cannot join, and that includes Apache Kafka's. Tenants are part of the cluster's
+metadata, and therefore of every backup.
+
+Implementation:
+IncrementalAlterConfigs on tenants: create one, change its settings, delete it. Pure.
 
 Setting `id` to the empty string creates a tenant, and deleting `id` deletes it; together with `keep.data=true`, its
 topics and groups stay under their stored names. The feature `moldau.tenant.version` is finalized exactly while tenants

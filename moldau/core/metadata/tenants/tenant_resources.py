@@ -1,4 +1,12 @@
-"""What the metadata holds under a tenant's name: it blocks the tenant's creation, and is removed with it. Pure."""
+"""A tenant cannot be created while something exists that it would take over or be exposed to. For `red`, that is:
+
+- a topic, group or transactional id that starts with `red.`, or a topic that starts with `red_`;
+- a user, super user, quota, delegation token or ACL of `red/...`;
+- an ACL on a name that starts with `red.`, or an ACL on a prefix such as `re`.
+
+Implementation:
+What the metadata holds under a tenant's name: it blocks the tenant's creation, and is removed with it. Pure.
+"""
 
 from __future__ import annotations
 

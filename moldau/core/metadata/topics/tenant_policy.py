@@ -1,6 +1,16 @@
-"""A tenant's limits on its topics: the number of partitions, and bounds on topic settings. Pure.
+"""The limits on partitions and topic settings are checked when a topic is created or altered, also with validate-only.
 
-They follow from a topic's stored name, so they also bind an operator who acts on a tenant's topic.
+- They also bind an operator who uses the topic's full name, except in a reassignment.
+- At `max.partitions`, a topic that would be created automatically stays unknown until the client times out.
+- A bound applies to a setting whose value is a whole number, or to `replication.factor`. A retention of -1 is above
+  every bound.
+- If the broker's default is outside the bounds, a new topic gets the nearest bound as its own setting. Deleting the
+  setting sets that bound again.
+- A topic that is older than a bound keeps its value until that setting is changed. A topic that uses the broker's
+  default follows later changes of the default.
+
+Implementation:
+Pure. The limits follow from a topic's stored name.
 """
 
 from __future__ import annotations
@@ -52,7 +62,8 @@ class TenantTopicPolicy:
         used = self._partitions[tenant.name]
         if used + more <= tenant.limits.partitions:
             return None
-        detail = f"it has {used} partitions and asks for {more} more. Delete topics, or ask for a higher limit"
+        noun = "partition" if used == 1 else "partitions"
+        detail = f"it has {used} {noun} and asks for {more} more. Delete topics, or ask for a higher limit"
         return self._refuse(LimitReached(tenant.name, MAX_PARTITIONS, tenant.limits.partitions, detail))
 
     def add_partitions(self, topic: str, more: int) -> None:

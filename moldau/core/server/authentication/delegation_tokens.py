@@ -1,4 +1,18 @@
-"""Delegation tokens on a broker: their settings, their SCRAM credentials, and the removal of expired ones."""
+"""A delegation token is a temporary login that a user requests with `moldau user token create`.
+
+- Brokers need `delegation.token.secret.key`. They store only a token's id, and derive its secret from the id and this
+  key. Changing the key invalidates all tokens.
+- A Java client logs in with SCRAM, the token's id and secret, and `tokenauth="true"` in `sasl.jaas.config`.
+  confluent-kafka, kcat, aiokafka and kafka-python do not support delegation tokens.
+- A client that logged in with a delegation token cannot create further tokens.
+- A delegation token has no groups. A user with groups cannot create one for itself, because the token would escape the
+  ACLs that deny those groups.
+- Anyone who may describe a token receives its secret, as in Kafka.
+- Deleting a user deletes its tokens.
+
+Implementation:
+Delegation tokens on a broker: their settings, their SCRAM credentials, and the removal of expired ones.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,12 @@
-"""Rejects the principals that a deleted tenant leaves behind: its PLAIN users, tokens and certificates."""
+"""PLAIN users, OAuth tokens and certificates outlive their tenant, so brokers keep rejecting them.
+
+Deleting `red` adds it to the cluster-wide setting `moldau.deleted.tenants`, which keeps the last 900 names. A login as
+`red/alice` becomes an ordinary user only after you remove `red` from that list, or create a SCRAM user `red/alice`.
+
+A tenant that is created with a listed name, or while the list is full, accepts only its own SCRAM users and delegation
+tokens. Revoke the old credentials, and then run `moldau tenant alter red --external-logins`. `moldau tenant create` has
+the same option.
+"""
 
 from __future__ import annotations
 

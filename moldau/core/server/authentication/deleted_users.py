@@ -1,4 +1,8 @@
-"""Finds the connections that end when a user's last SCRAM credential is deleted."""
+"""Deleting a user's last SCRAM credential closes the connections that logged in with its password or its tokens.
+
+Connections of the cluster's nodes stay open, with a warning in the log. A connection counts as a node's if it is on the
+inter-broker or controller listener, and its user is the node's own or has `cluster-action`, as super users do.
+"""
 
 from __future__ import annotations
 

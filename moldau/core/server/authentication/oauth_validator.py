@@ -1,4 +1,12 @@
-"""Validates OAUTHBEARER tokens off the event loop, and keeps the signing keys (JWKS) up to date.
+"""The broker fetches the identity provider's public keys every hour, and when a token has an unknown key id.
+
+While the provider is unreachable, the broker keeps the last keys and logs the problem. If the provider uses a private
+CA, add `ssl.truststore.type="PEM"` and `ssl.truststore.location` to `listener.name.NAME.oauthbearer.sasl.jaas.config`.
+The reason for rejecting a token is logged, but not sent to the client. The `moldau.oauthbearer.*` settings for claims
+can be set for each listener.
+
+Implementation:
+Validates OAUTHBEARER tokens off the event loop, and keeps the signing keys (JWKS) up to date.
 
 A signature check takes from 0.25 ms (RS256) to 2 ms (ES512), too long for the loop when many arrive at once, so it runs
 in a thread. A token with an unknown key id waits for the next key fetch and is checked once more. Keys are fetched in a

@@ -1,4 +1,16 @@
-"""SASL authentication of one connection: drives the SASL exchange and applies its result to the connection.
+"""Before a client has logged in, a SASL listener accepts only ApiVersions and SASL requests.
+
+- A client that has not logged in after `moldau.frame.stall.timeout.ms` is disconnected.
+- The response to a failed login is delayed by `connection.failed.authentication.delay.ms`. It is the same for an
+  unknown user and a wrong password.
+- A session ends when its token expires, or after `connections.max.reauth.ms` if that is set. Without that setting, a
+  password's session lasts as long as its connection.
+- Clients re-authenticate on the same connection (KIP-368). After a session has expired, the broker accepts only SASL
+  requests. Pending requests still get their responses, but a pending Fetch closes the connection.
+- Changing a password, or expiring a delegation token early, does not end open sessions, as in Kafka.
+
+Implementation:
+SASL authentication of one connection: drives the SASL exchange and applies its result to the connection.
 
     gate shut (one ApiVersions, then only SASL) --authenticated--> gate open --session expired--> gate shut
 

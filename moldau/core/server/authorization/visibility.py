@@ -1,7 +1,12 @@
-"""Decides which names a client may see, in responses and in metrics.
+"""A client sees the name of a topic, group or transactional id only if it may describe it.
 
-A topic, group or transactional id is visible with DESCRIBE on it, or with DESCRIBE or DESCRIBE_CONFIGS on the cluster,
-because Kafka's listings for administrators contain everything. A tenant's cluster contains only its own.
+- This holds for responses, error messages and metrics. The broker's log may contain any name.
+- Anyone who may describe the cluster or its configs sees all names, because Kafka's listings for administrators contain
+  everything. A tenant's cluster contains only the tenant's own names.
+- Members of a consumer group see each other's subscriptions, because one of them assigns the partitions. Other clients
+  see the subscriptions only if they may describe the group and all topics in them.
+- The metrics listener shows the names that `moldau.metrics.principal` may see. Grant it `describe` on the topics and
+  groups of your dashboards. Totals over all topics are visible to everyone who reaches the listener.
 """
 
 from __future__ import annotations

@@ -1,6 +1,16 @@
-"""TLS settings, under Kafka's names, and their effective values for one listener. Opens no files.
+"""Listeners with the protocol `SSL` or `SASL_SSL` use TLS 1.2 and 1.3, without renegotiation and compression.
 
-Keys and certificates must be PEM, in a file or inline. A Java key store is rejected with the command that converts it.
+- Keys and certificates must be PEM, in a file or inline. A JKS or PKCS12 key store is rejected at startup, and the
+  error shows the command that converts it.
+- A setting for one listener takes its prefix, as in `listener.name.outside.ssl.keystore.location`.
+- Without `advertised.listeners`, the broker advertises the address that the client connected to. The client compares
+  that address with the certificate.
+- On an `SSL` listener, the subject of the client's certificate is the user, in Java's notation:
+  `User:CN=alice,O=Moldau`. A certificate that matches none of the `ssl.principal.mapping.rules` is rejected.
+- On a `SASL_SSL` listener, `ssl.client.auth` needs the listener's prefix, as in Kafka. The SASL login decides the user.
+
+Implementation:
+The TLS settings, under Kafka's names, and their effective values for one listener. Opens no files.
 """
 
 from __future__ import annotations

@@ -1,7 +1,18 @@
-"""Tenant metrics: usage against limits, traffic, rejections and throttling.
+"""The metrics `moldau_tenant_*` show usage, limits, traffic, request time, rejections and throttle time.
 
-Only tenants that have used this broker have series. Gauges are totals of the cluster, so every broker reports about
-the same; counters are this broker's.
+Gauges are totals of the cluster, so take their `max` over the brokers. Counters are each broker's own, so take their
+`sum`. A tenant has 12 to 36 series on each broker that it has used. `moldau.metrics.tenants.max` limits the number of
+such tenants.
+
+The series appear only if `moldau.metrics.principal` has `describe` on the cluster. An operator's principal shows all
+tenants, and a tenant's principal shows that tenant. The broker's totals are always included, and cover all tenants
+together.
+
+`deploy/grafana/dashboards/moldau-tenants.json` shows these series, and `deploy/alerts.yml` has two alerts:
+
+- `MoldauTenantNearLimit` fires when a tenant has used 80% of a limit for 15 minutes.
+- `MoldauTenantAtLimit` fires when a limit rejected a request in the last 10 minutes, or throttled for more than a tenth
+  of that time.
 """
 
 from __future__ import annotations

@@ -1,10 +1,17 @@
-"""TLS on the broker's listeners: certificates, handshake limits and client principals.
+"""The broker reloads its certificates while it runs, and limits TLS handshakes.
 
-Unfinished handshakes cannot block other clients: their number and duration are limited, and the oldest is dropped for a
-new one. They count as connections from the start.
-
-Keys and certificates are reloaded when their files change, on SIGHUP, and through dynamic settings. Open connections
-are not affected, and unusable new ones are ignored. A connection is closed when its client's certificate expires.
+- Changed files are loaded within `moldau.tls.look.interval.ms`, and at once after SIGHUP or a change of the listener's
+  settings. Open connections are not affected. If a new file is invalid, the broker logs why and keeps the old
+  certificate.
+- `moldau cluster alter` can change a listener's trust store, TLS versions and `ssl.client.auth`. The broker validates
+  the new values first.
+- The broker logs a daily warning in the last 30 days before its certificate expires. It closes a connection within
+  seconds after the client's certificate has expired.
+- At most `moldau.tls.handshakes.max` handshakes are open at once. One more closes the oldest, so unfinished handshakes
+  cannot block other clients. Each must finish within `moldau.tls.handshake.timeout.ms`, and counts as a connection from
+  its start.
+- `moldau_tls_handshakes_total` counts successful and failed handshakes. At most one failure is logged in ten seconds.
+- Plan about 20 KB of memory for an idle TLS connection, and 100 KB for a busy one.
 """
 
 from __future__ import annotations

@@ -1,6 +1,26 @@
-"""One tenant's account on one broker: counts what it uses, and decides what it may still do. Pure.
+"""The limits on partitions and topic settings are exact, because the controller decides them.
 
-Each decision adds the broker's own current use to what the other brokers last reported.
+For the other limits, each broker adds its own current usage to the reports of the other brokers, which are up to one
+second old. No share is reserved. A load on one broker gets the whole limit. A load that moves gets half of the limit at
+once, and the rest within a few seconds.
+
+So a tenant can exceed a limit by what other brokers accepted in the last second, and by these amounts on each broker:
+
+- **Storage:** 1% of the limit and one request, with its replicas. A partition that changes its leader is not counted
+  for up to 2.5 seconds. Set a produce rate to bound the excess.
+- **Byte rates:** a burst of one second's worth, plus what the connections have in flight. That is at most 10 more
+  seconds' worth and one request. Later throttling makes up for the burst.
+- **Request time:** one second's worth and two requests per connection, for which later throttling makes up. A
+  connection is always served one request in 10 seconds.
+- **Connections, groups and issued producer ids:** at worst, every broker fills the free room. Nothing is closed or
+  deleted for that. With one broker these limits are exact.
+- **Producer ids that clients invent:** every broker allows the whole limit.
+
+A group or transactional id that is deleted, or whose coordinator moves, can count for one more second. The delays scale
+with `moldau.tenant.usage.interval.ms`.
+
+Implementation:
+One tenant's account on one broker: counts what it uses, and decides what it may still do. Pure.
 """
 
 from __future__ import annotations

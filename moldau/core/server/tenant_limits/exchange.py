@@ -1,4 +1,14 @@
-"""Brokers ask each other for their tenants' usage, with DescribeConfigs on a resource type of their own.
+"""If a broker does not respond within 2 seconds, the others count its usage as zero and log a warning.
+
+New leaders and coordinators then count its storage and groups again. A partition without a leader is not counted.
+Brokers that cannot reach each other each allow the whole limit. The exchange needs no controller. It uses the
+inter-broker listener and needs `cluster-action`, as replication does.
+
+Counters such as `usage.bytes.in` cover the running brokers since their starts. Rejections by a controller that is not a
+broker are counted only on that node.
+
+Implementation:
+Brokers ask each other for their tenants' usage, with DescribeConfigs on a resource type of their own.
 
     request    resource name: the cursor of the last response, or empty
     response   resource name: the next cursor; one entry for each tenant whose usage has changed since,

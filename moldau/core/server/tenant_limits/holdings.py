@@ -1,4 +1,16 @@
-"""Measures what tenants hold on this broker: partitions, stored bytes, groups and transactional ids.
+"""A tenant's storage is the bytes of each partition from its start offset on, times the number of replicas.
+
+- Indexes, committed offsets and transaction state do not count.
+- Deleted records stop counting at once, but stay on disk until their whole segment is deleted. Use
+  `--topic-max segment.bytes=SIZE` to limit that.
+- Over its limit, a tenant can read, commit offsets, end transactions, shorten retention, and delete records and topics.
+  It cannot write tombstones. It can write again within a second after a deletion.
+- What an operator writes to a tenant's topic counts, but is not rejected.
+
+`max.groups` counts groups of both protocols, including empty groups and those that only commit offsets.
+
+Implementation:
+Measures what tenants hold on this broker: partitions, stored bytes, groups and transactional ids.
 
 A partition is counted by its leader, with all its replicas. So a broker that is down hides nothing, and holds nothing
 that a tenant could not free.

@@ -1,4 +1,20 @@
-"""The producer ids that a tenant has recently been given, or has written with, on one broker. Pure."""
+"""The usage of `max.producer.ids` is the larger of two numbers:
+
+- The tenant's transactional ids, plus the ids that were recently issued to its idempotent producers. Each start of an
+  idempotent producer takes a new id.
+- The distinct ids in the tenant's recent batches, on the broker that saw the most. This includes ids that a client
+  invents. A broker that has seen as many ids as the limit rejects batches with further ids.
+
+"Recent" means the last 15 to 30 minutes, or since the broker started. A transactional id expires after
+`transactional.id.expiration.ms` (7 days) without use, and cannot be deleted earlier.
+
+A stream program takes one transactional id for each process. It reuses them after a restart only if it keeps its
+`state.dir` and its host name. An event store takes new ids, by default up to 16, in each process that commits
+transactions across partitions. Allow for a week of restarts.
+
+Implementation:
+The producer ids that a tenant has recently been given, or has written with, on one broker. Pure.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,20 @@
-"""Applies a tenant's rate limits to one request. As with client quotas, the response carries the throttle time and the
-connection is muted for that long (KIP-219).
+"""A tenant that exceeds a rate is throttled, as with client quotas (KIP-219).
+
+The response carries a throttle time, and the broker does not read from the connection for that long, at most 10
+seconds. With many connections, a tenant can get more than 10 seconds ahead of its rate. Its batches are then rejected
+with the retriable `REQUEST_TIMED_OUT`, and its fetches return nothing. As with any error, a rejected request with
+`acks=0` closes its connection, and its records are lost.
+
+- `max.produce.bytes.per.second` counts Produce requests. `moldau produce` says when it is throttled, and does not count
+  that time against `--timeout`. A record still expires after `message.timeout.ms` (5 minutes by default), and the error
+  then names the rate.
+- `max.fetch.bytes.per.second` counts fetched records, also from shared topics. A response holds at most the bytes of a
+  quarter of a second, or one batch.
+- `max.request.percentage` counts the elapsed time in which brokers decode, handle and respond to requests. 100 is one
+  broker's whole time. Only with this limit does a broker interrupt a tenant's pipelined requests to serve others.
+  Without it, the time of small Produce requests is estimated from samples.
+
+A connection that its client closes while it is throttled counts towards `max.connections` until the throttle ends.
 """
 
 from __future__ import annotations

@@ -1,5 +1,8 @@
-"""Configs. A tenant describes and alters those of its topics and groups. It can also describe itself, and those
-settings of the brokers that explain how they treat its topics and clients.
+"""A tenant can describe and alter the settings of its topics and groups. It can only describe a shared topic.
+
+It can describe itself, without the sources of shared topics. Of a broker's settings, it sees the topic defaults and the
+limits for messages, groups and transactions. `super.users` shows the tenant's administrators. Loggers, client metrics
+and other tenants are not accessible.
 """
 
 from __future__ import annotations

@@ -1,4 +1,10 @@
-"""Delegation tokens. Owners, renewers and requesters are the tenant's users. Token ids are random and not mapped."""
+"""The owners, renewers and requesters of a tenant's delegation tokens are the tenant's users.
+
+A token that an operator created for such a user is listed without the names of principals outside the tenant.
+
+Implementation:
+Token ids are random and not mapped.
+"""
 
 from __future__ import annotations
 
