@@ -9,7 +9,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} does not respond"
           action: "Look at the service's status and log on that machine: `moldau doctor`, `systemctl status moldau`."
       - alert: MoldauNothingScraped
         # Without scraping no other alert fires, for example after a pod was deleted or with an empty target list.
@@ -26,7 +26,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} brokers of {{ $labels.job }} are registered, but not in the cluster"
-          action: "`moldau cluster health` says what lacks. `moldau cluster unregister ID` forgets one that will not return."
+          action: "`moldau cluster health` shows what is missing. `moldau cluster unregister ID` removes a broker that will not return."
       - alert: MoldauNoActiveController
         expr: max by (job) (kafka_server_raftmetrics_current_leader) < 0
         for: 1m
@@ -46,7 +46,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} partitions of {{ $labels.instance }} refuse records with acks=all"
+          summary: "{{ $value }} partitions of {{ $labels.instance }} reject records with acks=all"
           action: "Fewer replicas are in sync than min.insync.replicas: bring back the missing brokers."
       - alert: MoldauUnderReplicated
         expr: kafka_server_replicamanager_underreplicatedpartitions > 0
@@ -54,7 +54,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.instance }} are not fully replicated"
-          action: "A broker is away, or cannot keep up: `moldau cluster health`."
+          action: "A broker is down, or cannot keep up: `moldau cluster health`."
       - alert: MoldauLoopBusy
         expr: kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent < 0.2
         for: 10m
@@ -66,7 +66,7 @@ groups:
         expr: increase(moldau_connections_refused_total[5m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} refuses connections"
+          summary: "{{ $labels.instance }} rejects connections"
           action: "A limit is reached: max.connections, or max.connections.per.ip."
       - alert: MoldauFewDescriptorsLeft
         expr: process_open_fds{job=~"moldau.*"} / process_max_fds{job=~"moldau.*"} > 0.9
@@ -83,7 +83,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "a log directory of {{ $labels.instance }} failed"
-          action: "The broker's log names it and the reason. See \"Disks\" in docs/operate/operations.md."
+          action: "The broker's log names it and the reason. See \"Disks\" in docs/operate/failures.md."
       - alert: MoldauWriteFailures
         expr: increase(moldau_log_write_failures_total[5m]) > 0
         labels: {severity: critical}
@@ -106,13 +106,13 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "less than a tenth of {{ $labels.directory }} of {{ $labels.instance }} is free"
-          action: "Delete topics or records: a full disk refuses records."
+          action: "Delete topics or records: a full disk rejects records."
       - alert: MoldauSlowDisk
         expr: rate(moldau_fsync_seconds_sum[5m]) / rate(moldau_fsync_seconds_count[5m]) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "a sync of {{ $labels.instance }} takes {{ $value | humanizeDuration }}"
+          summary: "a sync of {{ $labels.instance }} takes more than 100 ms: {{ $value | humanizeDuration }}"
           action: "Something else uses the disk, or it is failing."
       - alert: MoldauUncleanElection
         # Not increase(): after a power cut the counter may be above zero at its first scrape.
@@ -139,13 +139,13 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "the certificate of {{ $labels.listener }} on {{ $labels.instance }} ends within two weeks"
+          summary: "the certificate of {{ $labels.listener }} on {{ $labels.instance }} expires within two weeks"
           action: "Write the new one beside the old file and rename it: the broker loads it (`moldau cert rotate`)."
       - alert: MoldauCertificateEnds
         expr: moldau_tls_certificate_end_seconds - time() < 2 * 86400
         labels: {severity: critical}
         annotations:
-          summary: "the certificate of {{ $labels.listener }} on {{ $labels.instance }} ends within two days"
+          summary: "the certificate of {{ $labels.listener }} on {{ $labels.instance }} expires within two days"
           action: "Without a new one all clients of this listener will fail."
 
   - name: moldau-groups
@@ -165,7 +165,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.consumergroup }} falls behind on {{ $labels.topic }}: {{ $value }} records, and growing"
+          summary: "{{ $labels.consumergroup }} falls behind on {{ $labels.topic }}: {{ $value }} records, and growing for half an hour"
           action: "Its members are missing, fail or are too few: `moldau group describe {{ $labels.consumergroup }}`."
 
   - name: moldau-tenants
@@ -178,7 +178,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "tenant {{ $labels.tenant }} uses {{ $value | humanizePercentage }} of {{ $labels.limit }}"
+          summary: "tenant {{ $labels.tenant }} uses at least 80% of {{ $labels.limit }}: {{ $value | humanizePercentage }}"
           action: "`moldau tenant describe {{ $labels.tenant }}` shows its usage. Tell the team, or raise the limit."
       - alert: MoldauTenantAtLimit
         expr: >-
@@ -203,11 +203,11 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "PostgreSQL keeps {{ $value | humanize }}B of its log for {{ $labels.connector }}"
+          summary: "PostgreSQL keeps more than 1 GB of its log for {{ $labels.connector }}: {{ $value | humanize }} bytes"
           action: "Its disk fills until the connector catches up. Resume or fix the connector, or drop its slot: see docs/connect/capture.md."
       - alert: MoldauStreamsDropsRecords
         expr: increase(moldau_streams_dropped_records{reason!~"unmatched|duplicate"}[15m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.program }} drops records: {{ $labels.reason }}"
-          action: "Records came too late, or could not be read: see docs/streams/index.md."
+          action: "Records came too late, or could not be read: see docs/develop/no-output.md."

@@ -15,7 +15,7 @@ from moldau.client.net.http_client import HttpClient
 from moldau.client.permissions import ALL_PERMISSIONS
 from moldau.client.pipeline.model import PipelineError, RecordPosition
 from moldau.core.base.errors import ConfigError
-from moldau.core.base.prometheus import Gauges, Sample
+from moldau.core.base.prometheus import Gauges, Sample, gauge
 from moldau.worker.access import guarded, metrics_route
 from moldau.worker.failures import readable_errors
 from moldau.worker.listener import ListenerSecurity, open_listener
@@ -62,7 +62,7 @@ def test_metrics_without_a_login_have_no_labels() -> None:
         return (Sample({"topic": name}, number) for name, number in (("a", 1), ("b", 2)))
 
     gauges = Gauges()
-    gauges.add("records", "Records.", samples)
+    gauges.add(gauge("records", "Records.", ("topic",)), samples)
     (metrics,) = guarded([metrics_route(gauges)], lambda _: ALL_PERMISSIONS)
     assert metrics.handler(RestRequest({}, {}, b"")).body.endswith(b"gauge\nrecords 3\n")
     assert metrics.handler(LOGGED_IN).body.endswith(b'records{topic="a"} 1\nrecords{topic="b"} 2\n')

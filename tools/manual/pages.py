@@ -8,7 +8,7 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
 # The product prints these pages whole, and its tests compare them.
-PRINTED_PAGES = (DOCS / "reference" / "config.md", DOCS / "reference" / "metrics.md")
+PRINTED_PAGES = (DOCS / "reference" / "config.md",)
 # A directive and its text. A new directive has no text and no end mark yet.
 GENERATED = re.compile(
     r"^<!-- generated: (?P<directive>.+?) -->\n(?:(?:(?!<!-- generated: ).*\n)*?<!-- end -->\n)?", re.MULTILINE

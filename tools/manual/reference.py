@@ -14,6 +14,7 @@ from pkgutil import resolve_name
 
 from tools.manual.commands import command_reference
 from tools.manual.docstrings import docstring_text
+from tools.manual.metrics import alerts_table, metrics_table
 from tools.manual.pages import GENERATED, manual_pages
 from tools.manual.python_api import api_reference
 from tools.manual.settings import settings_table
@@ -23,6 +24,8 @@ GENERATORS: dict[str, Callable[..., str]] = {
     "settings": settings_table,
     "api": api_reference,
     "commands": command_reference,
+    "metrics": metrics_table,
+    "alerts": alerts_table,
 }
 
 

@@ -34,6 +34,14 @@ class Metric(NamedTuple):
         return f"{self.head()}{self.name} {value}\n"
 
 
+def counter(name: str, help: str, labels: tuple[str, ...] = ()) -> Metric:
+    return Metric(name, "counter", labels, help)
+
+
+def gauge(name: str, help: str, labels: tuple[str, ...] = ()) -> Metric:
+    return Metric(name, "gauge", labels, help)
+
+
 def labelled(names: tuple[str, ...], values: tuple[object, ...]) -> str:
     """`{topic="t",partition="0"}`; nothing without names."""
     if not names:
@@ -58,14 +66,14 @@ class Gauges:
     def __init__(self) -> None:
         self._readers: dict[Metric, Callable[[], Iterator[Sample]]] = {}
 
-    def add(self, name: str, help: str, read: Callable[[], Iterator[Sample]]) -> None:
-        self._readers[Metric(name, "gauge", (), help)] = read
+    def add(self, metric: Metric, read: Callable[[], Iterator[Sample]]) -> None:
+        self._readers[metric] = read
 
     def text(self) -> str:
         lines = []
         for metric, read in self._readers.items():
             lines.append(metric.head())
-            lines += (metric._replace(labels=tuple(labels)).line(value, *labels.values()) for labels, value in read())
+            lines += (metric.line(value, *(labels[name] for name in metric.labels)) for labels, value in read())
         return "".join(lines)
 
     def totals(self) -> str:

@@ -17,7 +17,7 @@ from moldau.core.protocol.event_records import RECEIPT_PREFIX
 from moldau.eventstore.feed import EventFeed
 from moldau.eventstore.logs.log import EventLog
 from moldau.eventstore.projections.lineage import joined
-from moldau.eventstore.status_routes import status_routes
+from moldau.eventstore.status_routes import PROJECTION_GAUGES, status_routes
 from moldau.eventstore.store import Store
 from moldau.worker.failures import LastFailure, reported_error
 from moldau.worker.rest import RestRoute
@@ -107,12 +107,9 @@ class ProjectionStatus:
         )
 
     def routes(self) -> list[RestRoute]:
-        gauges = {
-            "events": "Events that were read and committed since the process began.",
-            "lag": "Events after the checkpoint; an upper bound in a large backlog.",
-            "parked": "Events that are parked, or that wait for a parked event of their stream.",
-        }
-        return status_routes("projection", self._described.topic, self.report, self._with_last_failure, gauges)
+        return status_routes(
+            "projection", self._described.topic, self.report, self._with_last_failure, PROJECTION_GAUGES
+        )
 
     def _with_last_failure(self) -> ProjectionReport:
         return self.last_failure.added_to(self.report(), self._is_past)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from moldau.client.pipeline.model import NodeState, PipelineError
-from moldau.eventstore.status_routes import status_routes
+from moldau.eventstore.status_routes import SUBSCRIPTION_GAUGES, status_routes
 from moldau.worker.failures import RECENT_MAX
 from moldau.worker.rest import RestRoute
 
@@ -67,10 +67,4 @@ class SubscriptionStatus:
         )
 
     def routes(self) -> list[RestRoute]:
-        gauges = {
-            "events": "Events and timeouts that were handled since the process began.",
-            "failures": "Calls of handlers that failed since the process began.",
-            "lag": "Offsets after the oldest unfinished event, in this process's partitions.",
-            "parked": "Parked events in this process's partitions.",
-        }
-        return status_routes("subscription", self._topic, self.report, self.report, gauges)
+        return status_routes("subscription", self._topic, self.report, self.report, SUBSCRIPTION_GAUGES)

@@ -19,7 +19,7 @@ from typing import Any
 from moldau import __version__
 from moldau.client.net.http_client import TrustedCas
 from moldau.core.base.prometheus import CONTENT_TYPE as PROMETHEUS
-from moldau.core.base.prometheus import Metric
+from moldau.core.base.prometheus import gauge
 from moldau.registry.errors import RegistryError
 from moldau.registry.leader.election import LeaderElection
 from moldau.registry.rest import compatibility_checks, configs, media_types, schema_ids, versions
@@ -33,6 +33,11 @@ from moldau.registry.tenants.directory import TenantDirectory
 from moldau.registry.tenants.routing import routed
 from moldau.serialization.schemas import SCHEMA_TYPES
 from moldau.worker.rest import RestHandler, RestRequest, RestResponse, RestRoute, route
+
+_LEADS = gauge("moldau_registry_leads", "1 while this registry writes.")
+_READ_ONLY = gauge("moldau_registry_read_only", "1 while nothing can be written.")
+_SUBJECTS = gauge("moldau_registry_subjects", "Subjects that are not deleted.")
+_POSITION = gauge("moldau_registry_position", "The offset up to which the topic was read.")
 
 CHALLENGE_HEADERS = {401: {"WWW-Authenticate": 'Basic realm="schema registry"'}}
 
@@ -143,13 +148,12 @@ class RegistryRestApi:
 
     def _metrics(self, _request: RestRequest) -> RestResponse:
         """Served without a login, so they have no labels."""
-        gauges = [
-            ("leads", "1 while this registry writes.", int(self.leadership.leads)),
-            ("read_only", "1 while nothing can be written.", int(bool(self.leadership.read_only))),
-            ("subjects", "Subjects that are not deleted.", len(self.topic.view.state.subjects())),
-            ("position", "The offset up to which the topic was read.", self.topic.position),
+        lines = [
+            _LEADS.alone(int(self.leadership.leads)),
+            _READ_ONLY.alone(int(bool(self.leadership.read_only))),
+            _SUBJECTS.alone(len(self.topic.view.state.subjects())),
+            _POSITION.alone(self.topic.position),
         ]
-        lines = (Metric(f"moldau_registry_{name}", "gauge", (), text).alone(value) for name, text, value in gauges)
         return RestResponse("".join(lines).encode(), content_type=PROMETHEUS)
 
     def _id(self, asked: RegistryRequest) -> Any:

@@ -12,6 +12,7 @@ from moldau.client.pipeline.model import NodeState
 from moldau.client.pipeline.reports import STATUS_PATH, ProgramReport, TopologyStep
 from moldau.core.base.prometheus import Gauges, Sample
 from moldau.security.acl import AclOperation
+from moldau.streams.metrics import RECORDS
 from moldau.worker.access import any_user, anyone, metrics_route, require_group
 from moldau.worker.rest import RestError, RestRequest, RestRoute, route
 
@@ -35,7 +36,7 @@ class FaustStatus(faust.Sensor):  # type: ignore[misc]
 
     def routes(self) -> list[RestRoute]:
         metrics = Gauges()
-        metrics.add("moldau_streams_records", "Records that were processed since the process began.", self._samples)
+        metrics.add(RECORDS, self._samples)
         return [
             route("GET", STATUS_PATH, self._status, any_user),
             route("GET", "/health", self._health, anyone),

@@ -6,7 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from prometheus_client.parser import text_string_to_metric_families
 
-from moldau.core.base.prometheus import Gauges, Histogram, Metric, Sample, labelled
+from moldau.core.base.prometheus import Gauges, Histogram, Metric, Sample, gauge, labelled
 from tests.support.deploy.metrics_scrape import Samples
 
 GAUGE = Metric("g", "gauge", ("a", "b"), "help, with \u00fcmlauts")
@@ -32,12 +32,12 @@ def test_a_metric_without_labels_is_rendered() -> None:
 
 
 def test_gauges_are_read_at_each_scrape() -> None:
-    samples = [Sample({}, 7)]
+    samples: list[Sample] = []
     gauges = Gauges()
-    gauges.add("lag", "Records behind.", lambda: iter(samples))
-    assert gauges.text() == "# HELP lag Records behind.\n# TYPE lag gauge\nlag 7\n"
-    samples.append(Sample({"topic": 'a"b', "task": "0"}, 3))
-    assert gauges.text().endswith('lag 7\nlag{topic="a\\"b",task="0"} 3\n')
+    gauges.add(gauge("lag", "Records behind.", ("topic", "task")), lambda: iter(samples))
+    assert gauges.text() == "# HELP lag Records behind.\n# TYPE lag gauge\n"
+    samples.append(Sample({"task": "0", "topic": 'a"b'}, 3))
+    assert gauges.text().endswith('gauge\nlag{topic="a\\"b",task="0"} 3\n')
 
 
 def test_a_histogram_is_rendered_in_seconds() -> None:

@@ -7,7 +7,23 @@ from functools import partial
 
 from moldau.connect.runtime.tasks import TaskState, WorkerTask
 from moldau.connect.runtime.views import ClusterHerderApi, Herder
-from moldau.core.base.prometheus import Gauges, Sample
+from moldau.core.base.prometheus import Gauges, Sample, gauge
+
+_TASK = ("connector", "task")
+
+RECORDS = gauge("moldau_connect_records", "Records stored in topics, or in the target.", _TASK)
+SKIPPED_RECORDS = gauge("moldau_connect_skipped_records", "Records skipped because of errors.tolerance.", _TASK)
+RESTARTS = gauge("moldau_connect_restarts", "Starts after a failure.", _TASK)
+RUNNING = gauge("moldau_connect_running", "1 while the task runs.", _TASK)
+EVENTS = gauge(
+    "moldau_connect_events", "Counters of the connector and its transforms, such as unparsed_lines.", (*_TASK, "event")
+)
+TASK_GAUGE = gauge(
+    "moldau_connect_task_gauge",
+    "Gauges of the connector, such as slot_lag_bytes, binlog_lag_seconds and queue_bytes.",
+    (*_TASK, "gauge"),
+)
+CLUSTER_WORKERS = gauge("moldau_connect_cluster_workers", "Workers in this worker's cluster; 0 while it is cut off.")
 
 
 def worker_metrics(worker: Herder, cluster: Callable[[], ClusterHerderApi | None]) -> Gauges:
@@ -24,20 +40,11 @@ def worker_metrics(worker: Herder, cluster: Callable[[], ClusterHerderApi | None
             yield from (Sample({**labels, label: name}, value) for name, value in dict(read(task)).items())
 
     metrics = Gauges()
-    for name, text, read in (
-        ("records", "Records stored in topics, or in the target.", lambda task: task.records),
-        ("skipped_records", "Records skipped because of errors.tolerance.", lambda task: task.skipped),
-        ("restarts", "Starts after a failure.", lambda task: task.restarts),
-        ("running", "1 while the task runs.", lambda task: int(task.state is TaskState.RUNNING)),
-    ):
-        metrics.add(f"moldau_connect_{name}", text, each(read))
-    events = partial(named, "event", lambda task: task.counts)
-    gauges = partial(named, "gauge", lambda task: task.gauges)
-    metrics.add("moldau_connect_events", "Counters that the connectors report.", events)
-    metrics.add("moldau_connect_task_gauge", "Gauges that the connectors report.", gauges)
-    metrics.add(
-        "moldau_connect_cluster_workers",
-        "Workers in this worker's cluster; 0 while it is cut off.",
-        lambda: (Sample({}, each.workers) for each in filter(None, [cluster()])),
-    )
+    metrics.add(RECORDS, each(lambda task: task.records))
+    metrics.add(SKIPPED_RECORDS, each(lambda task: task.skipped))
+    metrics.add(RESTARTS, each(lambda task: task.restarts))
+    metrics.add(RUNNING, each(lambda task: int(task.state is TaskState.RUNNING)))
+    metrics.add(EVENTS, partial(named, "event", lambda task: task.counts))
+    metrics.add(TASK_GAUGE, partial(named, "gauge", lambda task: task.gauges))
+    metrics.add(CLUSTER_WORKERS, lambda: (Sample({}, herder.workers) for herder in filter(None, [cluster()])))
     return metrics

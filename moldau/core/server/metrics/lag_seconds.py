@@ -1,8 +1,12 @@
-"""Consumer lag in seconds: the age of the first record after each committed offset.
+"""`moldau_consumergroup_lag_seconds` is the broker's clock minus the first timestamp of the group's next batch.
 
+The value depends on the producers' clocks, and is 0 if the group has caught up. A scrape looks up at most 100 changed
+offsets, in rotation, and fetches at most 4 MB from other brokers. The other series report the age at their previous
+offset, which is too high. After a start, a series appears at its first lookup.
+
+Implementation:
 A lookup reads one batch header from the local log, or asks the leader if there is no local replica. Results are cached,
-so a stalled group costs one lookup and a caught-up group none. Each scrape looks up at most `LOOK_UPS_MAX` changed
-offsets, in rotation; the others report the age at their previous offset, which is too high.
+so a stalled group costs one lookup and a caught-up group none.
 """
 
 from __future__ import annotations

@@ -1,5 +1,10 @@
-"""Fetches offsets and timestamps from other leaders, for the lag of the groups that this broker coordinates.
+"""A group's lag is exported by its coordinator, which gets the end offsets from the partitions' leaders.
 
+Scrape all brokers to see all groups. If a leader does not respond within 2 seconds, its last known offset is used. With
+ACLs, the brokers' principal needs DESCRIBE and READ on the topics, or must be in `super.users`. For groups that an
+Apache Kafka broker coordinates, use kafka_exporter.
+
+Implementation:
 A scrape sends one ListOffsets per leader for high watermarks, and one small Fetch per committed offset for its age. It
 waits at most `TIMEOUT_MS` for each of the two. Leaders may be Moldau or Apache Kafka brokers.
 """

@@ -16,6 +16,7 @@ from moldau.security.acl import AclOperation
 from moldau.streams.columnar.serde import named_floats
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.errors import TableUnavailable
+from moldau.streams.metrics import DROPPED_RECORDS, RECORDS, WATERMARK
 from moldau.streams.runtime.queries.peers import QueryPeers, QueryResponse
 from moldau.streams.runtime.queries.queried_tables import Row, Windowing, queried_tables
 from moldau.streams.runtime.queries.query_parameters import parse_query
@@ -160,9 +161,9 @@ def stream_metrics(
     def times() -> Iterator[Sample]:
         return (Sample({"program": program, "stage": stage}, time / 1000) for stage, time in watermarks().items())
 
-    metrics.add("moldau_streams_records", "Records that were processed since the process began.", fed)
-    metrics.add("moldau_streams_dropped_records", "Records that were not processed since the process began.", dropped)
-    metrics.add("moldau_streams_watermark_seconds", "The event time that a stage has reached, since 1970.", times)
+    metrics.add(RECORDS, fed)
+    metrics.add(DROPPED_RECORDS, dropped)
+    metrics.add(WATERMARK, times)
     return metrics
 
 

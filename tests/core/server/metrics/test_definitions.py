@@ -10,7 +10,6 @@ import moldau
 from moldau.core.server.metrics import definitions
 
 PAGE = Path(moldau.__file__).parents[1] / "docs" / "reference" / "metrics.md"
-ROW = re.compile(r"^\| `([a-z_:]+)`((?: `[a-zA-Z_]+`)*) \| (counter|gauge|histogram) \| (.+) \|$", re.MULTILINE)
 
 
 def test_names_are_unique_and_well_formed() -> None:
@@ -23,10 +22,14 @@ def test_names_are_unique_and_well_formed() -> None:
         assert "\n" not in metric.help
 
 
-def test_the_documentation_shows_the_table() -> None:
-    rows = ROW.findall(PAGE.read_text())
-    shown = {name: (tuple(re.findall(r"`(\w+)`", labels)), kind, text) for name, labels, kind, text in rows}
-    assert shown == {metric.name: (metric.labels, metric.kind, metric.help) for metric in definitions.ALL}
+def test_the_reference_shows_the_metrics_of_every_module_that_declares_some() -> None:
+    root = Path(moldau.__file__).parents[1]
+    declaring = {
+        ".".join(path.relative_to(root).with_suffix("").parts)
+        for path in root.glob("moldau/**/*.py")
+        if re.search(r'\b(gauge|counter|Metric)\(\s*f?"(moldau|kafka)_', path.read_text())
+    }
+    assert declaring == set(re.findall(r"generated: metrics ([\w.]+)", PAGE.read_text()))
 
 
 def words(text: str) -> set[str]:
