@@ -22,14 +22,14 @@ from packaging.metadata import Metadata
 from packaging.version import Version
 
 import moldau
+from tests.support.brokers.earlier_releases import RELEASES
 from tests.support.brokers.process import clean_environment
 
 ROOT = Path(__file__).parent.parent
 PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 CHANGELOG = (ROOT / "CHANGELOG.md").read_text()
 
-HEADING = re.compile(r"^## \[([^\]]+)\](?: - (\d{4}-\d{2}-\d{2}))?$", re.MULTILINE)
-KINDS = {"Added", "Changed", "Deprecated", "Removed", "Fixed", "Security"}
+SECTIONS = dict(section.split("\n", 1) for section in CHANGELOG.split("\n## ")[1:])  # by version
 
 # What of the repository a source distribution holds, beside what the build adds.
 IN_SDIST = {"moldau", "README.md", "LICENSE", "CHANGELOG.md", "pyproject.toml", "PKG-INFO", ".gitignore"}
@@ -50,33 +50,43 @@ def test_the_version_stands_in_one_place() -> None:
     assert places == [ROOT / "moldau" / "__init__.py"]
 
 
+def test_the_chart_and_the_image_have_the_packages_version() -> None:
+    chart = (ROOT / "deploy" / "helm" / "moldau" / "Chart.yaml").read_text()
+    assert f'\nversion: {moldau.__version__}\nappVersion: "{moldau.__version__}"\n' in chart
+    assert f'image.version="{moldau.__version__}"' in (ROOT / "deploy" / "Dockerfile").read_text()
+    page = (ROOT / "docs" / "operate" / "deployment.md").read_text()
+    assert set(re.findall(r"moldau:(\d+\.[\d.]+)", page)) == {moldau.__version__}
+
+
+def test_the_table_of_versions_has_every_release() -> None:
+    rows = re.findall(r"^\| ([\d.]+) \| (?:`(\w+)`)?", (ROOT / "docs" / "versions.md").read_text(), re.MULTILINE)
+    assert [version for version, _ in rows] == list(SECTIONS)
+    assert tuple(commit for _, commit in reversed(rows) if commit) == RELEASES
+
+
+def test_the_product_names_no_release_by_its_commit() -> None:
+    command = ["git", "grep", "-nE", "|".join(RELEASES), "--", "moldau", "deploy", "examples"]
+    assert subprocess.run(command, cwd=ROOT, capture_output=True, text=True).stdout == ""
+
+
 # -- the changelog
 
 
-def test_the_changelog_is_in_order() -> None:
-    headings = HEADING.findall(CHANGELOG)
-    assert len(headings) == CHANGELOG.count("\n## ")
-    assert headings[0] == ("Unreleased", "")
-    released = [Version(version) for version, _ in headings[1:]]
-    assert released == sorted(released, reverse=True)
-    assert all(day for _, day in headings[1:]), "a release has its day"
-    assert set(re.findall(r"^### (.+)$", CHANGELOG, re.MULTILINE)) <= KINDS
+def test_the_changelog_starts_with_this_version_and_is_in_order() -> None:
+    versions = list(SECTIONS)
+    assert versions[0] == moldau.__version__
+    assert versions == sorted(versions, key=Version, reverse=True)
 
 
-def test_the_version_is_the_changelogs_newest_or_the_next() -> None:
-    released = [Version(version) for version, _ in HEADING.findall(CHANGELOG)[1:]]
-    assert all(version <= Version(moldau.__version__) for version in released)
-    unreleased = CHANGELOG.split("## [Unreleased]")[1].split("\n## ")[0].strip()
-    if Version(moldau.__version__) not in released:
-        assert "- " in unreleased, "a version to come without anything new"
+def test_each_version_lists_its_features_first() -> None:
+    assert [version for version, text in SECTIONS.items() if not text.startswith("\n### Features\n")] == []
 
 
-def test_a_tag_names_the_version_and_its_section() -> None:
+def test_a_tag_names_the_version() -> None:
     done = subprocess.run(["git", "tag", "--points-at", "HEAD"], cwd=ROOT, capture_output=True, text=True)
     tags = [tag for tag in done.stdout.split() if re.fullmatch(r"v\d.*", tag)]
     for tag in tags:
         assert tag == f"v{moldau.__version__}"
-        assert moldau.__version__ in [version for version, _ in HEADING.findall(CHANGELOG)]
 
 
 # -- what is built
