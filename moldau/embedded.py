@@ -25,6 +25,7 @@ from typing import Self
 
 from moldau.core.base.clock import Clock, SystemClock
 from moldau.core.base.errors import ConfigError
+from moldau.core.base.file_descriptors import raise_low_open_files_limit
 from moldau.core.base.files import Files, OsFiles
 from moldau.core.server.broker import BrokerServer
 from moldau.core.server.config.node_config import options, parse_node_config
@@ -85,6 +86,7 @@ class Broker:
         clock: Clock | None = None,
         files: Files | None = None,
     ) -> None:
+        raise_low_open_files_limit()
         self._data_dir = None if data_dir is None else os.fspath(data_dir)
         self._port = port
         self._config = {key: _text(value) for key, value in (config or {}).items()}

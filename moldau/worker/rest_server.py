@@ -97,7 +97,7 @@ class RestServer:
         self._keep_alive = keep_alive
         self._connections_max = CONNECTIONS_MAX if keep_alive else REQUESTS_MAX
         self._connections: set[asyncio.Task[None]] = set()  # including those in the TLS handshake
-        names = {"", "localhost", host, socket.gethostname(), *map(str.lower, names)}
+        names = {"", "localhost", host, socket.gethostname().lower(), *map(str.lower, names)}
         self._app = _RestApplication(routes, names, json_depth_max, self._may_keep_alive)
         self._config = uvicorn.Config(
             self._app, ws="none", lifespan="off", log_config=None, proxy_headers=False, timeout_keep_alive=INACTIVITY_S

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import secrets
 import socket
-import sys
 import tempfile
 from typing import Self
+
+from moldau.core.base.unix_sockets import has_abstract_addresses, socket_directory
 
 VARIABLE = "NOTIFY_SOCKET"
 _DATAGRAM_MAX = 4096
@@ -18,11 +19,11 @@ class NotifyListener:
     def __enter__(self) -> Self:
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         self._folder: tempfile.TemporaryDirectory[str] | None = None
-        if sys.platform.startswith("linux"):  # abstract socket namespace
+        if has_abstract_addresses():
             self.address = f"@moldau-{secrets.token_hex(16)}"
             self._socket.bind("\0" + self.address[1:])
         else:
-            self._folder = tempfile.TemporaryDirectory()
+            self._folder = socket_directory()
             self.address = f"{self._folder.name}/notify"
             self._socket.bind(self.address)
         return self

@@ -143,6 +143,6 @@ def check_pipe_open(output: IO[Any]) -> None:
     except OSError:
         return  # not backed by a file descriptor
     watched = select.poll()
-    watched.register(descriptor, 0)
-    if any(event & select.POLLERR for _, event in watched.poll(0)):
+    watched.register(descriptor, select.POLLOUT)  # macOS reports nothing unless an event is requested
+    if any(event & (select.POLLERR | select.POLLHUP) for _, event in watched.poll(0)):
         raise BrokenPipeError(errno.EPIPE, "the reader closed the output")

@@ -24,6 +24,7 @@ from moldau import __version__
 from moldau.cli.diagnostics.doctor_findings import CheckResult, CheckStatus, check_result
 from moldau.core.base.files import OsFiles
 from moldau.core.base.sync_method import choose_sync_method
+from moldau.core.base.syncs import sync_data
 
 FILES_WANTED = 65_536
 FREE_WANTED, FREE_NEEDED = 10 << 30, 1 << 30
@@ -208,7 +209,7 @@ def measure(place: Path, now: Callable[[], float] = time.perf_counter) -> float:
         while len(took) < SYNCS and now() - begun < SYNC_LIMIT_S:
             start = now()
             os.write(file.fileno(), bytes(SYNC_BYTES))
-            getattr(os, "fdatasync", os.fsync)(file.fileno())
+            sync_data(file.fileno())
             took.append((now() - start) * 1000)
     return statistics.median(took)
 

@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 import errno
+import fcntl
+import os
 import socket
-import sys
+import tempfile
+from typing import BinaryIO
+
+from moldau.core.base.unix_sockets import has_abstract_addresses
 
 LOOPBACK = "127.0.0.1"
 
 _ATTEMPTS = 100  # to find free ports in a row
+_CONNECT_TIMEOUT_S = 0.2
 _PORT_MAX = 65535
 
 
@@ -21,7 +27,7 @@ class PortReservations:
 
     def __init__(self) -> None:
         self._ports: dict[tuple[str, str, int | None], int] = {}
-        self._sockets: list[socket.socket] = []
+        self._claims: list[socket.socket | BinaryIO] = []
 
     def reserve(self, owner: str, host: str, port: int | None, default: int = 0, following: int = 0) -> int:
         """`port` 0 is any free port; None is `default` if that is free, otherwise any. Raises PortUnavailable.
@@ -36,7 +42,7 @@ class PortReservations:
         return self._ports[key]
 
     def close(self) -> None:
-        for each in self._sockets:
+        for each in self._claims:
             each.close()
 
     def _choose(self, host: str, port: int | None, default: int, following: int) -> int:
@@ -56,7 +62,7 @@ class PortReservations:
             raise PortUnavailable(f"cannot listen on {address}: {error.strerror}") from None
 
     def _bind_row(self, host: str, port: int, following: int) -> int:
-        attempts, held = 1 if port else _ATTEMPTS, len(self._sockets)
+        attempts, held = 1 if port else _ATTEMPTS, len(self._claims)
         while True:
             try:
                 first = self._bind(host, port)
@@ -65,8 +71,8 @@ class PortReservations:
                 for each in range(first + 1, first + 1 + following):
                     self._bind(host, each)
             except OSError as error:
-                while len(self._sockets) > held:
-                    self._sockets.pop().close()
+                while len(self._claims) > held:
+                    self._claims.pop().close()
                 attempts -= 1
                 if error.errno != errno.EADDRINUSE or not attempts:
                     raise
@@ -84,8 +90,11 @@ class PortReservations:
         found: int = probe.getsockname()[1]
         # On Linux a socket that does not listen lets the part bind the port too, but keeps the kernel from giving it to
         # an outgoing connection while the part restarts.
-        if sys.platform != "linux":
-            probe.close()
+        if not has_abstract_addresses():
+            with probe:
+                address = probe.getsockname()[0]
+            _check_no_listener(address, found)
+            self._claims.append(_claim_with_file(address, found))
             return found
         # It does not keep another `up` from choosing the port, which a socket with the address as its name does.
         claim = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
@@ -95,8 +104,29 @@ class PortReservations:
             probe.close()
             claim.close()
             raise
-        self._sockets += [probe, claim]
+        self._claims += [probe, claim]
         return found
+
+
+def _check_no_listener(host: str, port: int) -> None:
+    """On macOS, binding one address succeeds even if a program such as Docker listens on all. Raises OSError."""
+    with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as client:
+        client.settimeout(_CONNECT_TIMEOUT_S)
+        # A client that happens to get `port` as its own connects to itself.
+        if client.connect_ex((reachable_host(host), port)) == 0 and client.getsockname()[1] != port:
+            raise OSError(errno.EADDRINUSE, "another program listens there")
+
+
+def _claim_with_file(host: str, port: int) -> BinaryIO:
+    """Keep this user's other platforms from choosing the port until the file is closed. Raises OSError."""
+    path = os.path.join(tempfile.gettempdir(), f"moldau-up-{os.getuid()}-{host}-{port}")
+    claim = os.fdopen(os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600), "rb")
+    try:
+        fcntl.flock(claim, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        claim.close()
+        raise OSError(errno.EADDRINUSE, "it is reserved") from None
+    return claim
 
 
 def join_address(host: str, port: int) -> str:

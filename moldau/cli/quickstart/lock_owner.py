@@ -1,20 +1,25 @@
-"""Finds the process that holds a data directory's lock, and the addresses that it listens on (Linux only)."""
+"""Finds the process that holds a data directory's lock, and the addresses that it listens on."""
 
 from __future__ import annotations
 
+import os
 import socket
 import struct
+import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 LOCK_NAME = ".lock"
+_LSOF_TIMEOUT_S = 30
 _LISTENING = "0A"  # TCP_LISTEN in /proc/net/tcp
 
 
 def listening_holder(data_dir: Path, proc: Path = Path("/proc")) -> list[str]:
     """HOST:PORT of each listener of the process that locks the directory; empty if that cannot be determined."""
     lock = data_dir / LOCK_NAME
+    if not os.path.exists(proc):
+        return _listeners_from_lsof(lock)
     try:
         pids = _lock_holders(lock.stat().st_ino, proc / "locks")
         for pid in pids:
@@ -22,8 +27,23 @@ def listening_holder(data_dir: Path, proc: Path = Path("/proc")) -> list[str]:
             if str(lock.resolve()) in links:
                 return sorted(_listeners(set(links), proc / pid / "net"))
     except OSError:
-        pass  # no /proc, or another user's process
+        pass  # no lock file, or another user's process
     return []
+
+
+def _listeners_from_lsof(lock: Path) -> list[str]:
+    """For systems without /proc. A process that has the lock file open is taken for its holder."""
+    pids = _lsof("-t", "--", str(lock))
+    fields = _lsof("-a", "-p", ",".join(pids), "-iTCP", "-sTCP:LISTEN", "-Fn") if pids else []
+    return sorted({field[1:].replace("*", "localhost") for field in fields if field.startswith("n")})
+
+
+def _lsof(*arguments: str) -> list[str]:
+    command = ["lsof", "-nP", *arguments]
+    try:
+        return subprocess.run(command, capture_output=True, text=True, timeout=_LSOF_TIMEOUT_S).stdout.split()
+    except (OSError, subprocess.TimeoutExpired):
+        return []
 
 
 def _lock_holders(inode: int, locks: Path) -> list[str]:

@@ -48,6 +48,7 @@ from moldau.client.declarative.tenant_changes import (
 from moldau.client.declarative.tenant_owners import TenantOwners
 from moldau.client.declarative.tenant_plan_limits import reached_limit
 from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.base.syncs import sync_file
 from moldau.core.base.text import decode_text
 from moldau.security import acl_text
 from moldau.security.acl import AclBinding, AclFilter
@@ -268,5 +269,5 @@ def _generate_password(path: str) -> str:
     with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
         file.write(f"{made}\n")
         file.flush()
-        os.fsync(file.fileno())
+        sync_file(file.fileno())
     return made

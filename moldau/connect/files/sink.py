@@ -17,6 +17,7 @@ from moldau.connect.records import Offsets, Schema, SinkRecord
 from moldau.connect.settings import BadSettings, Setting
 from moldau.connect.transforms.base import TransformFailed
 from moldau.connect.transforms.java.values import scalar_text
+from moldau.core.base.syncs import sync_file
 
 logger = logging.getLogger("moldau.connect")
 
@@ -64,7 +65,7 @@ class FileSink(SinkConnector):
 
     def flush(self, written: Offsets) -> Offsets:
         if self._file is not None and self._is_regular:
-            os.fsync(self._file.fileno())
+            sync_file(self._file.fileno())
         return written
 
     def stop(self) -> None:

@@ -1,4 +1,18 @@
-"""The file in which a worker without a cluster keeps the connectors that were created over REST.
+"""A worker without a cluster keeps the connectors that were created through the REST API in a file.
+
+`moldau up` uses `connectors.json` in its state directory. Otherwise the file is in `$XDG_STATE_HOME/moldau/connect`
+(usually `~/.local/state/moldau/connect`), or in systemd's `StateDirectory`. It needs no rights on the cluster.
+
+Two workers cannot share a file. The default name therefore depends on the path of the worker's settings file (or else
+the current directory), `listeners`, `group.id`, the bootstrap servers and the login's tenant. If you change one of
+these, except the tenant, the worker prints the name of its earlier file. `moldau.connectors.file` sets a fixed path.
+
+If a path that you set cannot be written, a request fails with status 503 and changes nothing. If the default file
+cannot be written, the change takes effect but does not survive a restart. The log, the response's `Warning` header and
+the connector's `trace` say so.
+
+Implementation:
+The file in which a worker without a cluster keeps the connectors that were created over REST.
 
     {"version": 1, "worker": {...}, "connectors": {NAME: {"config": {...}, "state": "PAUSED", "passwords": []}}}
 
@@ -24,6 +38,7 @@ import msgspec
 
 from moldau.connect.runtime.views import StorageUnavailable
 from moldau.core.base.errors import ConfigError
+from moldau.core.base.syncs import sync_file
 
 SETTING = "moldau.connectors.file"
 NO_FILE = "none"
@@ -146,11 +161,11 @@ class ConnectorFile:
         with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
             file.write(content)
             file.flush()
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
         temporary.replace(self.path)
         directory = os.open(self.path.parent, os.O_RDONLY)
         try:
-            os.fsync(directory)
+            sync_file(directory)
         finally:
             os.close(directory)
 

@@ -35,7 +35,9 @@ class SQLite(Database):
             # Driver autocommit: SQLAlchemy begins the transactions, so that they include DDL. Only a sink creates the
             # file: for a source, a missing file means a wrong path.
             path = Path(address.path).absolute().as_uri() + ("" if writes else "?mode=rw")
-            return sqlite3.connect(path, timeout=_BUSY_MS / 1000, isolation_level=None, uri=True)
+            driver = sqlite3.connect(path, timeout=_BUSY_MS / 1000, isolation_level=None, uri=True)
+            driver.execute("PRAGMA fullfsync = ON")  # without it, a commit is not durable on macOS
+            return driver
 
         engine = sa.create_engine("sqlite://", creator=connect, poolclass=sa.NullPool)
         self._is_interrupted = False

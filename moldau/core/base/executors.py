@@ -116,7 +116,7 @@ class ThreadExecutor:
 
 def _wakeup_descriptors() -> tuple[int, int]:
     """The descriptor that the loop watches, and the one that threads write to."""
-    if sys.platform == "linux":
+    if sys.platform == "linux" and hasattr(os, "eventfd"):
         both = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         return both, both
     bell, ring = os.pipe()

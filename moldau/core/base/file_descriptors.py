@@ -11,7 +11,10 @@ from __future__ import annotations
 import resource
 import sys
 
+from moldau.core.base import macos
+
 OPEN_FILES_WANTED = 1 << 20
+OPEN_FILES_USUAL = 1024  # Linux's default
 ACCEPTED_AT_ONCE_MAX = 512
 FOR_SEGMENTS_MAX = 512  # descriptors that connections leave for new segments
 FOR_CONNECTIONS_MAX = 4096  # descriptors that segments leave for connections
@@ -23,8 +26,19 @@ def raise_open_files_limit() -> None:
     """Raise the soft limit on open files as far as the system allows."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = OPEN_FILES_WANTED if hard == resource.RLIM_INFINITY else min(hard, OPEN_FILES_WANTED)
-    if soft != resource.RLIM_INFINITY and soft < wanted:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+    wanted = min(wanted, macos.open_files_max() or wanted)
+    while soft != resource.RLIM_INFINITY and soft < wanted:
+        try:
+            resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+            return
+        except (ValueError, OSError):  # macOS reports no hard limit, but may reject a high soft one
+            wanted //= 2
+
+
+def raise_low_open_files_limit() -> None:
+    """Raise the limit only if a few clients would exhaust it, as they would the default of 256 on macOS."""
+    if soft_limit() < OPEN_FILES_USUAL:
+        raise_open_files_limit()
 
 
 def soft_limit() -> int:

@@ -12,12 +12,14 @@ import fcntl
 import os
 import re
 import struct
+import sys
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Protocol
 
-from moldau.core.base import file_descriptors
+from moldau.core.base import file_descriptors, macos
 from moldau.core.base.mounts import file_system_of
+from moldau.core.base.syncs import sync_data, sync_each_file, sync_file
 
 Buffer = bytes | bytearray | memoryview
 
@@ -71,7 +73,7 @@ class Files(Protocol):
         """Reserve `size` bytes of disk space for the file. Its size may grow."""
 
     def sync_data(self, handle: int) -> None:
-        """fdatasync."""
+        """fdatasync, or F_FULLFSYNC on macOS."""
 
     def sync_filesystem(self, handle: int) -> None:
         """syncfs of the file system that holds `handle`."""
@@ -197,24 +199,37 @@ class OsFiles:
             os.pwrite(handle, bytes(min(_ZEROS, size - position)), position)
 
     def sync_data(self, handle: int) -> None:
-        os.fdatasync(handle) if hasattr(os, "fdatasync") else os.fsync(handle)
+        sync_data(handle)
 
     def sync_filesystem(self, handle: int) -> None:
+        if not hasattr(self._libc, "syncfs"):  # nothing relies on this: see `filesystem_sync_reports_errors`
+            os.sync()
+            sync_file(handle)
+            return
         # ctypes.CDLL releases the GIL for the call, so a sync thread does not stop the loop.
         if self._libc.syncfs(handle) != 0:
             code = ctypes.get_errno()
             raise OSError(code, os.strerror(code))
 
+    def sync_tree(self, path: str) -> None:
+        """Make a directory and everything in it durable."""
+        if hasattr(self._libc, "syncfs"):
+            with opened_directory(path) as handle:
+                self.sync_filesystem(handle)
+        else:
+            sync_each_file(path)
+            self.sync_directory(os.path.dirname(os.path.abspath(path)))
+
     def sync_directory(self, path: str) -> None:
         with opened_directory(path) as handle:
-            os.fsync(handle)
+            sync_file(handle)
 
     def drop_cached(self, handle: int) -> None:
-        if hasattr(os, "posix_fadvise"):
+        if sys.platform != "darwin" and hasattr(os, "posix_fadvise"):
             os.posix_fadvise(handle, 0, 0, os.POSIX_FADV_DONTNEED)
 
     def read_ahead(self, handle: int, size: int, position: int) -> None:
-        if hasattr(os, "posix_fadvise"):
+        if sys.platform != "darwin" and hasattr(os, "posix_fadvise"):
             os.posix_fadvise(handle, position, size, os.POSIX_FADV_WILLNEED)
 
     def read_file(self, path: str) -> bytes:
@@ -226,7 +241,7 @@ class OsFiles:
         with open(temporary, "wb") as file:
             file.write(content)
             file.flush()
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
         os.replace(temporary, path)
         self.sync_directory(os.path.dirname(path))
 
@@ -262,7 +277,7 @@ class OsFiles:
         _refuse_second_lock(path)
         handle = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
         try:
-            # A JVM only respects the second lock.
+            # On Linux, a JVM only respects the second lock.
             fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
             _lock_against_jvms(handle)
         except OSError as error:
@@ -276,9 +291,11 @@ class OsFiles:
         try:
             return self.read_file("/proc/sys/kernel/random/boot_id").decode().strip()
         except OSError:
-            return ""
+            return macos.boot_id()
 
     def filesystem_sync_reports_errors(self) -> bool:
+        if not hasattr(self._libc, "syncfs"):
+            return False
         system = os.uname()
         release = re.match(r"(\d+)\.(\d+)", system.release)
         return system.sysname == "Linux" and release is not None and (int(release[1]), int(release[2])) >= (5, 8)
@@ -384,6 +401,8 @@ def _lock_against_jvms(handle: int) -> None:
     A POSIX lock is released when the process closes any descriptor of the file. An open file description (OFD) lock on
     Linux excludes the same processes and lasts until `handle` is closed.
     """
+    if hasattr(os, "O_EXLOCK"):
+        return  # on macOS and the BSDs, the caller's flock already excludes all record locks, even its own
     if hasattr(fcntl, "F_OFD_SETLK"):
         try:
             fcntl.fcntl(handle, fcntl.F_OFD_SETLK, _WHOLE_FILE)

@@ -5,17 +5,30 @@ from __future__ import annotations
 import ctypes
 import os
 import signal
-import sys
+import threading
+import time
 
 _PR_SET_PDEATHSIG = 1  # Linux: prctl.h
+_POLL_S = 0.05
 
 
 def signal_when_orphaned(parent: int, number: int = signal.SIGTERM) -> bool:
-    """On Linux, receive signal `number` when `parent` dies, or its thread that started this process.
+    """Receive signal `number` when `parent` dies. Returns False if it has died already: then no signal comes.
 
-    Returns False if it has died already: then no signal comes.
+    Linux also sends it when the parent's thread that started this process ends. On other systems a thread polls.
     """
-    if sys.platform == "linux":
-        ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, number)
+    libc = ctypes.CDLL(None)
+    if hasattr(libc, "prctl"):
+        libc.prctl(_PR_SET_PDEATHSIG, number)
         return os.getppid() == parent
+    if os.getppid() != parent:
+        return False
+    threading.Thread(target=_watch_parent, args=(parent, number), name="parent watch", daemon=True).start()
     return True
+
+
+def _watch_parent(parent: int, number: int) -> None:
+    signal.pthread_sigmask(signal.SIG_BLOCK, [number])  # it must interrupt the main thread, not this one
+    while os.getppid() == parent:
+        time.sleep(_POLL_S)
+    os.kill(os.getpid(), number)

@@ -502,6 +502,10 @@ class ReplicaManager:
             directories.delete_log(topic.name, index)
             existing = None
         if existing is None:
+            for directory in directories.all:
+                if (other := directory.case_conflict(topic.name, index)) and other not in image.topics_by_name:
+                    log.warning("%s-%d on the disk belongs to a deleted topic: deleting it", other, index)
+                    directories.delete_log(other, index)
             return directories.create_log(topic.name, index, topic.id, config, assigned)
         existing.topic_id = topic.id  # it may have had none: a crash can take the file that keeps it
         existing.reconfigure(config)

@@ -57,6 +57,7 @@ class StreamIndex:
         run = self._database.execute
         self._path, self._identity = path, identity
         self._has_ids = False  # whether ids have an index
+        run("PRAGMA fullfsync=ON")  # for macOS
         run("PRAGMA journal_mode=WAL")
         run("PRAGMA synchronous=OFF" if not path else "PRAGMA synchronous=NORMAL")
         run(f"PRAGMA cache_size=-{CACHE_KIB}")

@@ -106,6 +106,8 @@ class KeyDatabase:
             raise ValueError(f"keys: {error}") from None
         if self._engine.dialect.is_async:
             raise ValueError(f"keys: {parsed.drivername} is not supported. Use {backend}://, which runs in threads")
+        if self.is_sqlite:  # without this, a new key is not durable on macOS
+            sql.event.listen(self._engine, "connect", lambda driver, _: driver.execute("PRAGMA fullfsync = ON"))
 
     def create_tables(self) -> None:
         if self._file is not None:

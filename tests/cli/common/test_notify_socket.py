@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import sys
-
 import pytest
 
 from moldau.cli.common.notify_socket import NotifyListener
 from moldau.core.server.process.systemd_notify import READY, SystemdNotifier
 
 
-@pytest.mark.parametrize("system", ["linux", "darwin"])
-def test_notifications_are_received_in_order(system: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sys, "platform", system)
+@pytest.mark.parametrize("needs_file", [False, True])
+def test_notifications_are_received_in_order(needs_file: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    if needs_file:
+        monkeypatch.setattr("moldau.cli.common.notify_socket.has_abstract_addresses", lambda: False)
     with NotifyListener() as manager:
         child = SystemdNotifier(manager.address)
         child.send(READY, "STATUS=serving a=b")

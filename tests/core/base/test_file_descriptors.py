@@ -30,6 +30,7 @@ def test_the_limit_is_the_processes_own(monkeypatch: pytest.MonkeyPatch) -> None
 def test_the_open_file_limit_is_raised_as_far_as_the_system_allows(monkeypatch: pytest.MonkeyPatch) -> None:
     asked: list[tuple[int, int]] = []
     limits = {"now": (1024, 4096)}
+    monkeypatch.setattr("moldau.core.base.macos.open_files_max", lambda: None)
     monkeypatch.setattr(resource, "getrlimit", lambda _which: limits["now"])
     monkeypatch.setattr(resource, "setrlimit", lambda _which, wanted: asked.append(wanted))
     file_descriptors.raise_open_files_limit()

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 
 import pytest
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells a child that its parent died")
+from tests.support.macos import macos_variables
 
 CHILD = """
 import os, signal, sys
@@ -21,6 +22,10 @@ print(signal.sigwait([signal.SIGTERM]).name, signal_when_orphaned(parent))
 """
 
 
-def test_a_child_gets_sigterm_when_its_parent_is_killed_and_can_tell_that_it_is_gone() -> None:
+@pytest.mark.parametrize("variables", [{}, macos_variables()], ids=["this system", "macOS"])
+def test_a_child_gets_sigterm_when_its_parent_is_killed_and_can_tell_that_it_is_gone(variables: dict[str, str]) -> None:
     command = ["/bin/sh", "-c", '"$0" -c "$1"; true', sys.executable, CHILD]
-    assert subprocess.run(command, capture_output=True, text=True, check=False).stdout == "True\nSIGTERM False\n"
+    assert (
+        subprocess.run(command, capture_output=True, text=True, env=os.environ | variables).stdout
+        == "True\nSIGTERM False\n"
+    )

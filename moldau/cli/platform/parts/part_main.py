@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest, decode, encode
 from moldau.cli.platform.parts.part_commands import prepare
+from moldau.core.base.file_descriptors import raise_low_open_files_limit
 
 _IMPORTS_POLL_S = 1.0
 _WITH_USER_CODE = (PartKind.CONNECT, PartKind.STREAMS, PartKind.PROJECTIONS, PartKind.SUBSCRIPTIONS)
@@ -21,6 +22,7 @@ _WITH_USER_CODE = (PartKind.CONNECT, PartKind.STREAMS, PartKind.PROJECTIONS, Par
 
 def main() -> int:
     gc.disable()  # the imports create no garbage, and collecting would cost a tenth of the startup time
+    raise_low_open_files_limit()
     descriptors = [int(each) for each in sys.argv[2:]]
     for each in descriptors:
         os.set_inheritable(each, False)

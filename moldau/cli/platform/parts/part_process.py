@@ -30,6 +30,7 @@ LINE_BYTES_MAX = 1 << 16  # a longer line is split
 # -P: a file of the user's, such as queue.py, must not replace a module that Moldau imports.
 _COMMAND = (sys.executable, "-P", "-m", "moldau.cli.platform.parts.part_main")
 _GUARD = ("/bin/sh", "-c", 'trap "" HUP INT TERM; read line; kill -s KILL 0', "moldau-guard")
+_LIST_PROCESSES = ("/bin/ps", "-A", "-o", "pid=", "-o", "pgid=", "-o", "stat=")
 # The file alone says how the parts reach the cluster.
 _NOT_INHERITED = ("MOLDAU_BOOTSTRAP", "MOLDAU_COMMAND_CONFIG", "MOLDAU_PROFILE", "MOLDAU_DATABASE", "MOLDAU_ONCE")
 _LAST_LINES = 20
@@ -201,12 +202,23 @@ class PartProcess(ChildProcess):
 
 def _has_followers(leader: int) -> bool:
     """Whether a process group has a live member besides its leader."""
+    if not os.path.exists("/proc/self/stat"):
+        return _ps_lists_followers(leader)
     for path in Path("/proc").glob("[0-9]*"):
         with suppress(OSError, ValueError):  # it has ended meanwhile
             state, _, group, *_ = (path / "stat").read_bytes().rpartition(b")")[2].split()
             if int(group) == leader != int(path.name) and state != b"Z":
                 return True
     return False
+
+
+def _ps_lists_followers(leader: int) -> bool:
+    try:
+        listing = subprocess.check_output(_LIST_PROCESSES, stdin=subprocess.DEVNULL, text=True, process_group=0)
+    except (OSError, subprocess.CalledProcessError):
+        return True  # the group keeps its time to shut down, and is killed at the deadline
+    rows = (row for line in listing.splitlines() if len(row := line.split()) == 3)
+    return any(int(group) == leader != int(pid) and not state.startswith("Z") for pid, group, state in rows)
 
 
 def _signal_name(number: int) -> str:

@@ -109,6 +109,7 @@ class LogDirectory:
         self.damaged_copies: dict[tuple[bytes, int], str] = {}  # old files of replicas under repair, by topic id
         self.vanished: dict[Key, int] = {}  # recovery points of partitions whose directory is gone
         self.cordoned = False  # it gets no new partitions
+        self.ignores_case = False  # in file names, as macOS does by default
         self._call_soon = call_soon
         self.writer = LogWriter(files, clock, config, workers.write, call_soon)
         self.reserve = self.writer.reserve = DiskReserve(files, path, config.reserve_bytes)
@@ -176,6 +177,7 @@ class LogDirectory:
 
     def _open(self) -> None:
         begun_ms = self._clock.monotonic_ms()
+        self.ignores_case = self.files.exists(f"{self.path}/{file_names.LOCK_FILE.upper()}")
         self.reserve.open()
         self.meta = read_meta(self.files, self.path)
         self._handle = self._sync_handle()
@@ -336,6 +338,8 @@ class LogDirectory:
 
     def create_log(self, topic: str, partition: int, topic_id: bytes, config: LogConfig) -> PartitionLog:
         """Create an empty log. Its directory is created at the first append. It is offline if this directory is."""
+        if other := self.case_conflict(topic, partition):
+            self.fail(f"its file system ignores case, so it cannot hold both of the topics {other} and {topic}")
         log = self._new_log(topic, partition, topic_id)
         log.reconfigure(config)
         log.reject_appends(self.writer.refusal(log))
@@ -347,6 +351,17 @@ class LogDirectory:
         if (topic, partition) in self._erasing:
             self._pause_new_log(log)
         return log
+
+    def case_conflict(self, topic: str, partition: int) -> str | None:
+        """Return the other topic whose directory a new log would share, if there is one.
+
+        The controller rejects such a topic, but only if its own file system ignores case.
+        """
+        if self.ignores_case:
+            for name, index in self.logs:
+                if index == partition and name != topic and name.lower() == topic.lower():
+                    return name
+        return None
 
     def delete_log(self, topic: str, partition: int) -> None:
         """Delete a log: its directory is renamed now and removed in the background. Raises OSError."""

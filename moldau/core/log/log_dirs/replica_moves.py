@@ -240,7 +240,7 @@ class ReplicaMove:
 
     def _begin_final_copy(self, saved: bool) -> None:
         log, files = self.log, self.target.files
-        if log.deleted or log.offline or not saved:
+        if log.deleted or log.offline or not saved or self.target.case_conflict(*self.key):
             self._swap_done([], None, failure=StorageError("one of the directories cannot be used"))
             return
         name = file_names.partition_directory(log.topic, log.partition)

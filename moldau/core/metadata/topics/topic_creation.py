@@ -19,7 +19,7 @@ from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceTyp
 from moldau.core.metadata.tenants.shares import taken_by_share
 from moldau.core.metadata.topics import placement_constraints, replica_placer
 from moldau.core.metadata.topics.tenant_policy import TenantTopicPolicy
-from moldau.core.metadata.topics.topic_names import CLUSTER_METADATA, collision_key, topic_name_problem
+from moldau.core.metadata.topics.topic_names import CLUSTER_METADATA, INTERNAL_TOPICS, collision_key, topic_name_problem
 from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX
 from moldau.core.protocol.stored.metadata import ConfigRecord, PartitionRecord, TopicRecord
 
@@ -49,10 +49,11 @@ class CreatedTopic(NamedTuple):
 
 
 class TopicDefaults(NamedTuple):
-    """The broker's `num.partitions` and `default.replication.factor`."""
+    """The broker's `num.partitions` and `default.replication.factor`, and whether its file system ignores case."""
 
     num_partitions: int = 1
     replication_factor: int = 1
+    ignores_case: bool = False
 
 
 TopicCreationResults = dict[str, CreatedTopic | Refusal]
@@ -86,14 +87,19 @@ def decide_creation(
         answers.update({topic.name: TOO_MANY_PARTITIONS for topic in wanted})
         wanted = []
     records: list[MetadataRecord] = []
+    taken = chain(INTERNAL_TOPICS, [CLUSTER_METADATA], image.topics_by_name) if defaults.ignores_case else ()
+    spellings = {name.lower(): name for name in taken}
     for topic in wanted:
-        made = _name_refusal(image, topic.name) or _create(image, topic, defaults, random, policy)
+        bad_name = _name_refusal(image, topic.name) or _case_refusal(spellings, topic.name)
+        made = bad_name or _create(image, topic, defaults, random, policy)
         refused = made if isinstance(made, Refusal) else admit(made[0].num_partitions)
         if refused is not None:
             answers[topic.name] = refused
         else:
             answers[topic.name], new = made  # type: ignore[misc]
             records += new
+            if defaults.ignores_case:
+                spellings[topic.name.lower()] = topic.name
             policy.add_partitions(topic.name, _partition_count(topic, defaults))
     return Decision(records, {topic.name: answers[topic.name] for topic in topics})
 
@@ -119,6 +125,15 @@ def _name_refusal(image: MetadataImage, name: str) -> Refusal | None:
         text = f"Topic '{name}' collides with existing topic: {min(similar)}"
         return Refusal(ErrorCode.INVALID_TOPIC_EXCEPTION, text)
     return None
+
+
+def _case_refusal(spellings: Mapping[str, str], name: str) -> Refusal | None:
+    """Reject a topic that would share its directories with another. `spellings` maps lower case to existing names."""
+    existing = spellings.get(name.lower(), name)
+    if existing == name:
+        return None
+    text = f"Topic '{name}' differs only in case from topic '{existing}', and the broker's file system ignores case."
+    return Refusal(ErrorCode.INVALID_TOPIC_EXCEPTION, text)
 
 
 def _create(

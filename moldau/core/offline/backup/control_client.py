@@ -10,8 +10,8 @@ from typing import Any, Self
 import msgspec
 
 from moldau.core.base.errors import StorageError
+from moldau.core.base.unix_sockets import socket_address
 from moldau.core.log.file_names import CONTROL_FILE
-from moldau.core.server.monitoring.control_socket import socket_address
 
 TIMEOUT_S = 60.0
 

@@ -18,7 +18,7 @@ from typing import IO
 import msgspec
 
 from moldau.core.base.errors import StorageError
-from moldau.core.base.files import OsFiles, opened_directory
+from moldau.core.base.files import OsFiles
 from moldau.core.log.file_names import CLEAN_SHUTDOWN_FILE, LOCK_FILE, META_FILE
 from moldau.core.offline.backup.creation import BackupFolder, BackupManifest
 from moldau.core.offline.backup.targets import CHUNK, MANIFEST, copy_file, tar_files
@@ -158,5 +158,4 @@ def _files_below(top: str) -> Iterator[str]:
 def _sync(paths: Iterable[str]) -> None:
     files = OsFiles()
     for path in paths:
-        with opened_directory(path) as handle:
-            files.sync_filesystem(handle)
+        files.sync_tree(path)

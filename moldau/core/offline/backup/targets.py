@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from typing import IO, Protocol, cast
 
 from moldau.core.base.errors import StorageError
-from moldau.core.base.files import OsFiles, opened_directory
+from moldau.core.base.files import OsFiles
 from moldau.core.offline.backup.staging_area import BackupFile
 
 MANIFEST = "moldau-backup.json"
@@ -82,8 +82,7 @@ class FolderTarget:
 
     def finish(self, manifest: bytes) -> None:
         files = OsFiles()
-        with opened_directory(self.path) as handle:
-            files.sync_filesystem(handle)
+        files.sync_tree(self.path)
         files.write_file(f"{self.path}/{MANIFEST}", manifest)
 
     def discard(self) -> None:
@@ -171,7 +170,7 @@ def copy_file(source: str, target: str, size: int) -> None:
 def _copy_range(source: int, target: int, size: int) -> int:
     if hasattr(os, "copy_file_range"):
         try:
-            return os.copy_file_range(source, target, min(size, 64 * CHUNK))
+            return int(os.copy_file_range(source, target, min(size, 64 * CHUNK)))
         except OSError as error:
             if error.errno not in _NO_RANGES:
                 raise

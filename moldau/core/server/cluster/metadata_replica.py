@@ -69,7 +69,7 @@ def make_controller(
     config = configs.broker
     settings = ControllerSettings(
         identity.cluster_id,
-        TopicDefaults(config.num_partitions, config.default_replication_factor),
+        TopicDefaults(config.num_partitions, config.default_replication_factor, home.ignores_case),
         _internal_topics(configs),
         formatter.read_bootstrap(env.files, home.path),
         configs.groups.limits(),

@@ -117,9 +117,11 @@ def bootstraps_quorum(config: BrokerConfig) -> bool:
 def _is_local_host(host: str, config: BrokerConfig) -> bool:
     """Whether `host` is this machine."""
     names = {each.host for each in (*config.controller_endpoints(), *config.advertised_endpoints())}
-    names |= {"localhost", "127.0.0.1", "::1", socket.gethostname(), socket.getfqdn()}
+    names |= {"localhost", "127.0.0.1", "::1", socket.gethostname()}
     if host in names or host.partition(".")[0] == socket.gethostname().partition(".")[0]:
         return True  # even if the name does not resolve yet
+    if host == socket.getfqdn():  # not sooner: on macOS this look-up can take many seconds
+        return True
     try:
         (family, _, _, _, address), *_ = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)
         with socket.socket(family, socket.SOCK_STREAM) as probe:

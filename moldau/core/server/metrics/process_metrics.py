@@ -1,4 +1,4 @@
-"""Process metrics, under the names of Prometheus' Python client. macOS provides only some of them."""
+"""Process metrics, under the names of Prometheus' Python client."""
 
 from __future__ import annotations
 
@@ -8,8 +8,10 @@ import resource
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 
 import moldau
+from moldau.core.base import macos
 from moldau.core.base.prometheus import Histogram
 from moldau.core.server.metrics import definitions as names
 
@@ -72,7 +74,7 @@ def _memory() -> tuple[int, int] | None:
         with open("/proc/self/statm", "rb") as file:
             total, resident = file.read().split()[:2]
     except OSError:
-        return None
+        return macos.process_memory()
     return int(total) * _PAGE, int(resident) * _PAGE
 
 
@@ -83,12 +85,13 @@ def _disk() -> tuple[int, int] | None:
             rows = dict(line.split(b": ") for line in file.read().splitlines())
         return int(rows[b"read_bytes"]), int(rows[b"write_bytes"])
     except (OSError, KeyError, ValueError):
-        return None
+        return macos.process_disk_bytes()
 
 
 def open_files() -> int | None:
     """How many descriptors are open. Since Linux 6.2 the directory's size says so; before, it has to be listed."""
-    try:
+    with suppress(OSError):
         return os.stat("/proc/self/fd").st_size or len(os.listdir("/proc/self/fd"))
-    except OSError:
-        return None
+    with suppress(OSError):
+        return len(os.listdir("/dev/fd"))
+    return None

@@ -16,13 +16,13 @@ import contextlib
 import logging
 import os
 import socket
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from moldau.core.base.files import opened_directory
+from moldau.core.base.unix_sockets import socket_address
 from moldau.core.log.file_names import CONTROL_FILE
 from moldau.core.log.log_dirs.backup_snapshot import BackupSnapshot
 
@@ -35,7 +35,6 @@ CONNECTIONS_MAX = 4
 LINE_MAX = 1024
 HOLD_S = 600.0
 CHECKPOINT_S = 30.0  # without a checkpoint, a restored backup only takes longer to start
-ADDRESS_MAX = 100  # bytes; the system's limit is 104 or 108
 
 
 class ControlSocket:
@@ -147,14 +146,3 @@ async def _line(reader: asyncio.StreamReader) -> bytes:
 async def _respond(writer: asyncio.StreamWriter, answer: Any) -> None:
     writer.write(msgspec.json.encode(answer) + b"\n")
     await writer.drain()
-
-
-@contextlib.contextmanager
-def socket_address(path: str) -> Iterator[str]:
-    """An address for the socket at `path`. Its length is limited, so a long path goes through /proc/self/fd."""
-    if len(os.fsencode(path)) <= ADDRESS_MAX:
-        yield path
-        return
-    directory, _, name = path.rpartition("/")
-    with opened_directory(directory) as handle:
-        yield f"/proc/self/fd/{handle}/{name}"

@@ -132,7 +132,7 @@ def openssl_name(name: str) -> str:
 @contextmanager
 def _as_file(text: bytes) -> Iterator[str]:
     """OpenSSL reads keys only from files: use an in-memory file if possible, else a private temporary one."""
-    if hasattr(os, "memfd_create"):
+    if hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd"):
         descriptor = os.memfd_create("pem")
         try:
             os.write(descriptor, text)

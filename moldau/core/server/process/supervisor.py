@@ -113,7 +113,7 @@ def supervise(brokers: Sequence[SupervisedBroker], say_ready: Callable[[], None]
     """
     stops = {*STOP_SIGNALS, signal.SIGHUP} if os.isatty(0) else {*STOP_SIGNALS}
     watched = {*STOP_SIGNALS, signal.SIGHUP, signal.SIGCHLD}
-    before = signal.pthread_sigmask(signal.SIG_BLOCK, watched)  # signals now stay pending until `sigtimedwait`
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, watched)  # signals now stay pending until `_next_signal`
     tell = notifier()
     children = [_BrokerProcess(broker) for broker in brokers]
     stopping = last_told = said = False
@@ -136,12 +136,12 @@ def supervise(brokers: Sequence[SupervisedBroker], say_ready: Callable[[], None]
         if stopping and not last_told and (now >= last_due or not any(child.pid for child in children[1:])):
             last_told = True
             _send_signal(children[:1], signal.SIGTERM)
-        heard = signal.sigtimedwait(watched, POLL_S)
-        if heard is not None and heard.si_signo in stops and not stopping:
+        heard = _next_signal(watched)
+        if heard in stops and not stopping:
             stopping, last_due = True, now + STOP_OTHERS_TIMEOUT_S
             _send_signal(children[1:], signal.SIGTERM)
             tell.send(STOPPING, "STATUS=stopping")
-        elif heard is not None and heard.si_signo == signal.SIGHUP and not stopping:
+        elif heard == signal.SIGHUP and not stopping:
             _send_signal(children, signal.SIGHUP)
         exited = reap()
         for child, code in [(child, exited[child.pid]) for child in children if child.pid in exited]:
@@ -157,6 +157,16 @@ def supervise(brokers: Sequence[SupervisedBroker], say_ready: Callable[[], None]
     signal.pthread_sigmask(signal.SIG_SETMASK, before)
     tell.close()
     return status
+
+
+def _next_signal(blocked: set[signal.Signals]) -> int | None:
+    """Take one of the blocked signals, or return None if none arrives within POLL_S."""
+    if hasattr(signal, "sigtimedwait"):
+        info = signal.sigtimedwait(blocked, POLL_S)
+        return None if info is None else int(info.si_signo)
+    time.sleep(POLL_S)
+    pending = blocked & signal.sigpending()
+    return signal.sigwait(pending) if pending else None
 
 
 def _send_signal(children: Sequence[_BrokerProcess], number: int) -> None:

@@ -27,7 +27,7 @@ class SystemdNotifier:
         self.interval_s = interval_s
         self._socket: socket.socket | None = None
         if address.startswith(("/", "@")):
-            self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC)
+            self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
             self._socket.setblocking(False)
             try:
                 self._socket.connect("\0" + address[1:] if address[0] == "@" else address)

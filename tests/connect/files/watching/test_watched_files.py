@@ -9,6 +9,7 @@ import shutil
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -154,7 +155,7 @@ def test_files_that_cannot_be_watched_are_polled(
         monkeypatch.setattr(inotify.Inotify, "shared_file_system", lambda *_: "NFS")
         monkeypatch.setattr(inotify.Inotify, "read", lambda _: set())
     elif "inotify" in cause:
-        monkeypatch.setattr(inotify.sys, "platform", "darwin")
+        monkeypatch.setattr(inotify, "ctypes", SimpleNamespace(CDLL=lambda *_, **__: object()))
     most = "3" if "max" in cause else "100"
     source = FileSource("c", {"file": str(tmp_path), "topic": "t", "files.watches.max": most})
     source.start(Positions())

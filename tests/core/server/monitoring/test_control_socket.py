@@ -12,10 +12,11 @@ from pathlib import Path
 import pytest
 
 from moldau.core.base.errors import StorageError
+from moldau.core.base.unix_sockets import socket_address
 from moldau.core.log.file_names import CONTROL_FILE
 from moldau.core.log.log_dirs.backup_snapshot import DirectorySnapshot
 from moldau.core.offline.backup.control_client import BrokerControlClient
-from moldau.core.server.monitoring.control_socket import CONNECTIONS_MAX, LINE_MAX, socket_address
+from moldau.core.server.monitoring.control_socket import CONNECTIONS_MAX, LINE_MAX
 from tests.support.brokers.control_socket import controlled
 from tests.support.clients.group_members import wait_until
 

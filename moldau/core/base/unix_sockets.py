@@ -1,0 +1,45 @@
+"""Addresses for Unix sockets. Their length is limited, and only Linux has abstract ones, which need no file."""
+
+from __future__ import annotations
+
+import os
+import socket
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from moldau.core.base.files import opened_directory
+
+ADDRESS_MAX = 100  # bytes; the limit is 104 on macOS and 108 on Linux
+_TMPDIR_MAX = 60  # leaves room for a directory and a socket's name
+
+
+def has_abstract_addresses() -> bool:
+    """Whether an address that starts with a zero byte names a socket without a file."""
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as probe:
+        try:
+            probe.bind(f"\0moldau-{os.urandom(16).hex()}")
+        except OSError:
+            return False
+    return True
+
+
+def socket_directory() -> tempfile.TemporaryDirectory[str]:
+    """Create a private temporary directory whose path is short enough for sockets, even if $TMPDIR is long."""
+    is_short = len(os.fsencode(tempfile.gettempdir())) <= _TMPDIR_MAX
+    return tempfile.TemporaryDirectory(prefix="moldau-", dir=None if is_short else "/tmp")
+
+
+@contextmanager
+def socket_address(path: str) -> Iterator[str]:
+    """Provide an address for the socket at `path`. A long path is reached through a link to its directory."""
+    directory, name = os.path.split(path)
+    if len(os.fsencode(path)) <= ADDRESS_MAX:
+        yield path
+    elif os.path.isdir("/proc/self/fd"):
+        with opened_directory(directory) as handle:
+            yield f"/proc/self/fd/{handle}/{name}"
+    else:
+        with socket_directory() as short:
+            os.symlink(os.path.abspath(directory), f"{short}/d")
+            yield f"{short}/d/{name}"

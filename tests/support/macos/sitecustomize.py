@@ -1,0 +1,97 @@
+"""Removes from a Python process on Linux what macOS lacks, and imitates the calls that differ.
+
+It changes only what Python code sees: C libraries still use Linux. `sys.platform` stays, because libraries would load
+modules that exist only on a Mac.
+"""
+
+import errno
+import fcntl
+import os
+import resource
+import select
+import selectors
+import signal
+import socket
+import sys
+import time
+from collections.abc import Callable
+from typing import Any
+
+# Prefixes of names.
+MISSING = {
+    os: "fdatasync posix_fa POSIX_FADV_ RWF_ eventfd EFD_ memfd_ copy_file_range splice pipe2 pidfd_ sched_getaffinity "
+    "sched_setaffinity waitid O_PATH O_TMPFILE O_NOATIME getrandom getxattr setxattr listxattr",
+    fcntl: "F_OFD_ F_SETPIPE_SZ F_GETPIPE_SZ",
+    resource: "prlimit RUSAGE_THREAD",
+    select: "epoll EPOLL POLLRDHUP",
+    signal: "sigtimedwait sigwaitinfo pidfd_ SIGRT",
+    socket: "SOCK_CLOEXEC SOCK_NONBLOCK SO_PEERCRED MSG_MORE TCP_CONGESTION TCP_CORK TCP_KEEPIDLE TCP_QUICKACK "
+    "TCP_USER_TIMEOUT",
+    time: "CLOCK_BOOTTIME pthread_getcpuclockid",
+}
+MISSING_IN_LIBC = ("prctl", "inotify_", "syncfs", "statx", "fallocate", "mallopt", "malloc_trim", "adjtimex")
+MISSING_FOLDERS = ("/proc/", "/sys/", "/dev/shm/")
+F_FULLFSYNC, O_EXLOCK = 51, 0x20
+SOCKET_PATH_MAX = 103
+OPEN_FILES_DEFAULT, OPEN_FILES_MAX = 256, 10240
+
+
+def check_path(path: object) -> None:
+    if isinstance(path, str | bytes | os.PathLike) and f"{os.fsdecode(path)}/".startswith(("\0", *MISSING_FOLDERS)):
+        raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), path)
+
+
+def audit(event: str, arguments: tuple[Any, ...]) -> None:
+    if event in ("open", "os.listdir", "os.scandir"):
+        check_path(arguments[0])
+    elif event in ("socket.bind", "socket.connect") and arguments[0].family == socket.AF_UNIX:
+        check_path(arguments[1])
+        if len(os.fsencode(arguments[1])) > SOCKET_PATH_MAX:
+            raise OSError("AF_UNIX path too long")
+    elif event == "ctypes.dlsym" and arguments[1].startswith(MISSING_IN_LIBC):
+        raise AttributeError(arguments[1])
+    elif event == "fcntl.lockf":  # it conflicts with any flock, also one of the same descriptor
+        with open(f"/dev/fd/{arguments[0]}") as reopened:
+            fcntl.flock(reopened, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    elif event == "resource.setrlimit" and arguments[0] == resource.RLIMIT_NOFILE and arguments[1][0] > OPEN_FILES_MAX:
+        raise ValueError("current limit exceeds maximum limit")
+
+
+def checking_path(call: Callable[..., Any]) -> Callable[..., Any]:
+    def checked(path: object, **options: Any) -> Any:
+        check_path(path)
+        return call(path, **options)
+
+    for supporting in (os.supports_dir_fd, os.supports_fd, os.supports_follow_symlinks):
+        if call in supporting:
+            supporting.add(checked)
+    return checked
+
+
+def require_full_syncs() -> None:
+    real_fcntl, real_fsync = fcntl.fcntl, os.fsync
+
+    def control(handle: int, command: int, argument: Any = 0) -> Any:
+        return real_fsync(handle) if command == F_FULLFSYNC else real_fcntl(handle, command, argument)
+
+    def fsync(handle: int) -> None:
+        raise AssertionError("fsync is not durable on macOS")
+
+    fcntl.F_FULLFSYNC, fcntl.fcntl, os.fsync = F_FULLFSYNC, control, fsync
+
+
+def imitate_macos() -> None:
+    for module, prefixes in MISSING.items():
+        for name in dir(module):
+            if name.startswith(tuple(prefixes.split())):
+                delattr(module, name)
+    selectors.DefaultSelector = selectors.PollSelector  # it has chosen epoll already
+    os.O_EXLOCK = O_EXLOCK
+    os.stat, os.lstat, os.readlink = map(checking_path, (os.stat, os.lstat, os.readlink))
+    require_full_syncs()
+    resource.setrlimit(resource.RLIMIT_NOFILE, (OPEN_FILES_DEFAULT, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
+    sys.addaudithook(audit)
+
+
+if __name__ == "sitecustomize":
+    imitate_macos()
