@@ -34,7 +34,8 @@ check: setup-check ## style, types, layers, unit tests
 
 # More workers than cores: tests with processes wait much of their time.
 test: setup check ## check, then real clients, durability, malformed input, the wheel
-	@$(STAGE) slow $(PYTEST) -n 5 -p tests.support.scheduling -m "(interop or peer or slow) and not alone and not prove" --durations=10 @$(LATER_FILES)
+	@$(STAGE) 'types on macOS' $(VENV_PYTHON) -m mypy --platform darwin --cache-dir .mypy_cache/darwin & types=$$!; \
+	$(STAGE) slow $(PYTEST) -n 5 -p tests.support.scheduling -m "(interop or peer or slow) and not alone and not prove" --durations=10 @$(LATER_FILES) && wait $$types
 	@$(STAGE) alone $(PYTEST) -m "alone and not prove" tests/durability
 
 prove: setup-prove ## the tests marked `prove`, then long runs of simulations, fuzzers and fault tests
@@ -51,6 +52,7 @@ docs: setup-docs ## build the manual into site/, and serve it until Ctrl-C (ADDR
 	@exec .venv/bin/mkdocs serve $(if $(ADDRESS),--dev-addr $(ADDRESS))
 
 reference: setup-check ## regenerate docs/reference from the code
+	@.venv/bin/moldau config reference >docs/reference/config.md
 	@$(VENV_PYTHON) -m tools.manual.reference
 
 dist: setup-check ## build the wheel and the sdist into dist/, and check them

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Prepares a checkout: `setup.sh run|check|test|prove` installs what that make target needs, and no more.
+# Prepares a checkout: `setup.sh run|docs|check|test|prove` installs what that make target needs, and no more.
 #
 # Needs git, make and Python 3.11 or newer. It is safe to repeat: each step leaves a stamp that names its inputs.
 # A system package or toolchain that cannot be installed is reported, and the tests that need it are skipped.
@@ -9,6 +9,27 @@ what=${1:-test}
 venv=.venv
 
 say() { printf 'setup: %s\n' "$*" >&2; }
+
+# with_progress LABEL COMMAND...: print the time and the command's latest line every few seconds. It prints whole lines,
+# which need no terminal. The end of the command's output is shown if it fails.
+with_progress() (
+    label=$1 output=$(mktemp "${TMPDIR:-/tmp}/moldau-setup.XXXXXX")
+    shift
+    trap 'rm -f "$output"' EXIT
+    trap 'exit 130' HUP INT TERM
+    report_progress "$label" "$output" &
+    "$@" >"$output" 2>&1 || { tail -n 40 "$output" >&2; exit 1; }
+)
+
+report_progress() {
+    seconds=0
+    while sleep 1 && [ -e "$2" ] && kill -0 $$ 2>/dev/null; do
+        seconds=$((seconds + 1))
+        if [ $((seconds % 5)) = 0 ]; then
+            say "  $1, $seconds s$(tail -n 1 "$2" 2>/dev/null | cut -c 1-80 | sed 's/^ */: /')"
+        fi
+    done
+}
 
 as_root() {
     if [ "$(id -u)" = 0 ]; then "$@"; elif command -v sudo >/dev/null 2>&1 && sudo -n true 2>/dev/null; then sudo -n "$@"; else return 1; fi
@@ -23,7 +44,7 @@ apt() {
         apt_updated=yes
     fi
     say "apt-get install $*"
-    as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@" >/dev/null 2>&1
+    with_progress apt-get as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "$@"
 }
 
 # How long a Python takes for a little work, in microseconds: the best of fifteen. One that other users cannot reach
@@ -92,7 +113,7 @@ system_packages() {
         strace:strace logrotate:logrotate pgbouncer:pgbouncer promtool:prometheus \
         chromium-headless-shell:chromium-headless-shell \
         amtool:prometheus-alertmanager mariadb-install-db:mariadb-server-core my_print_defaults:mariadb-client-core \
-        rsyslogd:rsyslog journalctl:systemd; do
+        curl:curl rsyslogd:rsyslog journalctl:systemd; do
         command -v "${pair%%:*}" >/dev/null 2>&1 || missing="$missing ${pair##*:}"
     done
     # Debian keeps the server's programs off the PATH.
@@ -112,7 +133,7 @@ system_packages() {
     command -v javac >/dev/null 2>&1 || apt default-jdk-headless || true
 }
 
-pip_install() { "$venv/bin/python" -m pip install -q --disable-pip-version-check "$@"; }
+pip_install() { with_progress pip "$venv/bin/python" -m pip install --progress-bar off --disable-pip-version-check "$@"; }
 
 python_packages() {
     key=$(hash_of requirements/dev.txt pyproject.toml)
@@ -122,6 +143,11 @@ python_packages() {
         say "Moldau with the extras streams, connect and console"
         pip_install -c requirements/dev.txt -e '.[streams,connect,console]'
         stamp .installed-run "$key"
+    elif [ "$what" = docs ]; then
+        if fresh .installed-docs "$key"; then return; fi
+        say "Material for MkDocs"
+        pip_install -c requirements/dev.txt mkdocs-material
+        stamp .installed-docs "$key"
     else
         say "Python packages at the versions of requirements/dev.txt"
         pip_install -r requirements/dev.txt
@@ -131,7 +157,7 @@ python_packages() {
 }
 
 case $what in
-run | check)
+run | docs | check)
     python_packages
     exit 0
     ;;
@@ -141,7 +167,7 @@ test | prove)
     wait
     ;;
 *)
-    say "unknown target $what: use run, check, test or prove"
+    say "unknown target $what: use run, docs, check, test or prove"
     exit 2
     ;;
 esac
@@ -156,14 +182,14 @@ if command -v mvn >/dev/null 2>&1 && command -v java >/dev/null 2>&1; then
     key=$(hash_of tests/support/peer.pom.xml tests/support/peer.py)
     if ! fresh .peer "$key" || [ -n "$("$venv/bin/python" -m tests.support.peer missing)" ]; then
         say "Apache Kafka, the peer, into the user's cache"
-        "$venv/bin/python" -m tests.support.peer fetch && stamp .peer "$key" || say "Apache Kafka could not be fetched: what needs it will be skipped"
+        with_progress Maven "$venv/bin/python" -m tests.support.peer fetch && stamp .peer "$key" || say "Apache Kafka could not be fetched: what needs it will be skipped"
     fi
 fi
 # Clients in other languages go into the user's cache. One whose toolchain is missing is reported and skipped.
 "$venv/bin/python" -m tests.support.foreign "$what"
 if [ "$what" = prove ]; then
     for server in debezium mysql opensearch postgresql s3_server; do
-        "$venv/bin/python" -m "tests.support.apps.$server" fetch || say "$server could not be fetched: what needs it will be skipped"
+        with_progress "$server" "$venv/bin/python" -m "tests.support.apps.$server" fetch || say "$server could not be fetched: what needs it will be skipped"
     done
-    "$venv/bin/python" -m bench.peers.installation || say "Flink or Quix Streams could not be installed: their benchmark rows will fail"
+    with_progress "Flink and Quix Streams" "$venv/bin/python" -m bench.peers.installation || say "Flink or Quix Streams could not be installed: their benchmark rows will fail"
 fi

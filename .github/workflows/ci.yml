@@ -35,6 +35,25 @@ jobs:
         env:
           PYTHON: ${{ steps.python.outputs.python-path }} # otherwise the set-up takes the fastest Python that it finds
 
+  # Only what a developer runs on a Mac. Many other tests need Linux to observe processes or to inject faults.
+  macos:
+    name: macOS
+    runs-on: macos-15
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        id: python
+        with:
+          python-version: "3.13"
+          cache: pip
+          cache-dependency-path: requirements/dev.txt
+      - run: make run FOR=60
+        env:
+          PYTHON: ${{ steps.python.outputs.python-path }}
+      - run: .venv/bin/python -m pip install -c requirements/dev.txt pytest pytest-timeout hypothesis
+      - run: .venv/bin/python -m pytest tests/macos
+
   test:
     name: make test
     runs-on: ubuntu-24.04
@@ -56,6 +75,8 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: 20
+      - name: Allow user namespaces, in which the manual's samples run
+        run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run
         env:
           PYTHON: ${{ steps.python.outputs.python-path }}
