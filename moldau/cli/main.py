@@ -20,6 +20,7 @@ from moldau.cli.common.invocation import with_invocation
 # name -> (module, attribute, one-line help)
 COMMANDS = {
     "up": ("moldau.cli.platform.up", "up", "Run a whole platform from one file."),
+    "status": ("moldau.cli.platform.status", "status", "Show the parts of the running platform."),
     "init": ("moldau.cli.platform.init", "init", "Write a small working project for `up`."),
     "serve": ("moldau.cli.broker.serve", "serve", "Run a broker."),
     "quickstart": (
@@ -64,6 +65,16 @@ COMMANDS = {
     "doctor": ("moldau.cli.diagnostics.doctor", "doctor", "Diagnose problems with this machine or a cluster."),
     "version": ("moldau.cli.version", "version", "Show the version."),
 }
+# The headings of --help and of the command reference. Each command is under exactly one.
+COMMAND_GROUPS = {
+    "Start here": ("init", "up", "status"),
+    "Work with data": ("topic", "produce", "consume", "group", "schema", "connector", "streams", "eventstore"),
+    "Run one part alone": ("serve", "connect", "registry", "console"),
+    "Control access": ("user", "role", "acl", "tenant", "quota", "cert", "audit"),
+    "Operate a cluster": ("cluster", "reassign", "apply", "diff", "export", "backup", "restore", "config", "storage"),
+    "Find problems": ("doctor", "check", "txn", "log", "debug", "bench"),
+    "Other commands": ("profile", "completion", "quickstart", "version"),
+}
 
 
 class LazyGroup(click.Group):
@@ -80,8 +91,10 @@ class LazyGroup(click.Group):
         return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, text) for name, (_, _, text) in COMMANDS.items()])
+        width = max(map(len, COMMANDS))
+        for heading, names in COMMAND_GROUPS.items():
+            with formatter.section(heading):
+                formatter.write_dl([(name.ljust(width), COMMANDS[name][2]) for name in names])
 
 
 @click.group(cls=LazyGroup, context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110})
@@ -89,8 +102,8 @@ class LazyGroup(click.Group):
 def cli() -> None:
     """Moldau, a streaming platform that speaks the Apache Kafka protocol.
 
-    Client and admin commands also work with Apache Kafka. Select the cluster with -b HOST:PORT or MOLDAU_BOOTSTRAP
-    (default: localhost:9092).
+    In the folder of a running platform, commands use that platform. Elsewhere they use localhost:9092. Select another
+    cluster, Moldau or Apache Kafka, with -b HOST:PORT, MOLDAU_BOOTSTRAP or a profile.
     """
 
 
@@ -100,6 +113,10 @@ def run(arguments: Sequence[str], command: click.Command = cli) -> int:
         returned = command.main(list(arguments), prog_name="moldau", standalone_mode=False)
         return returned if isinstance(returned, int) else Exit.OK
     except click.ClickException as error:
+        if isinstance(error, click.UsageError):
+            from moldau.cli.common.suggestions import add_suggestion
+
+            add_suggestion(error)
         error.show()
         return Exit.USAGE
     except (click.Abort, KeyboardInterrupt) as error:

@@ -10,6 +10,7 @@ import click
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import client_overrides, connection_options_without_x, option_group
 from moldau.cli.common.output import confirm, message
+from moldau.cli.common.platform_defaults import platform_url
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.tenants import visible_tenants
 from moldau.client.config import Connection
@@ -64,7 +65,12 @@ files_options = option_group(
         default="",
         help="Only use Strimzi resources that have this cluster label.",
     ),
-    click.option("--replicas-max", type=click.IntRange(min=1), metavar="N", help="Cap replication factors at N."),
+    click.option(
+        "--replicas-max",
+        type=click.IntRange(min=1),
+        metavar="N",
+        help="Cap replication factors and min.insync.replicas at N.",
+    ),
     click.option("--prune", is_flag=True, help="Delete what this --set created earlier and no file declares now."),
     click.option(
         "--set",
@@ -90,7 +96,7 @@ def apply(connection: Connection, *, dry_run: bool, yes: bool, **options: Any) -
 
     Shows the changes and asks for confirmation. Files are YAML, JSON or TOML, and may contain Strimzi's KafkaTopic,
     KafkaUser and KafkaConnector resources. Another replication factor is left to `moldau reassign`: the other changes
-    are made, and the exit code is 6.
+    are made, and the exit code is 6. A min.insync.replicas that needs the new replicas is not applied yet.
 
     \b
     Examples:
@@ -141,6 +147,7 @@ def export(connection: Connection, sections: tuple[str, ...], form: str, connect
     Example:
       moldau export topics acls > cluster.toml
     """
+    connect = connect or platform_url("connect")
     if "connectors" in sections and connect is None:
         raise CliError("exporting connectors needs --connect URL, the REST API of their worker", code=Exit.USAGE)
     kinds = [kind for section in sections or SECTIONS for kind in SECTIONS[section]]
@@ -184,6 +191,8 @@ def _compare(
     if prune:
         ledger.load()
     kinds = {key.kind for key in wanted.items}
+    if CONNECTOR in kinds:
+        connect = connect or platform_url("connect")
     if CONNECTOR in kinds and connect is None:
         raise CliError(
             "the files declare connectors: pass --connect URL, the REST API of their worker", code=Exit.USAGE

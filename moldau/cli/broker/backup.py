@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from moldau.cli.broker.storage import settings_of, settings_options
+from moldau.cli.broker.storage import running_settings_of, settings_of, settings_options
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import output_option
 from moldau.cli.common.output import emit_object, message
@@ -39,6 +39,10 @@ def backup(output: str, target: str, previous: str | None, keep: int | None, **g
     after a crash: it has all records, committed offsets, transactions, users and ACLs that were acknowledged before the
     backup began.
 
+    Run it on the node, as the broker's user or as root. It covers log.dirs and metadata.log.dir, also those of a
+    stopped Apache Kafka. Backups share closed segments as hard links, but each is complete, so you can delete any of
+    them. The next backup or broker start cleans up after a killed backup.
+
     \b
     Examples:
       moldau backup /backup/monday --data-dir /var/lib/moldau
@@ -49,7 +53,7 @@ def backup(output: str, target: str, previous: str | None, keep: int | None, **g
     from moldau.core.offline.backup.series import BackupSeries
     from moldau.core.offline.storage_tool import directories_of
 
-    paths = directories_of(settings_of(**given))
+    paths = directories_of(running_settings_of(**given))
     _check_outside(target, paths)
     if target == STREAM or target.endswith(".tar"):
         if previous is not None or keep is not None:
@@ -142,7 +146,10 @@ def restore(source: str, **given: Any) -> None:
     """Restore the backup SOURCE into this node's empty data directories.
 
     SOURCE is a directory, a .tar file, or - for standard input. Then start the broker with the settings of the node
-    that was backed up.
+    that was backed up. Open transactions are aborted when their producer reconnects or their timeout expires.
+
+    Run as root, it gives the files the owner of their data directory. An incomplete backup is rejected, and a failed
+    restore leaves the directories empty. If a restore is killed, the broker does not start until you repeat it.
     """
     from moldau.core.offline.backup.restore import restore_folder, restore_stream
     from moldau.core.offline.storage_tool import directories_of, metadata_directory_of

@@ -11,6 +11,7 @@ from moldau.cli.common.data_dir import data_dir_option
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import KEY_VALUE, option_group, output_option
 from moldau.cli.common.output import emit_rows, message
+from moldau.cli.common.platform_defaults import platform_data_settings
 from moldau.cli.security.user import password_from
 from moldau.core.offline.storage_tool import (
     COLUMNS,
@@ -42,7 +43,7 @@ def info(output: str, **given: Any) -> int:
 
     Exits with 3 if one is not formatted.
     """
-    rows = [describe(path) for path in directories_of(settings_of(**given))]
+    rows = [describe(path) for path in directories_of(running_settings_of(**given))]
     emit_rows(output, COLUMNS, rows)
     return Exit.OK if all(row["state"] == FORMATTED for row in rows) else Exit.NOT_FOUND
 
@@ -111,6 +112,14 @@ def format_command(
 def print_random_id() -> None:
     """Print a random UUID for use as a cluster id."""
     click.echo(random_id())
+
+
+def running_settings_of(
+    *, data_dir: str | None, files: tuple[str, ...], overrides: tuple[tuple[str, str], ...]
+) -> dict[str, str]:
+    """Like `settings_of`, for commands that only read: the default is the broker of this folder's platform."""
+    defaults = {} if data_dir or files else platform_data_settings(dict(overrides))
+    return settings_of(data_dir=data_dir, files=files, overrides=(*defaults.items(), *overrides))
 
 
 def settings_of(

@@ -62,7 +62,9 @@ def usage_errors(
         raise CliError(f"{source}: {error}" if source else str(error), hint=hint, code=Exit.USAGE) from None
 
 
-_HINT_START_BROKER = "`moldau serve` starts a broker; -b HOST:PORT or MOLDAU_BOOTSTRAP selects another address"
+_HINT_START_BROKER = (
+    "`moldau up` or `moldau serve` starts a broker; -b HOST:PORT or MOLDAU_BOOTSTRAP selects another address"
+)
 # A client is created only after a TCP connection has succeeded.
 _HINT_TLS_OR_LOGIN = (
     "the port is open; if the listener requires TLS or SASL, pass client settings with --command-config FILE"

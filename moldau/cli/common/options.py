@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, TypeVar
@@ -12,9 +13,11 @@ from click.core import ParameterSource
 
 from moldau.cli.common.errors import CliError, Exit, needs_diagnosis
 from moldau.cli.common.output import FORMATS, message
+from moldau.cli.common.platform_defaults import names_cluster, platform_connection, platform_use
+from moldau.cli.common.platform_socket import DEFAULT_FILE
 from moldau.cli.common.profile_files import VARIABLE, Profile, active_profile
 from moldau.cli.common.tenant_errors import describe_tenant_error
-from moldau.client.errors import LoginFailed, TlsFailed, Unreachable
+from moldau.client.errors import LoginFailed, NotListening, TlsFailed, Unreachable
 from moldau.core.base.properties import parse_properties
 
 DEFAULT_BOOTSTRAP = "localhost:9092"
@@ -96,7 +99,12 @@ def connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return client_overrides(connection_options_without_x(command))
 
 
-def connection_options_without_x(command: Callable[..., Any]) -> Callable[..., Any]:
+def deferred_connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """For commands whose program or files may name a cluster. They look for the folder's platform themselves."""
+    return client_overrides(connection_options_without_x(command, finds_platform=False))
+
+
+def connection_options_without_x(command: Callable[..., Any], *, finds_platform: bool = True) -> Callable[..., Any]:
     """For commands whose -X sets something else, or that place `client_overrides` themselves."""
 
     @click.option("-b", "--bootstrap", envvar="MOLDAU_BOOTSTRAP", metavar="HOST:PORT", help=_BOOTSTRAP_HELP)
@@ -129,9 +137,18 @@ def connection_options_without_x(command: Callable[..., Any]) -> Callable[..., A
                 follow_settings_file(command_config)
         except ValueError as error:
             raise CliError(f"{command_config}: {error}", code=Exit.USAGE) from None
+        use = platform_use()
+        use.is_overridden = bool(servers or profile) or chosen != Profile() or names_cluster({**from_file, **pairs})
+        if chosen != Profile() and not profile and os.path.isfile(DEFAULT_FILE):
+            message(f"note: this command uses the current profile ({connection.bootstrap}), not {DEFAULT_FILE}")
+        if finds_platform:
+            connection = platform_connection(connection)
         try:
             return command(*args, connection=connection, **kwargs)
         except Exception as error:
+            connection = use.connection or connection
+            if use.hint and isinstance(error, NotListening):
+                raise CliError(str(error), hint=use.hint, code=Exit.TIMEOUT) from None
             _explain_address(error, connection.bootstrap, from_file.get("bootstrap.servers"), command_config)
             if needs_diagnosis(error):
                 from moldau.client.diagnostics.connectivity import find_cause
@@ -182,4 +199,4 @@ def _texts(value: Any) -> Iterator[str]:
             yield from _texts(each)
 
 
-_BOOTSTRAP_HELP = f"The bootstrap servers.  [env: MOLDAU_BOOTSTRAP; default: {DEFAULT_BOOTSTRAP}]"
+_BOOTSTRAP_HELP = f"The brokers.  [env: MOLDAU_BOOTSTRAP; default: this folder's platform, or {DEFAULT_BOOTSTRAP}]"

@@ -5,14 +5,20 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from functools import cache
+from typing import Any
 
 from moldau.core.server.process.systemd_notify import READY, SystemdNotifier, notifier
 
 SOURCES_STOPPED = "STATUS=sources stopped"
 INTERRUPTED = "STATUS=stopped by a signal"  # the exit code is 0, as at the end of the input
+WAITING = "X_MOLDAU_WAITING"  # why a part that has started does not answer yet; empty once it does
+STARTING = "it is starting"
 
 _POLL_S = 0.02
+_WAITING_POLL_S = 0.1
+_REASON_MAX = 500  # characters, so that a notification fits into a datagram
 
 
 @cache
@@ -27,6 +33,40 @@ def notify_ready() -> None:
 
 def notify_interrupted() -> None:
     service_manager().send(INTERRUPTED)
+
+
+def notify_waiting(reason: Callable[[], str]) -> None:
+    """Report each change of `reason` in the background, until it is empty. Call this before `notify_ready`.
+
+    READY ends the time limit of a start, which a long restore must not exceed. `moldau up` prints `ready` only when no
+    part waits any more. systemd ignores these notifications.
+    """
+
+    def follow() -> None:
+        reported = STARTING
+        while reported:
+            time.sleep(_WAITING_POLL_S)
+            with suppress(RuntimeError):  # another thread has changed a collection that `reason` was reading
+                if reported != (reported := " ".join(reason().split())[:_REASON_MAX]):
+                    service_manager().send(f"{WAITING}={reported.encode(errors='replace').decode()}")
+
+    if service_manager().is_connected:
+        service_manager().send(f"{WAITING}={STARTING}")
+        threading.Thread(target=follow, name="waiting", daemon=True).start()
+
+
+def notify_until_running(report: Callable[[], Any]) -> None:
+    """`notify_waiting` for the report of a stream program, a projection or a subscription."""
+
+    def reason() -> str:
+        current = report()
+        if current.state == "running":
+            return ""
+        if getattr(current, "restore", None):
+            return "it is restoring its state"
+        return str(current.errors[0].message) if current.errors else STARTING
+
+    notify_waiting(reason)
 
 
 def notify_ready_when(is_ready: Callable[[], bool]) -> None:

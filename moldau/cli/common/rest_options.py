@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import functools
+import os
+import re
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 from pathlib import Path
@@ -16,6 +18,13 @@ from moldau.cli.common.options import (
     command_config_option,
     timeout_option,
     validate_text_params,
+)
+from moldau.cli.common.platform_defaults import (
+    has_own_login,
+    names_cluster,
+    platform_use,
+    running_platform,
+    without_login,
 )
 from moldau.cli.common.profile_files import VARIABLE, Profile, active_profile
 from moldau.core.base.properties import parse_properties
@@ -58,6 +67,21 @@ def rest_options(
         return with_client
 
     return decorate
+
+
+def rest_target(login: RestLogin, section: str, default_url: str) -> tuple[str, dict[str, str]]:
+    """Return the URL and the client settings for a registry or a worker, which is `section` in a platform file."""
+    profile = profile_for(login.url, login.profile)
+    own = client_settings(profile, login.command_config, login.settings)
+    url = login.url or (profile.registry if section == "registry" else "")
+    is_chosen = url or login.profile or profile != Profile() or names_cluster(own) or os.environ.get("MOLDAU_BOOTSTRAP")
+    platform = None if is_chosen else running_platform(default_url, section)
+    if platform is None:
+        return url or default_url, own
+    url = platform.addresses[section]
+    platform_use().adopt(platform, f"{section} {re.sub('//[^/]*@', '//', url)}")
+    client = without_login(platform.client, own) if has_own_login(own) else platform.client
+    return url, {**client, **own}
 
 
 def profile_for(url: str | None, name: str | None) -> Profile:

@@ -10,6 +10,8 @@ import click
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import output_option
 from moldau.cli.common.output import emit_object, message
+from moldau.cli.common.platform_defaults import platform_use, running_platform
+from moldau.cli.common.platform_socket import STATUS, RunningPlatform, ask
 
 DEFAULT = "127.0.0.1:9644"
 RESPONSE_MAX = 64 * 1024
@@ -17,33 +19,47 @@ _WILDCARDS = {"0.0.0.0": "127.0.0.1", "::": "::1", "": "127.0.0.1"}
 
 
 @click.command()
-@click.argument("address", envvar="MOLDAU_METRICS_LISTENER", default=DEFAULT, metavar="[HOST:PORT]")
+@click.argument("address", envvar="MOLDAU_METRICS_LISTENER", required=False, metavar="[HOST:PORT]")
 @click.option(
     "--timeout", "timeout_s", type=click.FloatRange(min=0.1), default=5.0, show_default=True, help="Seconds to wait."
 )
 @output_option
-def check(address: str, timeout_s: float, output: str) -> int:
+def check(address: str | None, timeout_s: float, output: str) -> int:
     """Check whether the broker whose moldau.metrics.listener is HOST:PORT is ready.
 
     Exits with 0 if it is ready, 6 if it is not, and 5 if it does not respond.
 
     \b
-    [env: MOLDAU_METRICS_LISTENER; default: 127.0.0.1:9644]
+    [env: MOLDAU_METRICS_LISTENER; default: the broker of this folder's platform, or 127.0.0.1:9644]
     """
-    host, port = _probe_address(address)
+    if address is None and (platform := running_platform(DEFAULT, "broker")):
+        platform_use().adopt(platform, f"broker {platform.addresses['broker']}")
+        if not platform.metrics or platform.metrics.endswith(":0"):
+            return _check_through_platform(platform, timeout_s, output)
+        address = platform.metrics
+    host, port = _probe_address(DEFAULT if address is None else address)
     try:
         status, body = _get(host, port, timeout_s)
     except (OSError, ValueError) as error:
         raise CliError(
             f"no broker answers at http://{host}:{port}/readyz: {error}",
             code=Exit.TIMEOUT,
-            hint="the broker needs the setting moldau.metrics.listener",
+            hint=platform_use().hint or "the broker needs the setting moldau.metrics.listener",
         ) from None
     facts = json.loads(body)
     for reason in facts["reasons"]:
         message(f"not ready: {reason}")
     emit_object(output, facts, lambda: [f"broker {facts['node_id']} is {'' if facts['ready'] else 'not '}ready"])
     return Exit.OK if status == 200 else Exit.CHECK_FAILED
+
+
+def _check_through_platform(platform: RunningPlatform, timeout_s: float, output: str) -> int:
+    """For a broker without a metrics listener: `moldau up` knows whether it runs and responds."""
+    report = ask(platform.socket_path, STATUS, timeout_s) or {"parts": []}
+    state = next((row["state"] for row in report["parts"] if row["part"] == "broker"), "stopped")
+    reasons = [] if state == "running" else [f"the broker is {state}"]
+    emit_object(output, {"ready": not reasons, "reasons": reasons}, lambda: reasons or ["the broker is ready"])
+    return Exit.CHECK_FAILED if reasons else Exit.OK
 
 
 def _probe_address(address: str) -> tuple[str, int]:

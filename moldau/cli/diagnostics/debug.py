@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from moldau.cli.broker.storage import settings_of, settings_options
+from moldau.cli.broker.storage import running_settings_of, settings_options
 from moldau.cli.common.errors import CliError
 from moldau.cli.common.options import connection_options_without_x
 from moldau.cli.common.output import message
@@ -40,7 +40,7 @@ def bundle(
 
     Run it on the broker's machine. It collects what it can reach: versions, settings, recent log lines, metrics,
     threads, topics and groups, but no records. Passwords and keys are redacted. Addresses and the names of topics,
-    groups and users are not: review the archive before you send it.
+    groups and users are not: review the archive before you send it. The limit is 64 MiB before compression.
 
     \b
     Example:
@@ -70,7 +70,7 @@ def bundle(
 def _settings(**given: Any) -> dict[str, str]:
     """The broker's settings. Invalid ones do not stop the command: they may be the reason for the report."""
     try:
-        return settings_of(**given)
+        return running_settings_of(**given)
     except ConfigError as error:
         message(f"the settings cannot be used: {error}")
         return {"log.dirs": given["data_dir"]} if given["data_dir"] else {}

@@ -9,7 +9,8 @@ import click
 from moldau.cli.common.data_dir import data_dir_option, default_data_dir
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import connection_options, output_option
-from moldau.cli.common.output import emit_rows
+from moldau.cli.common.output import emit_rows, message
+from moldau.cli.common.platform_defaults import platform_data_settings, platform_use
 from moldau.cli.diagnostics.doctor_findings import CheckResult, exit_code, lines
 from moldau.client.config import Connection
 
@@ -40,6 +41,7 @@ def doctor(connection: Connection, output: str, data_dir: str | None, strict: bo
     if not chosen["cluster_only"]:
         from moldau.cli.diagnostics.doctor_machine import machine
 
+        data_dir = data_dir or platform_data_settings({}).get("log.dirs", "").partition(",")[0]
         findings += machine(data_dir or default_data_dir())
     if not chosen["machine_only"]:
         from moldau.cli.diagnostics.doctor_cluster import cluster
@@ -50,4 +52,7 @@ def doctor(connection: Connection, output: str, data_dir: str | None, strict: bo
             click.echo(line)
     else:
         emit_rows(output, ("check", "status", "found"), [each.row() for each in findings])
-    return exit_code(findings, strict=strict)
+    code = exit_code(findings, strict=strict)
+    if code and not chosen["machine_only"] and platform_use().hint:
+        message(f"hint: {platform_use().hint}")
+    return code

@@ -12,20 +12,15 @@ import click
 from moldau.cli.common.invocation import command_prefix, python_command
 from moldau.cli.common.output import message
 from moldau.cli.common.project_files import write_project
+from moldau.cli.platform.missing_extras import not_installed
 from moldau.core.base.extras import install_command
 
 TEMPLATES = Path(__file__).with_name("templates")
-# The extras that each project needs, and the modules that show whether an extra is installed.
+# The extras that each project needs.
 PROJECT_EXTRAS = {
     "logs": ("streams", "connect", "console"),
     "streams": ("streams", "connect", "console"),
     "events": ("eventstore", "console"),
-}
-_MODULES = {
-    "streams": ("polars", "pyarrow", "numpy"),
-    "connect": ("sqlalchemy",),
-    "eventstore": ("sqlalchemy",),
-    "console": ("jinja2",),
 }
 
 
@@ -35,12 +30,14 @@ _MODULES = {
 def init(kind: str, directory: Path | None) -> None:
     """Write a small working project, with a platform.toml for `moldau up` and a test.
 
-    DIRECTORY is created if needed; the default is the current one. No file is overwritten.
+    DIRECTORY is created if needed; the default is the current one. An existing README.md or .gitignore is kept. If any
+    other file of the project exists, nothing is written.
 
     \b
-      logs     log files, parsed and counted, into SQLite
-      streams  a stream program with a window, fed by a producer
-      events   an event store with commands and a SQL view
+      KIND     PROJECT                                      EXTRAS THAT IT NEEDS
+      logs     log files, parsed and counted, into SQLite   streams, connect, console
+      streams  a producer, and a program with a window      streams, connect, console
+      events   an event store with commands and a SQL view  eventstore, console
 
     \b
     Example:
@@ -70,8 +67,10 @@ def _project_files(kind: str) -> dict[str, bytes]:
 def _print_next_steps(kind: str, directory: Path) -> None:
     moves = directory.resolve() != Path.cwd()
     moldau, python = command_prefix(anywhere=moves), python_command(anywhere=moves)
-    missing = [extra for extra in PROJECT_EXTRAS[kind] if not all(map(find_spec, _MODULES[extra]))]
-    steps = [(install_command(extra), f"the extra {extra} is missing") for extra in missing]
+    missing = not_installed(PROJECT_EXTRAS[kind])
+    verdict = f"Missing: {', '.join(missing)}." if missing else "All are installed."
+    click.echo(f"It needs the extras {', '.join(PROJECT_EXTRAS[kind])}. {verdict}")
+    steps = [(install_command(*missing), "install the missing extras")] if missing else []
     steps += [] if find_spec("pytest") else [(f"{python} -m pip install pytest", "for the test")]
     steps += [(f"cd {shlex.quote(str(directory))}", "")] if moves else []
     steps += [

@@ -12,6 +12,7 @@ LINES_MAX = 10_000  # that wait for a slow reader
 
 # What a command prints when it has started. `up` says it better, and scripts wait for its own `ready`.
 _GREETING = re.compile(r"moldau is ready: |Ctrl-C stops (it|them)\)?$")
+_ROUTINE = re.compile(r"\S+ +(\S+ +)?(INFO|DEBUG) ")
 _STANDARD_OUTPUT = 1
 _FLUSH_S = 2.0
 
@@ -20,10 +21,16 @@ def without_greetings(lines: Sequence[str]) -> list[str]:
     return [line for line in lines if not _GREETING.search(line)]
 
 
+def is_routine(part: str, line: str) -> bool:
+    """Whether a line is a server's account of its normal work, which its log file keeps."""
+    return part in ("broker", "registry") and _ROUTINE.match(line) is not None
+
+
 class LogOutput:
     """A thread writes, so that a reader that stalls or has gone cannot keep `up` from restarting a part."""
 
-    def __init__(self, names: Sequence[str]) -> None:
+    def __init__(self, names: Sequence[str], *, is_brief: bool = False) -> None:
+        self._is_brief = is_brief
         self._width = max(map(len, names))
         self._lines: deque[str] = deque()
         self._skipped = 0
@@ -33,6 +40,8 @@ class LogOutput:
         self._thread.start()
 
     def write(self, part: str, lines: Sequence[str]) -> None:
+        if self._is_brief:
+            lines = [line for line in lines if not is_routine(part, line)]
         shown = [f"{part:<{self._width}} | {line}" for line in without_greetings(lines)]
         with self._changed:
             room = max(0, LINES_MAX - len(self._lines))

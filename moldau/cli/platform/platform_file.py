@@ -33,7 +33,7 @@ _REQUIRED = {
     PartKind.PROJECTIONS: {"projection": "views:balances", "store": "events:store", "database": "sqlite:///views.db"},
     PartKind.SUBSCRIPTIONS: {"subscription": "mail:emails", "store": "events:store"},
 }
-_SERVICE_KEYS = ("command", "env", "once")
+_SERVICE_KEYS = ("command", "env", "listener", "once")
 _PART_NAME = re.compile(r"\w[\w.-]{0,99}")  # it becomes a file name and a part of URLs
 _WITH_DEFAULT = re.compile(r"\$\{env:(\w+):-([^}]*)\}")
 _QUOTED = re.compile(r""""(?:\\.|[^"\\])*"|'[^']*'|\\.""")
@@ -98,6 +98,7 @@ class PlatformFile:
     resources: DeclaredState = field(default_factory=DeclaredState)
     config: SupervisorConfig = SupervisorConfig()
     client_file: str = ""  # from which `client` was read
+    omitted: Sequence[PartSection] = ()  # the stream programs that --without leaves out
 
 
 def read_document(path: Path) -> dict[str, Any]:
@@ -291,10 +292,11 @@ def _service(name: str, section: str, content: Mapping[str, Any]) -> PartSection
     once = text_of(content.get("once", False), f"{name}: {section}.once")
     if once not in ("true", "false", "last"):
         raise InvalidPlatform(name, f"{section}.once", 'must be true, false or "last"')
+    listener = text_of(content.get("listener", ""), f"{name}: {section}.listener")
     return PartSection(
         PartKind.SERVICES,
         section,
-        {"once": once},
+        {"once": once} | ({"listener": listener} if listener else {}),
         [text_of(each, f"{name}: {section}.command") for each in words],
         texts(_table(name, f"{section}.env", content.get("env", {})), f"{name}: {section}.env"),
     )

@@ -11,8 +11,10 @@ from typing import TYPE_CHECKING, Any
 
 from moldau.cli.common.errors import Exit
 from moldau.cli.common.readiness import notify_ready, service_manager
+from moldau.cli.platform.control_server import ControlServer
 from moldau.cli.platform.log_output import LogOutput
 from moldau.cli.platform.once import run_once
+from moldau.cli.platform.parts.supervised_part import PartState
 from moldau.cli.platform.state_dir import StateDirectory
 from moldau.cli.platform.supervisor import OWN_NAME, STAGES, PlatformSupervisor
 from moldau.cli.platform.watch import PlatformWatcher
@@ -26,6 +28,8 @@ if TYPE_CHECKING:
 
 _REFRESH_S = 0.25
 _SAMPLE_S = 1.0
+_READY_POLL_S = 0.05
+_WAITING_NOTE_S = 5.0  # before the first line that names the late parts, and between two such lines
 _SAME_SIGNAL_S = 0.2  # `timeout` and `make` signal both the process and its group
 
 
@@ -42,8 +46,9 @@ class PlatformRun:
         watched: tuple[Path, Callable[[], WiredPlatform]] | None,
     ) -> None:
         self._view = view
-        self._output = view or LogOutput([OWN_NAME, *platform.specs])
+        self._output = view or LogOutput([OWN_NAME, *platform.specs], is_brief=once)
         self._supervisor = PlatformSupervisor(platform, state, self._output)
+        self._control = ControlServer(self._supervisor)
         self._once = once
         self._watched = watched
         self._graph = PipelineGraph()
@@ -68,6 +73,7 @@ class PlatformRun:
                 self._output.announce("stopping")
             is_orderly = await self._supervisor.stop(lambda: self._signals > 1 or not work.cancelled())
         finally:
+            self._control.close()
             for each in display:
                 each.cancel()
             self._close_output(work)
@@ -92,36 +98,41 @@ class PlatformRun:
         watcher = PlatformWatcher(supervisor, *self._watched) if self._watched else None
         for note in supervisor.platform.notes:
             supervisor.note(note)
+        await self._control.listen()
+        await _until_first_ends([self._run_parts(watcher), *([] if self._once else [self._announce_ready()])])
+
+    async def _run_parts(self, watcher: PlatformWatcher | None) -> None:
+        supervisor = self._supervisor
         await supervisor.start(STAGES[:2] if self._once else STAGES)
         notify_ready()  # also if a program keeps failing: a restart of the whole platform would not help
         self._is_up.set()
+        jobs = [watcher.run()] if watcher else []
         if self._once:
             self._output.announce("processing the available records")
-            jobs = [run_once(supervisor)]
-        else:
-            jobs = [self._announce_ready(), *([watcher.run()] if watcher else [])]
+            jobs.append(run_once(supervisor))
         await _until_first_ends([*jobs, watchdog(supervisor, once=self._once)])
 
     async def _announce_ready(self) -> None:
-        supervisor = self._supervisor
-
-        def missing() -> list[str]:
-            return [name for name, part in supervisor.parts.items() if not part.was_ready.is_set()]
-
-        def addresses() -> str:
-            found = supervisor.platform.addresses()
-            shown = {"console": "console", "bootstrap": "broker"}
-            return ", ".join(f"{label} {found[name]}" for name, label in shown.items() if name in found)
-
-        if missing():
-            self._output.announce(f"waiting for {', '.join(missing())}; {addresses()}")
-        while missing():
-            await asyncio.sleep(_REFRESH_S)
-        announced = ""
+        """Print `ready` when all parts answer at the same time. Until then, name those that do not."""
+        announced, due_s = "", time.monotonic() + _WAITING_NOTE_S
+        while (
+            late := [part for part in self._supervisor.parts.values() if part.waits_for]
+        ) or not self._is_up.is_set():
+            reasons = [f"{part.spec.name} ({part.waits_for})" for part in late if part.state is not PartState.WAITING]
+            line = f"waiting for {', '.join(reasons) or 'the cluster'}; {self._addresses()}"
+            if line != announced and time.monotonic() > due_s:
+                announced, due_s = line, time.monotonic() + _WAITING_NOTE_S
+                self._output.announce(line)
+            await asyncio.sleep(_READY_POLL_S)
         while True:
-            if announced != (announced := f"ready: {addresses()}"):  # --watch may change them
+            if announced != (announced := f"ready: {self._addresses()}"):  # --watch may change them
                 self._output.announce(announced)
             await asyncio.sleep(_SAMPLE_S)
+
+    def _addresses(self) -> str:
+        addresses = self._supervisor.platform.addresses()
+        labels = {"console": "console", "bootstrap": "broker"}
+        return ", ".join(f"{label} {addresses[name]}" for name, label in labels.items() if name in addresses)
 
     async def _draw(self) -> None:
         while self._view is not None:

@@ -19,6 +19,7 @@ from moldau.cli.common.errors import CliError, Exit, describe_error
 from moldau.cli.common.readiness import SOURCES_STOPPED
 from moldau.cli.platform.drain import pending_nodes
 from moldau.cli.platform.hints import platform_hint
+from moldau.cli.platform.missing_extras import extras_hint
 from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec
 from moldau.cli.platform.parts.part_process import PartProcess
 from moldau.cli.platform.parts.supervised_part import PartState, SupervisedPart
@@ -43,8 +44,8 @@ _DRAIN_POLL_S = 0.15
 class CheckFailed(CliError):
     """`files` are those that the checks have read."""
 
-    def __init__(self, message: str, files: Sequence[str]) -> None:
-        super().__init__(message, code=Exit.USAGE)
+    def __init__(self, message: str, files: Sequence[str], hint: str | None) -> None:
+        super().__init__(message, hint=hint, code=Exit.USAGE)
         self.files = files
 
 
@@ -77,8 +78,15 @@ class PlatformSupervisor:
         self._output = output
         self._processes: set[PartProcess] = set()
         self._has_started = False
+        self._is_stopping = False
         self._monitor: tuple[WiredPlatform, PipelineMonitor] | None = None
         self._sampling = ThreadPoolExecutor(1, "monitor")
+
+    @property
+    def is_live(self) -> bool:
+        """Whether all parts have been started and are meant to keep running."""
+        is_once = any(spec.once for spec in self.platform.specs.values())
+        return self._has_started and not self._is_stopping and not is_once
 
     def note(self, text: str) -> None:
         """Tell the user, in the name of `up`."""
@@ -105,7 +113,7 @@ class PlatformSupervisor:
             await asyncio.gather(*(each.kill() for each in processes))
             lines = (f"{self.platform.file.name}: {problem}" for problem in problems)
             files = [path for each in processes if each.checked for path in each.checked.files]
-            raise CheckFailed("\n       ".join(lines), files)
+            raise CheckFailed("\n       ".join(lines), files, extras_hint((spec for spec, _ in results), problems))
         config = self.platform.file.config
         parts = (SupervisedPart(process, config, self._spawn, self.note, self.wait_for_broker) for process in processes)
         return {part.spec.name: part for part in parts}
@@ -139,11 +147,11 @@ class PlatformSupervisor:
 
     async def stop(self, is_hurried: Callable[[], bool]) -> bool:
         """Stop the sources, let the rest drain unless `is_hurried`, then stop it. False if a part had to be killed."""
+        was_live, self._is_stopping = self.is_live, True
         try:
             is_orderly = await self.stop_parts(self.of_kind(PartKind.SERVICES))
             try:
-                is_once = any(spec.once for spec in self.platform.specs.values())
-                if self._has_started and not is_once and not is_hurried():
+                if was_live and not is_hurried():
                     await self._drain(is_hurried)
             finally:
                 is_orderly &= await self.stop_parts(list(self.parts.values()))

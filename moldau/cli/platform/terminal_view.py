@@ -13,7 +13,7 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from moldau.cli.platform.log_output import without_greetings
+from moldau.cli.platform.log_output import is_routine, without_greetings
 from moldau.cli.platform.parts.messages import PartKind
 from moldau.cli.platform.parts.supervised_part import PartState, SupervisedPart
 from moldau.cli.platform.supervisor import OWN_NAME, PlatformSupervisor
@@ -26,7 +26,6 @@ _OTHER_LINES = 6 + _ERRORS_SHOWN  # of the view, besides the table's rows
 _ADDRESS_WIDTH = 92  # a narrower terminal omits the addresses
 _COLORS = {"running": "green", "finished": "green", "failed": "red", "restarting": "red", "unreachable": "red"}
 _CONTROL = re.compile(r"\x1b\[[0-9;]*m|[\x00-\x08\x0a-\x1f\x7f-\x9f]")  # records must not control the terminal
-_ROUTINE = re.compile(r"\S+ +(\S+ +)?(INFO|DEBUG) ")
 
 
 class StatusRow(NamedTuple):
@@ -51,15 +50,13 @@ class TerminalView:
     def write(self, part: str, lines: Sequence[str]) -> None:
         for line in without_greetings(lines):
             # The table shows what these lines say, and the log files keep them.
-            if (part in (PartKind.BROKER, PartKind.REGISTRY) and _ROUTINE.match(line)) or (
-                part == OWN_NAME and " is running" in line
-            ):
+            if is_routine(part, line) or (part == OWN_NAME and " is running" in line):
                 continue
             self._skipped += len(self._lines) == LINES_PER_REFRESH_MAX
             self._lines.append(Text.assemble((f"{part} | ", "dim"), _printable(line)))
 
     def announce(self, text: str) -> None:
-        self._headline = text
+        self._headline = _printable(text)
 
     def refresh(self, supervisor: PlatformSupervisor, graph: PipelineGraph) -> None:
         with suppress(OSError):  # the terminal has gone
@@ -132,7 +129,7 @@ def render(headline: str, rows: Sequence[StatusRow], width: int, height: int) ->
         table.add_column(name, justify="right", no_wrap=True)
     if width >= _ADDRESS_WIDTH:
         table.add_column("", no_wrap=True, style="dim", max_width=width // 3)
-    room = max(3, height - _OTHER_LINES)
+    room = max(3, height - _OTHER_LINES - len(headline) // width)
     # If not all rows fit, those with a problem are shown.
     kept = set(sorted(range(len(rows)), key=lambda index: not rows[index].error)[:room])
     for row in (each for index, each in enumerate(rows) if index in kept):

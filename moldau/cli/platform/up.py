@@ -15,9 +15,9 @@ from moldau.cli.common.data_dir import VARIABLE, default_data_dir
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import KEY_VALUE
 from moldau.cli.common.output import message
+from moldau.cli.common.platform_socket import DEFAULT_FILE
+from moldau.core.base.errors import ConfigError
 from moldau.core.base.extras import install_command
-
-DEFAULT_FILE = "platform.toml"
 
 
 @click.command()
@@ -42,7 +42,7 @@ def up(
 
     FILE is a TOML file or its directory; the default is platform.toml. If there is none, a broker, a schema registry, a
     Connect worker and the console start with their defaults. Each part is a process of its own, and is restarted when
-    it ends. Without a terminal, a line that starts with `ready` is printed once all parts are up.
+    it ends. Without a terminal, a line that starts with `ready` is printed once every part answers.
 
     \b
     Examples:
@@ -68,7 +68,8 @@ def _run(
     path: Path | None, overrides: tuple[tuple[str, str], ...], without: tuple[str, ...], once: bool, watch: bool
 ) -> int:
     import asyncio
-    from contextlib import closing
+    from contextlib import closing, suppress
+    from dataclasses import replace
 
     from moldau.cli.common.readiness import service_manager
     from moldau.cli.platform.platform_file import PlatformFile, parse_platform, read_document, without_sections
@@ -82,7 +83,13 @@ def _run(
     def read() -> PlatformFile:
         name = "the default platform" if path is None else path.name
         document = _default_document() if path is None else read_document(path)
-        return parse_platform(name, without_sections(name, document, without), overrides, os.environ)
+        file = parse_platform(name, without_sections(name, document, without), overrides, os.environ)
+        others = [section for section in without if not section.startswith("streams")]
+        if len(others) < len(without):  # `moldau streams reset` needs the section of a program that does not run
+            with suppress(ConfigError):
+                whole = parse_platform(name, without_sections(name, document, others), overrides, os.environ)
+                file = replace(file, omitted=[section for section in whole.sections if section not in file.sections])
+        return file
 
     if path is not None:
         os.chdir(path.parent)

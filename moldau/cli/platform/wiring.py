@@ -88,7 +88,8 @@ class _Wiring:
             return replace(spec, values=values, listener=listeners, url=self._bootstrap)
         if section.kind is PartKind.SERVICES:
             environment = {**({"MOLDAU_ONCE": "1"} if self._once else {}), **section.environment}
-            return replace(spec, values=values, command=list(section.command), environment=environment)
+            url = self._service_address(f"{section.name}.listener", values.pop("listener", ""))
+            return replace(spec, values=values, url=url, command=list(section.command), environment=environment)
         listener, url = self._http_listener(section, values)
         login = {key: values.pop(key) for key in list(values) if key.startswith(_LOGIN_PREFIXES)}
         try:
@@ -106,6 +107,15 @@ class _Wiring:
             pem_files=inline_pem_files(client),
             connectors={name: dict(settings) for name, settings in connectors.items()},
         )
+
+    def _service_address(self, key: str, text: str) -> str:
+        """The port is not reserved, because the service could then bind it only with SO_REUSEADDR."""
+        if not text:
+            return ""
+        _, host, port = self._parse(key, text)
+        if not port:
+            raise InvalidPlatform(self._file.name, key, "must be the port on which the command listens, not 0")
+        return "" if self._once else join_address(reachable_host(host), port)
 
     def _broker_listeners(self, values: dict[str, str]) -> str:
         """The setting `listeners`, with the chosen ports. The parts connect to the first that is not a controller's."""

@@ -26,7 +26,11 @@ if TYPE_CHECKING:
     from moldau.cli.records.record_writer import CliProducer, ProduceOptions
 
 registry_option = click.option(
-    "--registry", "url", envvar=REGISTRY_VARIABLE, metavar="URL", help="The schema registry.  [default: the profile's]"
+    "--registry",
+    "url",
+    envvar=REGISTRY_VARIABLE,
+    metavar="URL",
+    help="The schema registry.  [default: the profile's or the platform's]",
 )
 _FORMAT = click.Choice([*FORMATS, *ALIASES], case_sensitive=False)
 value_format_option = click.option(

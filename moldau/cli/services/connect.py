@@ -16,7 +16,7 @@ from urllib.parse import urlsplit
 import click
 
 from moldau.cli.common.errors import CliError, Exit, describe_error
-from moldau.cli.common.options import connection_options
+from moldau.cli.common.options import deferred_connection_options
 from moldau.cli.common.output import message
 from moldau.cli.services.connect_new import new
 from moldau.cli.services.connect_preview import preview, validated_connectors, worker_connection
@@ -51,7 +51,7 @@ connect.add_command(verify)
 @click.argument("files", nargs=-1, required=True, type=click.Path(exists=True, dir_okay=False), metavar="FILE...")
 @click.option("--once", is_flag=True, help="Process the available data, then exit.")
 @listener_options
-@connection_options
+@deferred_connection_options
 def run(files: tuple[str, ...], connection: Connection, security: ListenerSecurity, once: bool) -> int:
     """Run the connectors defined in FILE until Ctrl-C or SIGTERM.
 
@@ -64,7 +64,7 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
       moldau connect run logs.json -b localhost:9092
     """
     sys.path.insert(0, os.getcwd())  # for the user's own connector classes
-    from moldau.cli.common.readiness import notify_interrupted, notify_ready
+    from moldau.cli.common.readiness import notify_interrupted, notify_ready, notify_waiting
     from moldau.connect.runtime import config_files
     from moldau.connect.runtime.api.rest import RestApi
     from moldau.connect.runtime.worker import ConnectWorker
@@ -114,9 +114,12 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
             if cluster is not None:
                 names = f"those of group {settings.group}" + "".join(f", {name}" for name in worker.connectors)
             message(f"connectors: {names}; status: {listener.url}/connectors; Ctrl-C stops them")
+            notify_waiting(lambda: _unstarted_connectors(worker))
             notify_ready()
             worker.wait(stopping.wait)
             failures = worker.failures() if once else []
+            if once:
+                _print_counts(worker)
             redactors = {task.name: task.redactor for _, task in worker.local_tasks()}
         finally:
             if cluster is not None:
@@ -128,6 +131,24 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
     if failures:
         raise _first_failure(failures, redactors)
     return Exit.ERROR if late else Exit.OK
+
+
+def _unstarted_connectors(worker: ConnectWorker) -> str:
+    """Name the connectors that are starting or have failed. A listener's task runs only once its port is open."""
+    from moldau.connect.runtime.tasks import TaskState, summary
+
+    reasons = {}
+    for name, task in worker.local_tasks():
+        if task.state in (TaskState.UNASSIGNED, TaskState.FAILED):
+            failure = task.failure
+            reasons[name] = "is starting" if failure is None else f"has failed: {task.redacted(failure, summary)}"
+    return "; ".join(f"connector {name} {reason}" for name, reason in reasons.items())
+
+
+def _print_counts(worker: ConnectWorker) -> None:
+    for name, connector in worker.connectors.items():
+        written, skipped = sum(task.records for task in connector.tasks), sum(task.skipped for task in connector.tasks)
+        message(f"{name}: records written {written}, skipped {skipped}")
 
 
 def _stop_sources_on_signal(worker: ConnectWorker, cluster: ClusterMember | None) -> AbstractContextManager[None]:

@@ -14,8 +14,9 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from moldau.cli.common.errors import CliError, Exit, describe_error, usage_errors
-from moldau.cli.common.options import connection_options
+from moldau.cli.common.options import deferred_connection_options
 from moldau.cli.common.output import emit_rows, message
+from moldau.cli.common.platform_defaults import names_cluster, platform_connection
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
     "--wait", type=click.FloatRange(0.1), default=10.0, show_default=True, help="Seconds to wait for them, at most."
 )
 @click.option("-o", "--output", type=click.Choice(["text", "json", "ndjson"]), default="text", help="Output format.")
-@connection_options
+@deferred_connection_options
 def preview(files: tuple[str, ...], count: int, wait: float, output: str, connection: Connection) -> int:
     """Show the first records of the connectors in FILE before and after each transform.
 
@@ -93,7 +94,9 @@ def worker_connection(settings: WorkerSettings, connection: Connection) -> Conne
     context = click.get_current_context()
     if "bootstrap.servers" in settings.client and not (context.params["bootstrap"] or context.params["profile"]):
         merged["bootstrap.servers"] = with_hosts(settings.client["bootstrap.servers"])
-    return replace(connection, bootstrap=merged["bootstrap.servers"], settings=merged)
+    connection = replace(connection, bootstrap=merged["bootstrap.servers"], settings=merged)
+    # A connector may name any cluster or registry, which would get the worker's login.
+    return connection if names_cluster(settings.client) else platform_connection(connection, lends_login=False)
 
 
 def _traces(

@@ -14,12 +14,12 @@ import msgspec
 from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.options import output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
+from moldau.cli.common.platform_defaults import platform_use
 from moldau.cli.common.rest_options import (
     LOGIN_HINT,
     RestLogin,
-    client_settings,
-    profile_for,
     rest_options,
+    rest_target,
 )
 from moldau.client.connect_rest import ConnectClient, ConnectorStatus, ConnectRejected, ConnectUnreachable
 from moldau.core.base.text import decode_text
@@ -40,20 +40,23 @@ def connector() -> None:
 @contextmanager
 def _worker_client(login: RestLogin) -> Iterator[ConnectClient]:
     """A client of the worker, whose errors become messages and exit codes."""
-    settings = client_settings(profile_for(login.url, login.profile), login.command_config, login.settings)
-    client = ConnectClient(login.url or DEFAULT_URL, settings, login.timeout_s)
+    client = ConnectClient(*rest_target(login, "connect", DEFAULT_URL), login.timeout_s)
     client.on_warning = lambda text: message(f"warning: {text}")
     try:
         yield client
     except ConnectUnreachable as error:
-        hint = "`moldau connect run` starts a worker; --connect URL selects another address"
+        hint = platform_use().hint or "`moldau connect run` starts a worker; --connect URL selects another address"
         raise CliError(str(error), hint=hint, code=Exit.TIMEOUT) from None
     except ConnectRejected as error:
         raise _rejected(error) from None
 
 
 _url_option = click.option(
-    "--connect", "url", envvar="MOLDAU_CONNECT", metavar="URL", help=f"Any worker.  [default: {DEFAULT_URL}]"
+    "--connect",
+    "url",
+    envvar="MOLDAU_CONNECT",
+    metavar="URL",
+    help=f"Any worker.  [default: this folder's platform, or {DEFAULT_URL}]",
 )
 connect_options = rest_options(_url_option, _worker_client, "A profile with credentials.", _TIMEOUT_S)
 

@@ -13,6 +13,7 @@ import click
 from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.options import NumberRange, connection_options
 from moldau.cli.common.output import message
+from moldau.cli.common.platform_defaults import platform_url
 from moldau.cli.common.profile_files import Profile, all_profiles
 from moldau.client.errors import InvalidAddress
 from moldau.core.base.extras import install_command
@@ -117,8 +118,8 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
         root=public.path.rstrip("/"),
         public=public.netloc,
         secure=public.scheme == "https",
-        registry=given["registry"].rstrip("/"),
-        connect=given["connect"].rstrip("/"),
+        registry=given["registry"].rstrip("/") or platform_url("registry") or "",
+        connect=given["connect"].rstrip("/") or platform_url("connect") or "",
         programs=[_part_address("--program", each) for each in given["programs"]],
         projections=[_part_address("--projection", each) for each in given["projections"]],
         tenant_services=_tenant_services(given["tenant_services"]),
@@ -142,7 +143,7 @@ def clusters(given: Connection) -> list[tuple[str, Connection, str]]:
     context = click.get_current_context()
     known = all_profiles(Path.cwd())
     named = context.params.get("profile")
-    if context.params.get("bootstrap") or named:
+    if context.params.get("bootstrap") or named or platform_url("bootstrap"):
         return [(named or given.bootstrap, given, known.get(named).registry if named else "")]
     found = [(name, _connection(name, each, given), each.registry) for name, each in known.named.items()]
     return found or [(given.bootstrap, given, "")]

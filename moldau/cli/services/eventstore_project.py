@@ -64,7 +64,7 @@ def project(
     Example:
       moldau eventstore project shop.views:balances shop.events:store --database sqlite:///shop.db
     """
-    from moldau.cli.common.readiness import notify_ready
+    from moldau.cli.common.readiness import notify_ready, notify_until_running
 
     if not http and (security.certificate or security.login or security.names):
         raise CliError("--certificate, --login and --name need --http HOST:PORT", code=Exit.USAGE)
@@ -85,6 +85,7 @@ def project(
             for events in stores:
                 events.tracer = tracer
                 await opened.enter_async_context(events)
+            notify_until_running(status.report)
             notify_ready()
             following = asyncio.create_task(status.follow_end(*stores)) if http else None
             try:
@@ -118,6 +119,7 @@ def project(
         with last_failure.recording(status.report), interrupted_by_signals():
             asyncio.run(work())
         last_failure.forget()
+    message(f"{view.name}: events read {status.report().events}")
     if count := status.report().parked:
         hint = f"moldau eventstore view parked {projection} --database URL lists them"
         raise CliError(f"{view.name} has reached the end; parked or held events: {count:,}", hint=hint)

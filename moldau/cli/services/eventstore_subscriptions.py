@@ -98,6 +98,7 @@ def subscribe(
             asyncio.run(_run(it, stores, status, once=modes["once"], skip_deleted=modes["skip_deleted"]))
         except asyncio.CancelledError:
             raise KeyboardInterrupt from None
+    message(f"{it.name}: events handled {status.events}")
     if status.newly_parked:
         hint = f"moldau eventstore parked {stores[0].topic} {it.name} lists them"
         raise CliError(f"{it.name} has reached the end; parked events: {status.newly_parked:,}", hint=hint)
@@ -112,7 +113,7 @@ async def _run(
     once: bool,
     skip_deleted: bool,
 ) -> None:
-    from moldau.cli.common.readiness import notify_ready
+    from moldau.cli.common.readiness import notify_ready, notify_until_running
 
     # Cancelling lets handlers finish and commits. KeyboardInterrupt would be raised in the middle of one.
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
@@ -120,6 +121,7 @@ async def _run(
             asyncio.get_running_loop().add_signal_handler(number, task.cancel)
     async with AsyncExitStack() as stack:
         store, *targets = [await stack.enter_async_context(each) for each in stores]
+        notify_until_running(status.report)
         notify_ready()
         if isinstance(it, ProcessManager):
             await it.run(store, targets=targets, once=once, skip_deleted=skip_deleted, status=status)

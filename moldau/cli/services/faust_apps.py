@@ -11,6 +11,7 @@ import click
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import DEFAULT_BOOTSTRAP
 from moldau.cli.common.output import message
+from moldau.cli.services.program_connection import program_connection
 from moldau.cli.services.user_objects import find_object
 
 if TYPE_CHECKING:
@@ -43,6 +44,8 @@ def run_faust(program: str, connection: Connection, http: str | None, security: 
     _, name = check_faust(program, connection.settings, once=once)
     app: Any = find_object(program, object)
     is_chosen = connection.bootstrap != DEFAULT_BOOTSTRAP or click.get_current_context().params.get("bootstrap")
+    if on_platform := program_connection(connection, ",".join(f"{url.host}:{url.port}" for url in app.conf.broker), {}):
+        connection, is_chosen = on_platform, True
     if not is_chosen and "security.protocol" in connection.settings:
         raise CliError("security settings replace the app's own only together with its broker: add -b", code=Exit.USAGE)
     message(f"{name} runs on {connection.bootstrap if is_chosen else 'its own broker'}; Ctrl-C stops it")

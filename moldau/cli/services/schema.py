@@ -15,13 +15,13 @@ import click
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import KEY_VALUE, option_group, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message
+from moldau.cli.common.platform_defaults import platform_use
 from moldau.cli.common.profile_files import REGISTRY_VARIABLE
 from moldau.cli.common.rest_options import (
     LOGIN_HINT,
     RestLogin,
-    client_settings,
-    profile_for,
     rest_options,
+    rest_target,
 )
 from moldau.client.net.access_token import access_token, supports_token_settings
 from moldau.client.net.http_client import cluster_cas
@@ -56,27 +56,30 @@ def registry_client(login: RestLogin) -> Iterator[RegistryClient]:
         try:
             yield client
         except RegistryUnreachable as error:
-            raise CliError(str(error), hint=REGISTRY_HINT, code=Exit.TIMEOUT) from None
+            raise CliError(str(error), hint=platform_use().hint or REGISTRY_HINT, code=Exit.TIMEOUT) from None
         except RegistryRejected as error:
             raise registry_error(error) from None
 
 
 _url_option = click.option(
-    "--registry", "url", envvar=REGISTRY_VARIABLE, metavar="URL", help=f"The registry.  [default: {DEFAULT_URL}]"
+    "--registry",
+    "url",
+    envvar=REGISTRY_VARIABLE,
+    metavar="URL",
+    help=f"The registry.  [default: this folder's platform, or {DEFAULT_URL}]",
 )
 registry_options = rest_options(_url_option, registry_client, "A profile with a registry URL and credentials.")
 
 
 def client_of(login: RestLogin) -> RegistryClient:
     """A client for the registry that the options or the profile select."""
-    chosen = profile_for(login.url, login.profile)
-    settings = client_settings(chosen, login.command_config, login.settings)
+    url, settings = rest_target(login, "registry", DEFAULT_URL)
     user, password = settings.get("sasl.username", ""), settings.get("sasl.password", "")
     token = ""
     if settings.get("sasl.mechanism", settings.get("sasl.mechanisms", "")) == "OAUTHBEARER":
         token, user, password = access_token(settings).text if supports_token_settings(settings) else "", "", ""
     return RegistryClient(
-        login.url or chosen.registry or DEFAULT_URL,
+        url,
         user=user,
         password=password,
         token=token,

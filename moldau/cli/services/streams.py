@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING
 import click
 
 from moldau.cli.common.errors import CliError, Exit, describe_error
-from moldau.cli.common.options import DEFAULT_BOOTSTRAP, connection_options
+from moldau.cli.common.options import DEFAULT_BOOTSTRAP, deferred_connection_options
 from moldau.cli.common.output import confirm, emit_rows, message
 from moldau.cli.services.faust_apps import is_faust_app, run_faust
 from moldau.cli.services.listener_options import listener_options
+from moldau.cli.services.program_connection import program_connection
 from moldau.cli.services.stream_commands import edit_commands
 from moldau.cli.services.user_objects import find_object
 
@@ -49,7 +50,7 @@ def streams() -> None:
 @click.option("--section", hidden=True, default="", help="The program's section, in `moldau up`.")
 @click.option("--watched", hidden=True, is_flag=True, help="It runs in `moldau up --watch`.")
 @listener_options
-@connection_options
+@deferred_connection_options
 def run(
     program: str,
     connection: Connection,
@@ -96,7 +97,7 @@ def run(
         app = load(program)
         require_streams_extra()
         plan = app.plan()
-    from moldau.cli.common.readiness import notify_interrupted, notify_ready_when
+    from moldau.cli.common.readiness import notify_interrupted, notify_ready_when, notify_until_running
     from moldau.streams.editing.editor import OnEdit
     from moldau.streams.runtime.edits.edit_guard import EditPolicy
     from moldau.streams.runtime.process import run as run_app
@@ -112,7 +113,16 @@ def run(
     notify_ready_when(lambda: delayed.is_set() or (app.is_running and (pool is None or pool.is_ready)))
     try:
         if run_app(
-            plan, app.attach, connection, http, once=once, security=security, pool=pool, edits=edits, delayed=delayed
+            plan,
+            app.attach,
+            connection,
+            http,
+            once=once,
+            security=security,
+            pool=pool,
+            edits=edits,
+            delayed=delayed,
+            observe=notify_until_running,
         ):
             notify_interrupted()
     except Exception as error:
@@ -140,7 +150,7 @@ def describe(program: str, output: str) -> int:
 
 @streams.command()
 @click.argument("program")
-@connection_options
+@deferred_connection_options
 def diff(program: str, connection: Connection) -> int:
     """Show which stored state an edited program keeps, and what --rebuild computes again.
 
@@ -171,7 +181,7 @@ def diff(program: str, connection: Connection) -> int:
 @streams.command()
 @click.argument("program")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-@connection_options
+@deferred_connection_options
 def reset(program: str, connection: Connection, yes: bool) -> int:
     """Delete a program's state and committed offsets.
 
@@ -201,10 +211,13 @@ def app_connection(app: App, chosen: Connection) -> Connection:
     """Merge the program's connection settings with the command line's, which take precedence."""
     from moldau.client.config import from_java
 
+    own = from_java(app.settings)
+    if connection := program_connection(chosen, app.bootstrap_servers, own):
+        return connection
     servers = chosen.bootstrap
     if servers == DEFAULT_BOOTSTRAP and click.get_current_context().params.get("bootstrap") is None:
         servers = app.bootstrap_servers or servers
-    settings = {**from_java(app.settings), **chosen.settings, "bootstrap.servers": servers}
+    settings = {**own, **chosen.settings, "bootstrap.servers": servers}
     return replace(chosen, bootstrap=servers, settings=settings)
 
 

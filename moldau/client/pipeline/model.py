@@ -7,6 +7,8 @@ never 0. The graph can have cycles: a program may write to a topic that leads ba
 from dataclasses import dataclass
 from enum import StrEnum
 
+CLUSTER_UNREADABLE = "the cluster cannot be read"  # starts one of a graph's problems
+
 
 class NodeKind(StrEnum):
     SOURCE = "source"  # a source connector

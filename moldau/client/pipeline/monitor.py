@@ -17,7 +17,7 @@ from moldau.client.consumer.record_counts import RecordMeter
 from moldau.client.groups.group_admin import all_groups
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.pipeline.builder import PipelineSample, build_graph, metered_offsets, read_offsets
-from moldau.client.pipeline.model import NodeKind, NodeState, PipelineGraph
+from moldau.client.pipeline.model import CLUSTER_UNREADABLE, NodeKind, NodeState, PipelineGraph
 from moldau.client.pipeline.parts import ConnectPoller, PartAddress, PartPoller
 from moldau.client.pipeline.rates import RateTracker
 from moldau.client.pipeline.read_lag import ExtentReader, LogExtents
@@ -119,7 +119,7 @@ class PipelineMonitor:
         except (MoldauError, OSError) as error:
             self._brokers.close()
             self._brokers = BrokerPool(self._connection)
-            stale = replace(sample, extents=LogExtents(), problems=[f"the cluster cannot be read: {error}"])
+            stale = replace(sample, extents=LogExtents(), problems=[f"{CLUSTER_UNREADABLE}: {error}"])
             graph = self._sampler.graph(stale)
             nodes = (
                 replace(node, state=NodeState.UNREACHABLE) if node.kind is NodeKind.TOPIC else node

@@ -9,8 +9,8 @@ import sys
 _EXTRA = re.compile(r"""extra\s*==\s*["']([^"']+)["']""")
 
 
-def install_command(extra: str) -> str:
-    """A command that installs the packages of `extra` into the running interpreter's environment.
+def install_command(*extras: str) -> str:
+    """A command that installs the packages of `extras` into the running interpreter's environment.
 
     It names the packages, not Moldau: Moldau is on no package index, where its name could belong to someone else.
     """
@@ -21,8 +21,9 @@ def install_command(extra: str) -> str:
     except metadata.PackageNotFoundError:
         declared = []
     split = (requirement.partition(";") for requirement in declared)
-    packages = [package.strip() for package, _, marker in split if extra in _EXTRA.findall(marker)]
+    packages = [package.strip() for package, _, marker in split if set(extras) & set(_EXTRA.findall(marker))]
     pip = [sys.executable, "-m", "pip", "install"]
     if not packages:
-        return f"{shlex.join([*pip, f'.[{extra}]'])} (in a checkout of Moldau)"
-    return shlex.join([*pip, *packages])
+        names = ",".join(extras)
+        return f"{shlex.join([*pip, f'.[{names}]'])} (in a checkout of Moldau)"
+    return shlex.join([*pip, *dict.fromkeys(packages)])

@@ -58,11 +58,12 @@ def run(
     parent: ParentLink | None = None,
     edits: EditPolicy | None = None,
     delayed: Event | None = None,
+    observe: Callable[[Callable[[], ProgramReport]], None] = lambda _report: None,
 ) -> bool:
     """Implements `App.run`; `attach` is `App.attach`. Raises OSError if the `http` address cannot be bound.
 
     With `--processes`, the first process has the `pool` of the others, and each of those has its `parent`.
-    Returns whether a signal has stopped one of them.
+    `observe` gets the function that reports the program's state. Returns whether a signal has stopped one of them.
     """
     keep_freed_memory()  # else a sixth of the CPU goes into mapping memory for each batch again
     reduce_gc_frequency()
@@ -78,6 +79,7 @@ def run(
     peers = _peers(plan.app, worker, security)
     attach(lambda: worker.engine, peers)
     status = ProgramStatus(plan, worker, pool)
+    observe(status.report)
     listener = None if http == "" else _listener(plan.app, worker, http, security, status, peers)
     if listener is not None:
         port = split_address(listener.address)[1]

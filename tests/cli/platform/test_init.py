@@ -67,10 +67,10 @@ def test_a_repository_keeps_its_readme_and_gitignore(
 def test_the_next_steps_name_missing_extras(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(init, "find_spec", lambda name: name != "polars")
+    monkeypatch.setattr("moldau.cli.platform.missing_extras.find_spec", lambda name: name not in ("polars", "jinja2"))
     assert run(["init", "streams", str(tmp_path / "my shop")]) == Exit.OK
     install, change, start, *_ = capsys.readouterr().out.partition("Next:\n")[2].splitlines()
-    assert re.fullmatch(r".* -m pip install .*polars.*# the extra streams is missing", install)
+    assert re.fullmatch(r".* -m pip install (?=.*jinja2).*polars.*# install the missing extras", install)
     assert change == f"  cd '{tmp_path}/my shop'"
     assert "moldau up " in start
 

@@ -89,7 +89,8 @@ def test_project_keeps_a_view_up_to_date_and_reports_deleted_events(
     view = ["project", "shop_of_this_test:view", "shop_of_this_test:store", "--database", "sqlite:///view.db"]
     for more in [], ["--rebuild"]:
         _, told = said(capsys, 0, *view, "--once", "-b", broker, *more)
-        assert told == "sums is up to date\n"
+        assert told.startswith("sums: events read ")
+        assert told.endswith("\nsums is up to date\n")
     said(capsys, 0, "append", "payments", "ben", '{"type": "paid", "amount": -1}', "--expected", "0", "-b", broker)
     told = said(capsys, 1, *view, "--once", "-b", broker)[1]
     assert told.startswith("error: projection sums, at version 1 of stream 'ben': ValueError: less than nothing\n")

@@ -257,7 +257,7 @@ def test_a_terminal_shows_states_and_the_error_of_a_program_that_keeps_failing(t
     try:
         with project.cleaned_up():
             project.launch(stdout=terminal, TERM="xterm", COLUMNS="160", LINES="40")
-            project.wait_for("headline", lambda: shows(r"ready: console http://127.0.0.1:\d+, broker 127"))
+            project.wait_for("headline", lambda: shows(r"console\s+http://127.0.0.1:\d+,\s+broker\s+127"))
             project.wait_for("source", lambda: shows(r"\n  files +running .*FileStreamSource"))
             project.wait_for("lag", lambda: shows(r"\nstreams.errors +restarting +[\d.]* +[23] "))  # with the marker
             project.wait_for("error", lambda: shows(r"\nstreams.errors: .*offset 0"))

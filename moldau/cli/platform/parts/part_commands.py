@@ -23,6 +23,7 @@ import msgspec
 from moldau.cli import main as command_line
 from moldau.cli.common.data_dir import check_data_dir
 from moldau.cli.common.errors import describe_error
+from moldau.cli.platform.parts.captured_topics import captured_topics
 from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest, split_list
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.extras import install_command
@@ -113,6 +114,8 @@ def _broker(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
         files=[os.path.abspath(each) for each in files],
         brokers=int(brokers) if is_alone else 0,
         data_dirs=[os.path.abspath(each) for each in split_list(settings.values["log.dirs"])],
+        metadata_dirs=[os.path.abspath(path) for path in [settings.values.get("metadata.log.dir")] if path],
+        metrics=settings.values.get("moldau.metrics.listener", ""),
     )
     return found, lambda _: command_line.run([], serve)
 
@@ -173,6 +176,7 @@ def _connect(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
             found.outputs.extend(filter(None, [config.common.dead_letters]))
         else:
             found.sources.append(name)
+            found.outputs.extend(captured_topics(settings))
             found.outputs.extend(filter(None, [config.own.get("topic")]))
     if problems:
         raise _SectionProblems(*problems)

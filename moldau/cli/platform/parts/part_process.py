@@ -22,6 +22,7 @@ from pathlib import Path
 import msgspec
 
 from moldau.cli.common.notify_socket import VARIABLE, NotifyListener
+from moldau.cli.common.readiness import WAITING
 from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest, decode, encode
 from moldau.core.base.supervision import ChildProcess
 
@@ -45,6 +46,7 @@ class PartProcess(ChildProcess):
         self.spec = spec
         self.checked: CheckResult | None = None  # the latest
         self.is_ready = False
+        self.waiting = ""  # why it does not answer yet, although it has started
         self.status = ""  # the last one that it has notified
         self.errno = 0  # why its start has failed, if it has notified that
         self.last_lines: deque[str] = deque(maxlen=_LAST_LINES)
@@ -194,6 +196,7 @@ class PartProcess(ChildProcess):
 
     def _read_notification(self) -> None:
         while notified := self._notifications.receive(0.0):
+            self.waiting = notified.get(WAITING, self.waiting)
             self.is_ready |= "READY" in notified
             self.errno = int(notified["ERRNO"]) if notified.get("ERRNO", "").isdecimal() else self.errno
             self.status = f"STATUS={notified['STATUS']}" if "STATUS" in notified else self.status

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import time
 from collections.abc import Awaitable, Callable
 from enum import StrEnum
 
-from moldau.cli.common.readiness import INTERRUPTED, SOURCES_STOPPED
+from moldau.cli.common.readiness import INTERRUPTED, SOURCES_STOPPED, STARTING
 from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest
 from moldau.cli.platform.parts.part_process import PartProcess
+from moldau.cli.platform.parts.service_ports import GUESS_TIMEOUT_S, guess_listener, is_listening
 from moldau.cli.platform.platform_file import SupervisorConfig
 from moldau.core.base.supervision import ProcessSupervisor, RestartBackoff
 
+_PORT_POLL_S = 0.1
 _STABLE_S = 10.0  # a process that has run this long did not fail for the same reason as the one before
 
 
@@ -68,6 +71,14 @@ class SupervisedPart(ProcessSupervisor):
             self._checked = latest
         return self._checked
 
+    @property
+    def waits_for(self) -> str:
+        """Why the part does not answer; empty if it does, or if it is a service that has finished."""
+        if self.state is PartState.FINISHED:
+            return ""
+        reason = self.process.waiting if self.state is PartState.RUNNING else STARTING
+        return self.error if reason == STARTING and self.error else reason
+
     async def run_to_end(self, request: StartRequest) -> int:
         """For --once: run it, without a restart, and return its exit code, which is negative after a signal."""
         if self.state is PartState.WAITING or await self._replace_process():
@@ -118,6 +129,11 @@ class SupervisedPart(ProcessSupervisor):
             return
         process = self.process
         self.state = PartState.STARTING
+        is_service = self.spec.kind is PartKind.SERVICES
+        if is_service and self.spec.url and await asyncio.to_thread(is_listening, self.spec.url):
+            await process.kill()  # the other program would answer in its place
+            self.error = f"another program listens on {self.spec.url}"
+            return
         await process.start(StartRequest())
         if not await process.until(lambda: process.is_ready, self._config.start_timeout_ms / 1000):
             await process.kill()
@@ -129,9 +145,25 @@ class SupervisedPart(ProcessSupervisor):
         if process.is_ready:
             self.was_ready.set()
             self.first_attempt.set()
+        if is_service:
+            await self._wait_for_port(process)
         await process.until()
         self.error = process.describe_exit()
         self.failures += (process.exit_code or 0) > 0
+
+    async def _wait_for_port(self, process: PartProcess) -> None:
+        address = self.spec.url or guess_listener(self.spec.command, self.spec.environment)
+        if not address:
+            return
+        process.waiting = self.error or f"nothing listens on {address} yet"
+        deadline = time.monotonic() + GUESS_TIMEOUT_S
+        while process.exit_code is None and not await asyncio.to_thread(is_listening, address):
+            if not self.spec.url and time.monotonic() > deadline:
+                self._note(f"warning: {self.spec.name} does not listen on {address}; `listener = PORT` waits longer")
+                break
+            await asyncio.sleep(_PORT_POLL_S)
+        if process.exit_code is None:
+            process.waiting = ""
 
     async def _replace_process(self) -> bool:
         """Whether the new process has passed its check: the user's code may have changed since the last."""

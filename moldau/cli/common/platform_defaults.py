@@ -1,0 +1,151 @@
+"""Gives a command the addresses and the login of the platform in its folder, unless the user has chosen others.
+
+The platform's login is used whole or not at all. A command does not get it if the user gives any security setting, or
+if the command knows an address outside the platform to which it could pass the login on.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from moldau.cli.common.output import message
+from moldau.cli.common.platform_socket import TIMEOUT_S, RunningPlatform, find_platform
+from moldau.cli.common.profile_files import REGISTRY_VARIABLE
+
+if TYPE_CHECKING:
+    from moldau.client.config import Connection
+
+LOGIN_PREFIXES = ("sasl.", "ssl.", "security.", "enable.ssl.")
+
+_ADDRESS_KEYS = ("bootstrap.servers", "metadata.broker.list")
+_URL_OPTIONS = ("connect", "registry", "programs", "projections", "tenant_services")
+_DATA_KEYS = ("log.dirs", "log.dir", "metadata.log.dir")
+
+
+@dataclass(slots=True)
+class PlatformUse:
+    """What the running command has decided so far."""
+
+    is_overridden: bool = False  # the user has chosen a cluster
+    platform: RunningPlatform | None = None  # set once the command uses it
+    connection: Connection | None = None  # to that platform's broker
+    hint: str = ""  # for a failed connection
+    notes: set[str] = field(default_factory=set)
+
+    def note(self, subject: str, text: str) -> None:
+        """Print one line for each subject, however many addresses the command looks up."""
+        if subject not in self.notes:
+            self.notes.add(subject)
+            message(text)
+
+    def adopt(self, platform: RunningPlatform, what: str) -> None:
+        self.platform = platform
+        self.hint = "`moldau status` shows whether the platform's parts are running"
+        self.note("used", f"using {platform.name}: {what}")
+
+
+def platform_use() -> PlatformUse:
+    """Return the state of the running command. Outside a command, no platform is used."""
+    context = click.get_current_context(silent=True)
+    return PlatformUse(is_overridden=True) if context is None else context.meta.setdefault(__name__, PlatformUse())
+
+
+def running_platform(fallback: str, section: str = "bootstrap") -> RunningPlatform | None:
+    """Return this folder's platform if it runs with `section`. If it does not, say that `fallback` is used."""
+    use = platform_use()
+    if use.is_overridden:
+        return None
+    timeout_s = click.get_current_context().params.get("timeout_s", TIMEOUT_S)
+    platform = use.platform or find_platform(Path.cwd(), timeout_s)
+    if isinstance(platform, Path):
+        folder = os.path.relpath(platform.parent)
+        use.hint = f"`moldau up{'' if folder == '.' else f' {folder}'}` starts the platform; keep it running"
+        use.note("stopped", f"note: {os.path.relpath(platform)} is not running, so this command uses {fallback}")
+        return None
+    if platform is not None and section not in platform.addresses:
+        use.hint = f"add [{section}] to {platform.name}, and start `moldau up` again"
+        use.note(section, f"note: {platform.name} runs without [{section}], so this command uses {fallback}")
+        return None
+    return platform
+
+
+def names_cluster(settings: Mapping[str, str]) -> bool:
+    return any(settings.get(key) for key in _ADDRESS_KEYS)
+
+
+def has_own_login(settings: Mapping[str, str]) -> bool:
+    """Whether the user has given security settings. A file of client settings counts even if it is empty."""
+    is_file_given = bool(click.get_current_context().params.get("command_config"))
+    return is_file_given or any(key.startswith(LOGIN_PREFIXES) for key in settings)
+
+
+def without_login(client: Mapping[str, str], own: Mapping[str, str]) -> dict[str, str]:
+    """Return the platform's protocol, and its certificate authority unless `own` names one."""
+    has_own_ca = any(key.startswith("ssl.ca.") for key in own)
+    kept = ("security.protocol",) if has_own_ca else ("security.protocol", "ssl.ca.")
+    return {key: value for key, value in client.items() if key.startswith(kept)}
+
+
+def platform_connection(own: Connection, *, lends_login: bool = True) -> Connection:
+    """Return the connection to this folder's platform, or `own` if there is none or the user has chosen a cluster."""
+    platform = running_platform(own.bootstrap)
+    return own if platform is None else connect_to(platform, own, lends_login=lends_login)
+
+
+def connect_to(platform: RunningPlatform, own: Connection, *, lends_login: bool = True) -> Connection:
+    """Return `own` with the platform's address and settings, and make its registry the command's default."""
+    from moldau.client.config import follow_inherited_settings
+
+    servers, client, remark = platform.addresses["bootstrap"], platform.client, ""
+    if has_own_login(own.settings):
+        client = without_login(client, own.settings)
+    elif not lends_login or _knows_other_address(platform, own.settings):
+        if any(key.startswith(("sasl.", "ssl.key")) for key in client):
+            remark = ", without its login, which could reach another address; pass one with --command-config FILE"
+        client = without_login(client, own.settings)
+    else:
+        follow_inherited_settings(client, platform.pem_files)
+    use = platform_use()
+    use.adopt(platform, f"broker {servers}{remark}")
+    use.connection = replace(own, bootstrap=servers, settings={**client, **own.settings, "bootstrap.servers": servers})
+    if "registry" in platform.addresses and not os.environ.get(REGISTRY_VARIABLE):
+        os.environ[REGISTRY_VARIABLE] = platform.addresses["registry"]  # for serializers, also in child processes
+        click.get_current_context().call_on_close(lambda: os.environ.pop(REGISTRY_VARIABLE, None))
+    return use.connection
+
+
+def _knows_other_address(platform: RunningPlatform, settings: Mapping[str, str]) -> bool:
+    options = click.get_current_context().params
+    urls = [os.environ.get(REGISTRY_VARIABLE), *map(options.get, _URL_OPTIONS)]
+    is_passed_on = any(
+        key.endswith(".bootstrap.servers") or str(value).endswith("_INHERIT") for key, value in settings.items()
+    )
+    return is_passed_on or any(url and url not in platform.addresses.values() for url in urls)
+
+
+def platform_url(section: str) -> str | None:
+    """Return the address of a part, if the command is connected to a platform that has it."""
+    platform = platform_use().platform
+    return None if platform is None else platform.addresses.get(section)
+
+
+def platform_data_settings(own: Mapping[str, str]) -> dict[str, str]:
+    """Return the broker settings that locate the platform's data, unless `own` or a variable locates other data."""
+    from moldau.cli.common.data_dir import default_data_dir
+
+    variables = (f"{prefix}_{key.upper().replace('.', '_')}" for prefix in ("MOLDAU", "KAFKA") for key in _DATA_KEYS)
+    if own.keys() & _DATA_KEYS or any(map(os.environ.get, variables)):
+        return {}
+    platform = running_platform(default_data_dir(), "broker")
+    if platform is None:
+        return {}
+    # Relative paths, because a comma in the project's path would split the list.
+    settings = {key: ",".join(map(os.path.relpath, paths)) for key, paths in platform.data_dirs.items() if paths}
+    platform_use().adopt(platform, f"data directory {settings['log.dirs']}")
+    return settings | ({"moldau.metrics.listener": platform.metrics} if platform.metrics else {})

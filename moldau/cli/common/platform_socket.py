@@ -1,0 +1,112 @@
+"""Finds the `moldau up` that runs in a folder, and asks it for its addresses or its status.
+
+Each `up` listens on the Unix socket /tmp/moldau-up-UID/DEVICE-INODE-RANDOM, which is named after its file's folder.
+A request is one word on a line, and the response is JSON. The project's folder has no pointer to the socket, so:
+
+- a copy of the folder has another inode, and finds nothing;
+- a socket that is left after kill -9 refuses connections, and is ignored;
+- no other user can plant a socket or read the login, because the directory is used only if it is private;
+- no secret is written to a disk.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import stat
+from collections.abc import Mapping
+from dataclasses import dataclass, field, fields
+from pathlib import Path
+from typing import Any
+
+from moldau.cli.common.errors import CliError, Exit
+
+DEFAULT_FILE = "platform.toml"
+DESCRIBE, STATUS = "describe", "status"
+TIMEOUT_S = 10.0
+
+
+@dataclass(frozen=True, slots=True)
+class RunningPlatform:
+    """The response to DESCRIBE. Paths are absolute."""
+
+    socket_path: str
+    file: str = ""  # empty for the default platform
+    addresses: Mapping[str, str] = field(default_factory=dict)  # by section, and `bootstrap`
+    client: Mapping[str, str] = field(default_factory=dict, repr=False)
+    pem_files: Mapping[str, str] = field(default_factory=dict)  # where the inline certificates of `client` are renewed
+    programs: Mapping[str, Mapping[str, str]] = field(default_factory=dict, repr=False)  # settings, by MODULE:NAME
+    data_dirs: Mapping[str, list[str]] = field(default_factory=dict)  # by the broker's setting
+    metrics: str = ""  # the broker's moldau.metrics.listener
+
+    @property
+    def name(self) -> str:
+        return os.path.relpath(self.file) if self.file else "the default platform"
+
+
+def sockets_directory() -> Path:
+    """Return the directory of this user's sockets. It ignores TMPDIR, which may differ between two terminals."""
+    return Path(f"/tmp/moldau-up-{os.geteuid()}")
+
+
+def is_private(directory: Path) -> bool:
+    """Whether it is a directory, not a link, that only this user can enter. Raises OSError."""
+    status = directory.lstat()
+    return stat.S_ISDIR(status.st_mode) and status.st_uid == os.geteuid() and not status.st_mode & 0o077
+
+
+def socket_prefix(folder: Path) -> str:
+    """The folder is the working directory of `up`, so its inode cannot be reused while `up` runs."""
+    status = folder.stat()
+    return f"{status.st_dev:x}-{status.st_ino:x}-"
+
+
+def sockets_of(folder: Path) -> list[Path]:
+    """Return the sockets of a folder's platforms, including those of killed ones."""
+    directory = sockets_directory()
+    try:
+        prefix = socket_prefix(folder)
+        names = os.listdir(directory) if is_private(directory) else []
+    except OSError:
+        return []
+    return [directory / name for name in sorted(names) if name.startswith(prefix)]
+
+
+def ask(socket_path: str, request: str, timeout_s: float = TIMEOUT_S) -> Any:
+    """Return the response, or None if that platform has ended. Raises CliError if it hangs."""
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.settimeout(timeout_s)
+        try:
+            connection.connect(socket_path)
+            connection.sendall(f"{request}\n".encode())
+            with connection.makefile("rb") as response:
+                return json.load(response)
+        except (TimeoutError, BlockingIOError):
+            hint = "if Ctrl-Z has suspended it, type fg in its terminal"
+            raise CliError("`moldau up` runs here, but does not respond", hint=hint, code=Exit.TIMEOUT) from None
+        except (OSError, ValueError):
+            return None
+
+
+def platforms_in(folder: Path, timeout_s: float = TIMEOUT_S) -> list[RunningPlatform]:
+    """Return the platforms that run from a file in exactly this folder."""
+    known = {entry.name for entry in fields(RunningPlatform)}  # a later version may add fields
+    responses = (ask(str(path), DESCRIBE, timeout_s) for path in sockets_of(folder))
+    return [RunningPlatform(**{key: facts[key] for key in known & facts.keys()}) for facts in responses if facts]
+
+
+def find_platform(start: Path, timeout_s: float = TIMEOUT_S) -> RunningPlatform | Path | None:
+    """Return the nearest platform from `start` upwards; for a stopped one, its file. Raises CliError."""
+    for folder in (start, *start.parents):
+        running = platforms_in(folder, timeout_s)
+        running = [platform for platform in running if Path(platform.file).name == DEFAULT_FILE] or running
+        if len(running) > 1:
+            names = ", ".join(f"{platform.name} at {platform.addresses['bootstrap']}" for platform in running)
+            hint = "select one by its address, such as -b HOST:PORT; `moldau status FILE` shows the addresses"
+            raise CliError(f"several platforms run in {folder}: {names}", hint=hint, code=Exit.USAGE)
+        if running:
+            return running[0]
+        if os.path.isfile(folder / DEFAULT_FILE):
+            return folder / DEFAULT_FILE
+    return None

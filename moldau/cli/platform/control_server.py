@@ -1,0 +1,109 @@
+"""The socket through which other commands find a running `moldau up`. `platform_socket` describes the protocol."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import socket
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import asdict
+from pathlib import Path
+
+from moldau.cli.common import platform_socket
+from moldau.cli.common.platform_defaults import LOGIN_PREFIXES
+from moldau.cli.common.platform_socket import DESCRIBE, STATUS, TIMEOUT_S, RunningPlatform
+from moldau.cli.platform.parts.messages import CheckResult, PartKind
+from moldau.cli.platform.status_report import status_report
+from moldau.cli.platform.supervisor import PlatformSupervisor
+from moldau.client.config import from_java
+from moldau.client.net.tls_files import inline_pem_files
+
+
+class ControlServer:
+    """Serves the platform of the current directory. No request changes anything."""
+
+    def __init__(self, supervisor: PlatformSupervisor) -> None:
+        self._supervisor = supervisor
+        self._server: asyncio.Server | None = None
+        self._path = ""
+
+    async def listen(self) -> None:
+        """Only warns if the socket cannot be created, because the platform works without it."""
+        directory = platform_socket.sockets_directory()
+        try:
+            directory.mkdir(0o700, exist_ok=True)
+            if not platform_socket.is_private(directory):
+                raise PermissionError(f"{directory} must belong to you and have the mode 700")
+            _remove_stale_sockets()
+            name = platform_socket.socket_prefix(Path()) + os.urandom(6).hex()
+            # Under another name until it listens, so that no other `up` removes it as stale.
+            self._server = await asyncio.start_unix_server(self._serve, directory / f".{name}")
+            self._path = str((directory / f".{name}").rename(directory / name))
+        except OSError as error:
+            self._supervisor.note(f"warning: other commands will not find this platform, and need -b: {error}")
+
+    def close(self) -> None:
+        if self._server is not None:
+            self._server.close()
+        with suppress(OSError):
+            os.unlink(self._path)
+
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        try:
+            request = (await asyncio.wait_for(reader.readline(), TIMEOUT_S)).decode().strip()
+            if request == DESCRIBE:
+                writer.write(json.dumps(asdict(self._describe())).encode())
+            elif request == STATUS:
+                writer.write(json.dumps(await status_report(self._supervisor)).encode())
+            await writer.drain()
+        except (OSError, ValueError, asyncio.CancelledError):
+            pass  # the client has gone or has sent no request, or the platform is stopping
+        finally:
+            writer.close()
+
+    def _describe(self) -> RunningPlatform:
+        platform = self._supervisor.platform
+        file = platform.file
+        broker = next((part.checked for part in self._supervisor.of_kind(PartKind.BROKER)), CheckResult())
+        client = {key: value for key, value in platform.connection.settings.items() if key != "log_level"}
+        return RunningPlatform(
+            self._path,
+            os.path.abspath(file.name) if file.name.lower().endswith(".toml") else "",
+            platform.addresses() | ({"registry": file.registry_url} if file.registry_url else {}),
+            _with_absolute_paths(client),
+            inline_pem_files(client),
+            {
+                section.values["app"]: _program_settings(section.values, file.state)
+                for section in (*file.omitted, *file.sections)
+                if section.kind is PartKind.STREAMS
+            },
+            {"log.dirs": broker.data_dirs, "metadata.log.dir": broker.metadata_dirs},
+            broker.metrics,
+        )
+
+
+def _program_settings(section: Mapping[str, str], state: Path) -> dict[str, str]:
+    """Return the settings that decide where a program's state is: its directory, and the login of its tenant."""
+    login = from_java({key: value for key, value in section.items() if key.startswith(LOGIN_PREFIXES)})
+    directory = os.path.expanduser(section.get("state.dir", str(state / "streams")))
+    return {**_with_absolute_paths(login), "state.dir": os.path.abspath(directory)}
+
+
+def _with_absolute_paths(settings: Mapping[str, str]) -> dict[str, str]:
+    """A command may run in a folder below the platform's."""
+    return {
+        key: os.path.abspath(value) if key.endswith((".location", ".keytab")) and os.path.exists(value) else value
+        for key, value in settings.items()
+    }
+
+
+def _remove_stale_sockets() -> None:
+    for path in platform_socket.sockets_of(Path()):
+        with socket.socket(socket.AF_UNIX) as probe, suppress(OSError):
+            probe.setblocking(False)
+            try:
+                probe.connect(str(path))
+            except ConnectionRefusedError:
+                path.unlink()

@@ -1,0 +1,52 @@
+"""Finds all extras that a platform lacks, because the check of a part stops at the first missing package."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from importlib.util import find_spec
+
+from moldau.cli.platform.parts.messages import PartKind, PartSpec
+from moldau.core.base.extras import install_command
+
+# The modules that show whether an extra is installed.
+_MODULES = {
+    "streams": ("polars", "pyarrow", "numpy"),
+    "connect": ("sqlalchemy", "psycopg"),
+    "eventstore": ("sqlalchemy",),
+    "console": ("jinja2",),
+    "mysql": ("pymysql", "pymysqlreplication"),
+    "parquet": ("pyarrow", "obstore"),
+    "schema": ("jsonschema",),
+    "security": ("cryptography", "jose"),
+    "otel": ("opentelemetry",),
+    "faust": ("faust",),
+}
+_BY_KIND = {PartKind.STREAMS: "streams", PartKind.PROJECTIONS: "eventstore", PartKind.CONSOLE: "console"}
+_BY_VALUE = {
+    "connect": r"Jdbc(Sink|Source)|PostgresConnector|^(jdbc:)?postgresql[:+]",
+    "mysql": r"(MySql|MariaDb)Connector|^(jdbc:)?(mysql|mariadb)[:+]",
+    "parquet": r"S3Sink",
+    "schema": r"(Protobuf|JsonSchema)Converter",
+}
+
+
+def not_installed(extras: Iterable[str]) -> list[str]:
+    return [extra for extra in dict.fromkeys(extras) if not all(map(find_spec, _MODULES[extra]))]
+
+
+def extras_hint(specs: Iterable[PartSpec], problems: Sequence[str]) -> str | None:
+    """Return one command that installs all that is missing, or None if no problem is a missing package."""
+    text = "\n".join(problems)
+    if "pip install" not in text and "No module named" not in text:
+        return None
+    named = [extra for extra in _MODULES if install_command(extra) in text]
+    missing = sorted(not_installed([*named, *(extra for spec in specs for extra in _needed(spec))]))
+    return f"missing extras: {', '.join(missing)}. To install them: {install_command(*missing)}" if missing else None
+
+
+def _needed(spec: PartSpec) -> Iterator[str]:
+    if spec.kind in _BY_KIND and not (spec.once and spec.kind is PartKind.CONSOLE):
+        yield _BY_KIND[spec.kind]
+    values = [value for settings in (spec.values, *spec.connectors.values()) for value in settings.values()]
+    yield from (extra for extra, pattern in _BY_VALUE.items() if any(re.search(pattern, value) for value in values))

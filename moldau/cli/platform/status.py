@@ -1,0 +1,73 @@
+"""`moldau status`: show the parts of a running platform."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+import click
+
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.options import output_option, timeout_option
+from moldau.cli.common.output import emit_object, emit_rows, message, table
+from moldau.cli.common.platform_socket import STATUS, RunningPlatform, ask, find_platform, platforms_in
+
+_COLUMNS = ("part", "state", "address", "records", "lag", "errors", "restarts")
+
+
+@click.command()
+@click.argument("file", required=False, type=click.Path(exists=True, path_type=Path))
+@timeout_option(30.0, "Seconds to wait for the platform.")
+@output_option
+def status(file: Path | None, timeout_s: float, output: str) -> int:
+    """Show the parts of the platform that `moldau up` runs in this folder.
+
+    FILE selects another platform file, or its folder. RECORDS is the number of records that a part has processed since
+    its process started. LAG is the number that it has yet to process. ERRORS includes skipped and dropped records. The
+    last error of each part follows the table.
+
+    Exits with 0 if all parts work, 6 if a part is starting or has failed, and 5 if the platform is not running.
+
+    \b
+    Examples:
+      moldau status
+      moldau status my-logs --output json
+    """
+    platform = _select(file or Path(), timeout_s)
+    report = None if platform is None else ask(platform.socket_path, STATUS, timeout_s)
+    if platform is None or report is None:
+        command = shlex.join(["moldau", "up", *([str(file)] if file else [])])
+        hint = f"`{command}` starts it; a platform that another user has started is not shown"
+        raise CliError(f"no platform is running from {file or 'this folder'}", hint=hint, code=Exit.TIMEOUT)
+    message(f"using {platform.name}: broker {report['bootstrap']}")
+    if output in ("ndjson", "name"):
+        emit_rows(output, _COLUMNS, report["parts"])
+    else:
+        emit_object(output, {"file": platform.file or None, **report}, lambda: _lines(report))
+    for problem in report["problems"]:
+        message(f"warning: {_printable(problem)}")
+    if not report["ready"]:
+        message(f"not all parts are working; their logs are in {report['logs']}")
+    return Exit.OK if report["ready"] else Exit.CHECK_FAILED
+
+
+def _select(path: Path, timeout_s: float) -> RunningPlatform | None:
+    if path.is_dir():
+        nearest = find_platform(path.resolve(), timeout_s)
+        return nearest if isinstance(nearest, RunningPlatform) else None
+    running = platforms_in(path.parent, timeout_s)
+    return next((platform for platform in running if Path(platform.file).name == path.name), None)
+
+
+def _lines(report: Mapping[str, Any]) -> Iterator[str]:
+    rows = [row if row["lag_is_exact"] else {**row, "lag": f"≤{row['lag']}"} for row in report["parts"]]
+    yield from map(_printable, table(_COLUMNS, rows))
+    if errors := [f"  {row['part']}: {row['last_error']}" for row in rows if row["last_error"]]:
+        yield from ("", "Last errors:", *map(_printable, errors))
+
+
+def _printable(text: str) -> str:
+    """An error may quote a record, which must not control the terminal."""
+    return "".join(character if character.isprintable() else " " for character in text)
