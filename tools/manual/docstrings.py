@@ -39,7 +39,7 @@ def as_markdown(docstring: str) -> str:
 def _section(match: re.Match[str]) -> str:
     name, body = match[1], textwrap.dedent(match[2]).strip()
     if name == "Example":
-        return f"{body}\n\n" if ">>>" in body else f"```python\n{body}\n```\n\n"
+        return f"{body}\n\n" if ">>>" in body or "```" in body else f"```python\n{body}\n```\n\n"
     if name in ("Returns", "Yields"):
         return f"**{name}:** {' '.join(body.split())}\n\n"
     entries = (" ".join(entry.split()).partition(": ") for entry in re.split(r"\n(?=\S)", body))
