@@ -7,6 +7,9 @@
 # /etc/moldau/ca.pem: `docker compose -f deploy/secure.yaml cp moldau:/etc/moldau/ca.pem .`
 # Console: http://localhost:8080. Registry: https://localhost:8081, by the same authority. Both ask for a login of the
 # broker.
+#
+# Certificates are valid for a year. Renew them with `moldau cert rotate --dir /etc/moldau` in the broker's container.
+# If the volume has no ca.key, put a key and certificate for the host `registry` into /etc/moldau/registry.pem yourself.
 name: moldau-secure
 
 x-node: &node

@@ -5,7 +5,7 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 fullnameOverride: ""
-# "": derived from the namespace and release name. Reused volumes need their existing id.
+# "": derived from the namespace and release name. Reused or restored volumes need their existing id.
 clusterId: ""
 
 # Nodes. The first `controllers` of them keep the metadata and elect leaders; it must not change later.
@@ -21,6 +21,7 @@ storage:
   # When controllers format an empty volume. install: until the first `helm upgrade`. always: for a replaced volume.
   # never: for a running cluster whose manifests come from `helm template`. Broker-only nodes always format.
   format: install
+  # Kubernetes rejects later changes of the size and class: edit the volume claims instead.
   size: 100Gi
   storageClassName: ""     # "": the cluster's default
   accessModes: [ReadWriteOnce]
@@ -109,6 +110,7 @@ registry:
   # With `tls` and `sasl` it serves https, with the certificate of `tls`. The console needs that to show schemas.
   # false: plain HTTP, until the certificate has the registry's names and the clients are ready.
   https: true
+  # ingress-nginx is told to connect to the pods over https. Other controllers need their own `annotations` for that.
   ingress: *ingress
   resources: {}
 connect:

@@ -1,8 +1,14 @@
-"""`serve --container`: the conventions of Apache Kafka's container image, so that only `image:` has to change.
+"""The image runs `moldau serve --container`, which follows the conventions of Apache Kafka's image.
 
-Besides KAFKA_ variables, that image supports CLUSTER_ID, a server.properties mounted in /mnt/shared/config, and
-listeners derived from the advertised ones. A container listens on all addresses: publishing its ports decides which are
-reachable.
+- `KAFKA_...` variables are settings. Write `_` for `.`, `__` for `_`, and `___` for `-`. Values have the escapes of a
+  properties file. Unknown variables are logged.
+- JVM variables are ignored, and so are those that Kubernetes sets for a Service named `moldau` or `kafka`.
+- `KAFKA_OPTS` can name a JAAS file with PLAIN users and the node's login: `-Djava.security.auth.login.config=FILE`.
+- `CLUSTER_ID` is the cluster id of a new data directory.
+- `/mnt/shared/config/server.properties` is read first, if it is mounted.
+- Without `KAFKA_LISTENERS`, the broker listens on all addresses, at the advertised ports or at 9092.
+- Without advertised listeners, the broker advertises the address that the client connected to. The published port must
+  then equal the container's port.
 """
 
 from __future__ import annotations

@@ -53,7 +53,8 @@ def records(topic: str, paths: tuple[str, ...], as_new: bool) -> int:
 
     Prints the committed records as `consume --output ndjson` does, with a field `restore` that makes `produce` keep
     their partitions and timestamps. For a cluster, give the directories of all nodes: the newest copy of each
-    partition is used. Exits with 6 if records are missing because of damage.
+    partition is used. Exits with 6 if records are missing because of damage; a script needs `set -o pipefail` to see
+    that. A warning lists the partitions of other nodes. Unpack an archive first.
 
     \b
     Example: recover a deleted topic

@@ -43,6 +43,7 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
     """Print the settings for a new node to join the cluster.
 
     They include a running broker's security settings, except secrets. If the node cannot join, the error says why.
+    An id counts as free until its node runs, so use --id when you prepare several nodes.
 
     \b
     Example: add a broker
@@ -107,6 +108,7 @@ def leave(connection: Connection, node: int, yes: bool) -> None:
 
     First reassigns its partitions to other brokers. If the node is running, stop it afterwards and run the command
     again to unregister it. Also works for a node that is permanently gone. It is safe to interrupt and repeat.
+    If one of its partitions has no leader, the command reports that and changes nothing.
     """
     from moldau.core.server.cluster.join_settings import static_quorum_problem
 

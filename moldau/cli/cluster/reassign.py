@@ -59,6 +59,9 @@ def make_plan(
 ) -> None:
     """Plan a reassignment that balances the brokers. It changes nothing.
 
+    Prints each partition's old and new replicas, and the bytes to copy. The plan moves all replicas off a broker that
+    is not running, with a warning. For a reassignment in progress, it starts from the target replicas.
+
     \b
     Example: retire broker 3
       moldau reassign plan --without 3 --save plan.json
@@ -109,7 +112,8 @@ def apply(
     """Start the reassignments in a plan.
 
     FILE is a plan from `reassign plan` or Apache Kafka's kafka-reassign-partitions; use - for standard input. With
-    --throttle the command waits until they finish, then removes the throttle.
+    --throttle the command waits until they finish, then removes the throttle. Moves between log directories are
+    skipped with a warning.
     """
     with usage_errors(file.name):
         text = file.read()

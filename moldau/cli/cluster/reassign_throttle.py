@@ -1,4 +1,15 @@
-"""The throttle of `moldau reassign`: the commands `throttle` and `wait`, and the steps that other commands use."""
+"""The throttle of `moldau reassign` limits the bytes per second that each broker sends, and that it receives.
+
+The rate is for all throttled replicas together. Units are `kB`, `MB`, `GB`, `KiB`, `MiB` and `GiB`. A reassignment
+finishes only if the rate is higher than the produce rate of its partitions. In-sync replicas are never throttled.
+
+Brokers do not remove a throttle themselves. After `--no-wait` or Ctrl-C, run `moldau reassign wait`. A leftover
+throttle slows down a replica that has to catch up later, and `moldau reassign status` warns about it.
+
+The commands use Kafka's settings `*.replication.throttled.replicas` on topics and `*.replication.throttled.rate` on
+brokers. They replace a rate that you set yourself. `wait`, `cancel` and `throttle off` also remove replicas that you
+listed yourself, except `*`. The rates are removed when no topic lists a replica.
+"""
 
 from __future__ import annotations
 

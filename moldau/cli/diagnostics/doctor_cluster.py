@@ -1,6 +1,16 @@
-"""The cluster checks of `moldau doctor`: addresses, partitions and, with `--write`, a produce and a fetch.
+"""`moldau doctor` checks a cluster as a client sees it.
 
-The most common problem is an advertised address that clients cannot reach, so each one is tried from here.
+The most common problem is an advertised address that clients cannot reach, so each one is tried.
+
+| Check | Fails | Warns |
+|---|---|---|
+| Connection | No response, or not a Kafka broker | A metadata version older than Kafka 4 |
+| Advertised addresses | Not reachable | A loopback address, seen from another machine |
+| Partitions | No leader; a damaged replica | Replicas are out of sync; compaction waits for them |
+| Replication | | A topic has one replica, or `__consumer_offsets` fewer than three, despite enough brokers |
+| Log directories | A disk is full or has failed | A broker is fenced |
+| Quorum | | Two voters; a voter does not fetch |
+| With `--write` | The record does not arrive; the clocks differ by a minute | The clocks differ by a second |
 """
 
 from __future__ import annotations

@@ -1,5 +1,15 @@
-"""The machine checks of `moldau doctor`: Python, libraries, file descriptors, memory, clock and disk.
+"""`moldau doctor` checks the machine that it runs on.
 
+| Check | Fails | Warns |
+|---|---|---|
+| Python | No C extension for checksums | Built without optimisations; uvloop or another library is missing |
+| File descriptors | | Fewer than 65,536 allowed |
+| Memory | | Less than 512 MiB available |
+| Clock | | Not synchronised |
+| Data directory | Less than 1 GiB free | Less than 10 GiB free; an in-memory or network file system |
+| A synced write | An error, or more than 50 ms | More than 10 ms, or implausibly fast |
+
+Implementation:
 The checks take their observations as arguments, so that tests can simulate a bad machine.
 """
 

@@ -1,6 +1,23 @@
-"""Puts the records that `moldau log records` prints back into their partitions, with their timestamps.
+"""`moldau produce` puts the output of `moldau log records` back into its partitions, with its timestamps.
 
-Such a line has the field `restore`, with the partition count of the backed-up topic. The first also has its settings
+Records keep their keys, values and headers, except `moldau.expect`. Offsets are new, and the timestamp 0 is replaced.
+If a restore fails, repeat it only into a new or empty topic.
+
+A missing topic is created with the partition count, replication factor and settings of the backup, except
+`min.insync.replicas` and throttles. Limits on timestamps are set after the last record. A compacted topic rejects old
+records without a key, so restore those into a topic that is not compacted. These cases give a warning:
+
+| The target topic | Result |
+|---|---|
+| Is not empty | All records are appended, also those that it already has. |
+| Has fewer replicas, or the cluster has too few brokers | The records have fewer copies. |
+| Has more partitions | Records keep their partitions, but producers may choose another one for a key. |
+| Has fewer partitions | Records are partitioned by key. |
+| Has a `message.timestamp.before.max.ms` below the records' age | They get the current time. |
+| Has a `retention.ms` below the records' age | The broker deletes them within minutes. |
+
+Implementation:
+Each line has the field `restore`, with the partition count of the backed-up topic. The first also has its settings
 and its replication factor.
 """
 

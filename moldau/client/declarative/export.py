@@ -1,4 +1,9 @@
-"""Writes items as TOML, JSON or YAML that reads back unchanged. The output contains no passwords."""
+"""`moldau export` writes TOML, JSON or YAML that reads back unchanged, without passwords and internal topics.
+
+Applying an export to the same cluster changes nothing. In an empty cluster it creates everything, with new passwords in
+`NAME.password` files. The secrets of connectors are exported as `[hidden]`, also inside URLs. A Moldau worker keeps
+such a secret as long as the connector's addresses stay the same.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,17 @@
-"""Records what earlier runs of `apply` created, so that `--prune` deletes nothing else.
+"""`apply` records what it creates, so that `--prune` deletes nothing else.
 
+`--prune` deletes topics, topic settings, users, ACLs, quotas, connectors, shares, tenants and their limits. It rejects
+an empty file, which is often the output of a failed command.
+
+The records are in the topic `_moldau-applied`, or in `_moldau-applied-NAME` with `--set NAME`. `apply` needs the rights
+`read,write,create` on that topic. Anyone who can write to it decides what `--prune` deletes, so give each team access
+only to the topic of its own set.
+
+While its own topic does not exist, a named set uses `_moldau-applied` in two cases: version 0.2 stored the set there,
+or the user has access only to that topic. To move the set, create its compacted topic with one partition, and copy the
+records whose key starts with the set's name. Without that copy, `--prune` no longer deletes the older resources.
+
+Implementation:
 It is a compacted topic, so every machine sees it and it works on any Kafka. Labels would not: topics accept no unknown
 configs, and users and ACLs have none.
 
@@ -10,9 +22,6 @@ configs, and users and ACLs have none.
                                                   likewise a tenant's id, for its settings and the shares it reads
                                                   for users, ACLs and quotas: the ids of the tenants that they name
                                                   null: the item was deleted
-
-A named set has its own topic, because whoever can write it decides what `--prune` deletes. Earlier releases kept all
-sets in _moldau-applied; a set that has records there continues there.
 """
 
 from __future__ import annotations

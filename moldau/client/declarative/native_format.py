@@ -1,13 +1,29 @@
-"""Moldau's native format for a cluster's declared state, the same in YAML, JSON and TOML.
+"""The sections of a file are the same in TOML, JSON and YAML. The file's extension selects the format.
 
-tenants:     see tenant_section.py
-topics:      {orders: {partitions: 6, replicas: 3, config: {retention.ms: 604800000}}}
-users:       {alice: {password: {file: alice.password}, mechanisms: [SCRAM-SHA-512]}}
-acls:        [allow User:alice read,describe on topic prefixed team-a.]
-roles:       [{principal: User:app, role: reader, topics: [orders]}]; `tenant: red` for a principal of that tenant
-quotas:      [{user: alice, producer_byte_rate: 1048576}]
-connectors:  {logs: {connector.class: ..., ...}}
-x-...:       anything, for YAML's anchors
+| Section | Content |
+|---|---|
+| `topics` | By name: `partitions`, `replicas`, and `config` with the topic's settings |
+| `users` | By name: `password`, and `mechanisms` (default `SCRAM-SHA-512`) |
+| `acls` | A list of rules, such as `allow User:alice read,describe on topic prefixed team-a.` |
+| `roles` | A list, such as `[{principal = "User:app", role = "reader", topics = ["orders"]}]` |
+| `quotas` | A list with `user`, `client-id` or `ip`, such as `[{user = "<default>", producer_byte_rate = 1048576}]` |
+| `connectors` | By name: the settings. `--connect URL` names a worker of Moldau or Kafka Connect. |
+| `tenants` | By name: administrators, limits and shared topics |
+| `x-...` | Ignored, so that it can hold YAML's anchors |
+
+YAML values are read literally: `012` and `yes` stay strings.
+
+Depending on the role, an entry of `roles` takes `topics`, `groups`, `transactional_ids`, `name`, `reads`, `writes`,
+`dead_letters` or `worker_group`. With `tenant`, all names are that tenant's own. A role is planned and exported as its
+ACLs.
+
+Passwords are never shown. They are salted and hashed before they are sent.
+
+| `password` | Source |
+|---|---|
+| `{file = "NAME"}` | The first line of a file, relative to the declaring file |
+| `{env = "NAME"}` | An environment variable |
+| `{generate = "NAME"}` | That file. If it is missing, a new password is written to it with the mode 0600. |
 """
 
 from __future__ import annotations

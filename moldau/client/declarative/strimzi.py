@@ -1,7 +1,12 @@
-"""Reads Strimzi's KafkaTopic, KafkaUser and KafkaConnector resources, in all versions of `kafka.strimzi.io`.
+"""Strimzi's KafkaTopic, KafkaUser and KafkaConnector resources work in all versions of `kafka.strimzi.io`.
 
-A password comes from a Secret in the same files, or else from a file NAME.password beside them, which is generated
-once. Other resource kinds, and resources that Strimzi's operators would not manage, are skipped with a note.
+- A file may have several documents, or a list such as the output of `kubectl get kafkatopics -o yaml`.
+  `--strimzi-cluster NAME` selects resources by their label `strimzi.io/cluster`.
+- The password of a `scram-sha-512` user comes from a Secret in the same files: the one that `password` refers to, or
+  the one with the user's name. Otherwise it is generated once, into `NAME.password` beside the file.
+- The ACLs and quotas of a `tls` user are for `CN=NAME`.
+- A KafkaConnector's `class`, `tasksMax` and `config` are used.
+- Other kinds, and resources that Strimzi's operators would not manage, are skipped with a note.
 """
 
 from __future__ import annotations

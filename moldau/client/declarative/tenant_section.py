@@ -1,7 +1,20 @@
-"""The section `tenants`: reading it from a document and from a cluster, and writing it back.
+"""The section `tenants` declares each tenant's administrators, limits and shared topics.
 
-tenants: {red: {admins: [alice], partitions: 200, storage: 50GiB, topic-max: {retention.ms: 604800000},
-                suspended: false, shares: [{topic: orders, with: blue, as: red-orders}]}}
+    [tenants.red]
+    admins = ["admin", "Group:red-ops"]
+    partitions = 200
+    storage = "50GiB"
+    topic-max = {"retention.ms" = 604800000}
+    shares = [{topic = "orders", with = "blue", as = "red-orders"}]
+
+- The limits, `topic-min` and `topic-max` are named like the flags of `moldau tenant`. `"unlimited"` removes a limit.
+- Limits change before topics do, so one file can raise a limit and use it. If the topics exceed the limits, nothing is
+  applied. In this check, a topic without `partitions` counts as one partition.
+- `suspended = true` suspends the tenant. `external-logins = true` accepts credentials that an earlier tenant of the
+  same name may have left.
+- A shared topic must exist or be declared. With `--prune`, a share's name can move to another topic.
+- The cluster's operator uses full names, as in `[topics."red.orders"]` and `[users."red/admin"]`. A tenant's
+  administrator uses the tenant's own names, and can apply, prune and export only inside the tenant.
 """
 
 from __future__ import annotations

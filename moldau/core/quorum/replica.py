@@ -230,7 +230,7 @@ class QuorumReplica(ABC):
             f"has committed up to offset {self.committed.offset}: a majority of the controllers probably started with "
             f"empty or outdated disks. Nothing was removed from {self._directory}. To recover, stop all nodes. Mount "
             "the missing disks, or move aside the data directories of the controllers that started empty. Then start "
-            "the nodes that have the metadata to keep, and the others after them (docs/operate/cluster.md, Lost disks)"
+            "the nodes that have the metadata to keep, and the others after them (docs/operate/failures.md, Lost disks)"
         )
 
     def halt_claimed(self, cluster_id: str) -> None:

@@ -1,4 +1,15 @@
-"""Stops a sink whose stored offsets belong to records that the topic has lost, as after a restore from a backup."""
+"""A SQL sink stops if its stored offsets belong to records that the topic has lost, as after a restore.
+
+The sink stores a fingerprint of its last record. It compares that with the log when a partition is assigned, and after
+a lost connection. If they differ, the sink fails at every start until you set its offsets.
+
+There is nothing to compare if compaction or retention has removed the record, or if version 0.3 or earlier stored the
+offset. The sink then continues. If its group has a lower offset, it warns and counts `unconfirmed_offsets`, because a
+crash looks the same as a restore. This also applies to a sink that may not add the column `last_record` to its offsets
+table. Such a sink logs the `ALTER TABLE` statement, and cannot remember that it has failed.
+
+A sink with a login that only librdkafka supports, such as Kerberos or a PKCS#12 key store, warns and checks nothing.
+"""
 
 from __future__ import annotations
 

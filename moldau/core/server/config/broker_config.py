@@ -56,7 +56,12 @@ class BrokerConfig:
         choices=(BROKER, CONTROLLER),
         doc="The roles of this node: broker, controller, or both.",
     )
-    broker_rack: str = option("broker.rack", "", nullable=True, doc="The rack of this broker, which clients can see.")
+    broker_rack: str = option(
+        "broker.rack",
+        "",
+        nullable=True,
+        doc="The rack of this broker, which clients can see. A partition's replicas are spread over racks.",
+    )
     cluster_id: str = option(
         "moldau.cluster.id", "", doc="The cluster id of a new data directory. If empty, a random one is generated."
     )
@@ -116,7 +121,12 @@ class BrokerConfig:
         (),
         doc="Addresses for finding the controllers, as HOST:PORT. A single node does not need them.",
     )
-    log_dirs: tuple[str, ...] = option("log.dirs", (), nullable=True, doc="The directories of the partitions' logs.")
+    log_dirs: tuple[str, ...] = option(
+        "log.dirs",
+        (),
+        nullable=True,
+        doc="The directories of the partitions' logs. A new partition goes to the one with the fewest partitions.",
+    )
     metadata_log_dir: str = option(
         "metadata.log.dir",
         "",
@@ -325,13 +335,17 @@ class BrokerConfig:
         doc="The maximum number of tenants with metrics of their own.",
     )
     log_format: str = option(
-        "moldau.log.format", "console", choices=("console", "json"), doc="The format of the broker's log."
+        "moldau.log.format",
+        "console",
+        choices=("console", "json"),
+        doc="The format of the broker's log. json writes one object per line, with time (UTC), level, logger, "
+        "message, broker, and error for a traceback.",
     )
     log_level: str = option(
         "moldau.log.level",
         "INFO",
         choices=("TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"),
-        doc="The lowest level that the broker logs.",
+        doc="The lowest level that the broker logs. The ready line is printed at every level.",
     )
     loop: str = option(
         "moldau.event.loop",

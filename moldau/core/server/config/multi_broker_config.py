@@ -1,11 +1,21 @@
-"""Derives the settings of several brokers on one machine (`moldau serve --brokers N`) from those of one.
+"""`moldau serve --brokers N` derives the settings of several brokers from those of one.
 
-    port P             shared bootstrap port: any of the brokers accepts
-    port P + 1         the first broker's controller listener
-    port P + 2, ...    each broker's own port, advertised in metadata
+| Port | Use |
+|---|---|
+| The listener's (9092) | The bootstrap port, on which any of the brokers accepts connections |
+| The next (9093) | The controller. It is local, unless you set `controller.listener.names` for several machines. |
+| The following (9094, ...) | Each broker's own port. The ports of `advertised.listeners` shift by the same amount. |
+| `moldau.metrics.listener` and following | Each broker's metrics |
 
-Only the first broker is a controller, since controllers on one machine would fail together. It uses the configured
-directories, so a former single broker continues as the first. The others append their node id to the paths.
+- The first broker uses the configured directories, so a former single broker continues as the first. The others append
+  their node id, as in `DIR-2`. Back up each of these directories.
+- Only the first broker is a controller, and new topics get one replica, because copies on one machine would fail
+  together. The brokers share one `broker.rack`, so replicas spread over machines once there are several.
+- The brokers have consecutive ids. Leave a gap when you add a machine: `moldau cluster join --id 11`. Offset and
+  transaction topics that are created after that are replicated across machines. Reassign existing topics.
+- A broker that dies is restarted. To add brokers, restart with a larger number, and reassign partitions.
+- To remove brokers, move the partitions off the last ones, restart with a smaller number, and run
+  `moldau cluster leave ID`. The start fails if an omitted broker still has partitions.
 """
 
 from __future__ import annotations

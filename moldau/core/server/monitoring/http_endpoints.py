@@ -1,11 +1,17 @@
-"""The HTTP endpoints for monitoring. Disabled unless `moldau.metrics.listener` is set.
+"""A broker serves these HTTP paths if `moldau.metrics.listener` is set.
 
-    /metrics          Prometheus metrics
-    /livez            200 while the event loop responds
-    /readyz           200 while the broker can serve clients, else 503; the JSON body gives the reasons
-    /readyz/replicas  like /readyz, but only once all its replicas have been in sync since the start
+| Path | Response |
+|---|---|
+| `/metrics` | Metrics in Prometheus' text format 0.0.4 |
+| `/livez` | 200 while the event loop responds. Restart a broker that stays unresponsive. |
+| `/readyz` | 200 while the broker can serve clients, otherwise 503 |
+| `/readyz/replicas` | Like `/readyz`, but 503 until all of the broker's replicas have caught up since its start |
 
-The last one is for rolling restarts. Falling behind later does not make a broker unready.
+- The body of `/readyz` is JSON with `ready`, `reasons`, `node_id`, `cluster_id` and `version`.
+- `/readyz/replicas` is for rolling restarts. Falling behind later does not make a broker unready.
+- A failed log directory makes the broker unready only if it holds the metadata, or is the last one.
+- The listener opens with the client listeners, so it does not respond during log recovery.
+- The listener accepts 32 connections at a time, with one request each.
 """
 
 from __future__ import annotations

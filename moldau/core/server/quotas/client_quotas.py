@@ -1,6 +1,11 @@
-"""Client quota enforcement: each client's limit, usage and throttle time.
+"""A quota limits a user, a client id, both, or an address. `<default>` stands for all without a quota of their own.
 
-A throttled client gets its response at once, with the throttle time, and is then muted for that time (KIP-219).
+| Quota | Above the limit |
+|---|---|
+| `producer_byte_rate`, `request_percentage` | The broker responds, then mutes the connection for a while (KIP-219). |
+| `consumer_byte_rate` | Fetch responses are empty. |
+| `controller_mutation_rate` | Partition changes fail with THROTTLING_QUOTA_EXCEEDED. Older clients are delayed. |
+| `connection_creation_rate` | New connections from the address are closed. |
 """
 
 from __future__ import annotations
