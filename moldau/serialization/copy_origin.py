@@ -1,5 +1,33 @@
-"""Marks a byte copy of another tenant's record with the topic that it came from.
+"""A record that is copied as bytes keeps its schema id, so Moldau marks copies of another tenant's records.
 
+If the id is imported, the copy gets the header `moldau.schema.origin`, such as `red-orders@TOPICID:KEYCRC:VALUECRC`.
+The CRC-32 values keep the header from affecting a key or value that was changed or serialized again. A login without
+`describe-configs` on the cluster cannot tell shared topics from its own, and marks copies of both.
+
+The header is written for dead letters, for keys that a stream passes on, and for values of a stream with `value=bytes`.
+**Resend** in the console writes it too, and so does `consume --output ndjson | produce -i ndjson` with one login.
+
+Moldau's readers pass the origin to the registry, as in `topic=dlq,red-orders@TOPICID`:
+
+- If the reader's tenant owns the origin, or it is shared with that tenant under any name, the owner's schema is used.
+- If the origin is no longer shared, the response is 404.
+- If the origin was deleted, no schema is used if another tenant has a different one with that id. Otherwise the
+  reader's own schema is used, if another tenant has it too, or if its subject is named after that topic or after a
+  record.
+
+A stream program stops at a copy whose id means another schema in its own tenant.
+
+Other tools neither read nor write this header. For their dead letters, the origin is the name in
+`__connect.errors.topic` or `__streams.errors.topic`, unless the record's own topic has a subject with the id. Do not
+reuse a share's name while such records are still to be read.
+
+A copy without any of these headers is read as a record of its new topic, possibly with the wrong schema. It cannot be
+rejected, because a copy of your own record can have the same bytes. Moldau's readers log a warning if the topic has no
+subject with the id, and a readable share has another schema for it. The console marks such keys and values as "may be
+wrong", except in exports. If your tenant has no schema with the id, the response is 404. Import the owner's schema with
+that id to read the record.
+
+Implementation:
 Imported schema ids begin at 1 in every tenant, so such an id says nothing once its record has left its topic. The
 header has the topic's id besides its name, because a share's name can move to another tenant's topic.
 """

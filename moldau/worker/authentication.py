@@ -3,8 +3,9 @@
 Results are cached for 15 seconds, so suspending a tenant takes that long to reach a listener. While the broker is
 unreachable, the response is 503. On a cluster without an authorizer, every user may do everything.
 
-A worker or program belongs to the tenant of its own login. It rejects users of other tenants with 403, and a tenant's
-listener also rejects operators. Restart the process if its tenant is deleted and created again.
+A worker or program belongs to the tenant of its own login. With `--login`, it rejects users of other tenants with 403,
+and a tenant's listener also rejects operators. Without `--login`, anyone who reaches the listener can use it. Restart
+the process if its tenant is deleted and created again.
 
 Implementation:
 Authenticates HTTP callers and looks up their permissions, both at the broker and with their own credentials.

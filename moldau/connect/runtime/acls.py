@@ -1,4 +1,27 @@
-"""The ACLs that a connector's task needs, checked when it starts."""
+"""The rights of a connector follow from its `NAME` and from `GROUP`, the worker's `group.id` (default `connect`).
+
+- **A sink** needs `read on topic TOPIC` and `read on group connect-NAME`, and `write,create` on its dead letter topic.
+- **A source** needs `write on topic TOPIC`, `read,write,create,describe-configs on topic GROUP-offsets` and
+  `write on transactional-id GROUP-NAME-0`.
+- **Several tasks** of a source need `write on transactional-id prefixed GROUP-NAME-`. A source runs only as many tasks
+  as it has ids for, and logs a warning.
+- **A source with `node`** uses the transactional id `GROUP-NAME@NODE-0` instead. `prefixed GROUP-NAME@` covers all
+  machines.
+- **A source with `topic.creation.*`** needs `create` on its topics, for the login of `admin.override.*` if that is set.
+- **Change data capture** needs `write on topic prefixed PREFIX`, and `write` on its heartbeat topic. The login of
+  `signal.consumer.*` needs `read` on the signal topic.
+- **A transform that routes records** needs `write` on every topic that it chooses. This is not checked at startup.
+- **A worker of a Connect cluster** needs its connectors' rights, `read,write,create,describe-configs` on its config and
+  status topics, `read on group GROUP` and `write on transactional-id connect-cluster-GROUP`.
+
+A worker with access to `connect-offsets` uses that topic, unless `offset.storage.topic` names another, or the source
+has offsets only in `GROUP-offsets`. Offsets are never copied between topics. Before you revoke that access, read each
+source's offsets with the REST API. Afterwards, set them again while the source is stopped. Otherwise the source logs a
+warning and starts from the beginning.
+
+Implementation:
+The ACLs that a connector's task needs, checked when it starts.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,16 @@
-"""Handlers of `/tenants`: what each tenant stores, and the removal of what deleted tenants have left."""
+"""Operators can read a tenant's schemas by id, or as `red.orders-value`, if they may read the topic.
+
+These routes need `describe-configs` on the cluster, and the last one needs `alter`:
+
+| Route | Purpose |
+|---|---|
+| `GET /tenants` | the subjects and bytes of each tenant, and whether it was deleted |
+| `/tenants/NAME/...` | the whole API for one tenant, with the ACLs of the full names; works as a registry URL |
+| `DELETE /tenants/NAME` | removes what deleted tenants of that name have left; repeat it until `remaining` is 0 |
+
+Until that request, a deleted tenant's schemas stay in `_schemas`. Nobody can read them through the registry, not even a
+new tenant with the same name.
+"""
 
 from __future__ import annotations
 

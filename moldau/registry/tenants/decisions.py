@@ -1,4 +1,15 @@
-"""Turns a decision about a tenant's schemas into the records of `_schemas`, within the tenant's limits. Pure."""
+"""Each tenant has its own subjects, contexts, schema ids, global compatibility level and mode.
+
+- The tenant's own ACLs apply. Its administrators may change its global settings and import schemas.
+- Its schema ids begin at a number between one million and two billion, which follows from the tenant's id.
+- The registry's option `--tenant-max-bytes` (16 MiB) limits the tenant's records in `_schemas`, counting 512 more bytes
+  for each. A tenant at the limit can still delete.
+- `--tenant-max-contexts` (100) limits its contexts, including deleted ones.
+- The registry's global mode `READONLY_OVERRIDE` stops the writes of all tenants.
+
+Implementation:
+Turns a decision about a tenant's schemas into the records of `_schemas`, within the tenant's limits. Pure.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,27 @@
-"""Chooses the schemas that a request is answered from. Handlers get one tenant's state, and cannot reach another.
+"""Imports can give the same id to different schemas of two tenants, so the record's topic decides what an id means.
+
+The registry responds with the schema of the topic's owner, or with 404. GUIDs, and ids of one million or more, are also
+found in the other topics that the user may read, so that records can be copied to a dead letter queue.
+
+| Client | Names the topic by |
+|---|---|
+| Moldau's programs, which cache schemas by topic and id | the parameter `topic` |
+| Confluent's deserializers, with subjects named after topics | the parameter `subject` |
+| any other | a registry URL that ends in `/topics/NAME` |
+
+- A request without a topic fails with HTTP 409 (error code 40990) if the id has different schemas among the topics that
+  the user may read.
+- A client that caches schemas by id alone needs one instance for its own topics, and one for each shared topic. Give
+  each instance its own URL.
+- A record can outlast its share. So for a topic that does not exist, an imported id gets 404 if another tenant uses it
+  for another schema. A writer avoids this with `topic=NAME*`.
+- The registry needs `describe` on the tenants' topics to tell whether a topic exists, and to find a copy's origin by
+  topic id. Without that right it relies on the origin's name.
+- When a share's name moves to another topic, a running reader drops its schemas and reads the new topic from the start.
+  If it finds the topic missing in between, it may stop instead.
+
+Implementation:
+Chooses the schemas that a request is answered from. Handlers get one tenant's state, and cannot reach another.
 
 a tenant's caller        its own schemas, or those of a topic that is shared with it
 any other caller         the schemas outside tenants, or those of a tenant's topic under its full name

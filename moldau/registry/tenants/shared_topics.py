@@ -1,7 +1,11 @@
-"""What the reader of another tenant's topic sees of its schemas. Pure.
+"""If a topic is shared as `red-orders`, its readers get the read-only subjects `red-orders-key` and `red-orders-value`.
 
-The subjects `T-key` and `T-value` appear under the reader's name for the topic. The versions that they refer to appear
-in the context `.shared.NAME`, where they cannot collide with the reader's own subjects. Nothing else is visible.
+They can also fetch those schemas by id or GUID. The versions that the schemas refer to appear in the context
+`.shared.red-orders`, where they cannot collide with the reader's own subjects. Aliases, subjects that are named after
+records, and subjects in a named context are not shared. The end of a share takes effect with the next request.
+
+Implementation:
+Pure.
 """
 
 from __future__ import annotations

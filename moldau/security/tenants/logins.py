@@ -17,8 +17,7 @@ name starts with a tenant's name and a slash. `moldau.oauthbearer.tenant.claim.r
 the claim.
 
 A login is also rejected if its tenant is suspended, or if its claim or rule names a tenant that does not exist.
-SASL clients get the reason. Clients with a
-certificate are disconnected, and the reason is in the audit log.
+SASL clients get the reason. Clients with a certificate are disconnected, and the reason is in the audit log.
 
 On a listener without a tenant claim or rule, the name alone decides. `red/alice` and her groups then belong to `red` if
 that tenant exists. Otherwise she is an ordinary user.

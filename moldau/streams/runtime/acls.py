@@ -1,4 +1,11 @@
-"""The ACLs that a stream program needs."""
+"""The rights of a stream program follow from its name, `APP`, and from its topics.
+
+- **A stream program** needs `read on topic INPUT`, `write on topic OUTPUT`, `read on group APP`,
+  `write on transactional-id prefixed APP-` and `read,write,create,delete,describe-configs on topic prefixed APP-`. A
+  dead letter topic counts as an output.
+- **A rebuild** also needs `read` on the outputs.
+- **A reset** also needs `delete` on the group.
+"""
 
 from __future__ import annotations
 

@@ -48,7 +48,7 @@ RIGHTS = (
     "User:team read on group connect-team.sink",
     "User:team read on topic words-counts-changelog",
     "User:team describe on group words",
-    # What docs/security/index.md names.
+    # What docs/reference/security.md names.
     "User:program read on topic lines",
     "User:program read on group words",
     "User:program write on transactional-id prefixed words-",

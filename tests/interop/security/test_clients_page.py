@@ -1,10 +1,12 @@
-"""The examples of docs/security/clients.md, run in their order as they stand there, against the broker that the page sets up.
+"""Every sample of docs/security/clients.md writes its record, also those that need Java, kcat or an identity provider.
 
-Only names are replaced: of the broker, and of the identity provider, which is an HTTPS server of this test.
+The broker has the settings of index.md and logins.md. Only the addresses are replaced.
 """
 
 from __future__ import annotations
 
+import ast
+import asyncio
 import json
 import os
 import re
@@ -14,20 +16,23 @@ import subprocess
 import sys
 import threading
 import time
+import tomllib
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import chdir, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
 
+from tests.manual.secured_platform import ADDRESS, secured_platform
+from tests.manual.shell import commands_of
 from tests.support import peer, requirements
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
 from tests.support.security.token_issuer import claims, key_set, token
 
 PAGE = Path(__file__).parents[3] / "docs" / "security" / "clients.md"
-EXAMPLE = re.compile(r"^```(\w+)\n(.*?)^```", re.DOTALL | re.MULTILINE)
+EXAMPLE = re.compile(r'^```(\w+)(?: title="([^"]+)")?\n(.*?)^```', re.DOTALL | re.MULTILINE)
 WRITES = re.compile(r'"(from [\w -]+)"')
 CONSOLE_PRODUCER = shlex.join(peer.java("org.apache.kafka.tools.ConsoleProducer")[1:])
 
@@ -76,22 +81,20 @@ class Site:
         self.environment = {
             **clean_environment(),
             "PATH": f"{bin_path}{os.pathsep}{os.environ['PATH']}",
-            "MOLDAU_DATA_DIR": str(directory / "data"),
+            "MOLDAU_COMMAND_CONFIG": "operator.properties",
         }
         (directory / "keys").write_bytes(key_set())
         (directory / "token").write_text(token(claims(int(time.time()))))
-        (directory / "alice.password").write_text("alice-secret\n")
-        port = free_port()
+        self.address = f"127.0.0.1:{free_port()}"
+        self._variables: dict[str, object] = {}
         self._names = {
-            "SASL_SSL://0.0.0.0:9093": f"SASL_SSL://127.0.0.1:{port}",
-            "kafka.example.org:9093": f"localhost:{port}",
-            "--host kafka.example.org": "--host localhost",
+            ADDRESS: self.address,
             "https://login.example.org/keys": (directory / "keys").as_uri(),
             "https://login.example.org/token": f"https://localhost:{self.login_port}/token",
         }
 
-    def blocks(self) -> list[tuple[str, str]]:
-        text = PAGE.read_text()
+    def blocks(self, page: Path) -> list[tuple[str, str, str]]:
+        text = page.read_text()
         for name, here in self._names.items():
             text = text.replace(name, here)
         return EXAMPLE.findall(text)
@@ -103,45 +106,15 @@ class Site:
         assert done.returncode == 0, f"{command[-1]}\n{done.stdout}\n{done.stderr}"
         return done.stdout
 
-    def follow(self, kind: str, text: str) -> str:
-        """Do what a block says; its output."""
-        if kind == "properties":
-            name = text.split("\n", 1)[0].removeprefix("# ")
-            (self.directory / name).write_text(text)
-            return ""
-        if kind == "python":
-            return self.run(sys.executable, "-c", text)
-        return self.run("bash", "-ec", commands(text))
-
-    @contextmanager
-    def broker(self, command: str) -> Iterator[None]:
-        process = subprocess.Popen(
-            ["bash", "-ec", f"exec {command}"],
-            cwd=self.directory,
-            env=self.environment,
-            stderr=subprocess.PIPE,
-            text=True,
-        )
-        assert process.stderr is not None
-        said = ""
-        while " is ready" not in said:
-            line = process.stderr.readline()
-            assert line, said
-            said += line
-        drain = threading.Thread(target=process.stderr.read, daemon=True)
-        drain.start()
-        try:
-            yield
-        finally:
-            process.terminate()
-            process.wait(30)
-            drain.join()
-            process.stderr.close()
-
-
-def commands(text: str) -> str:
-    """What is typed in a console block."""
-    return re.sub(r"^\$ ", "", text, flags=re.MULTILINE)
+    def follow(self, language: str, title: str, text: str) -> None:
+        if title:
+            (self.directory / title).write_text(text)
+        elif language == "python":
+            with chdir(self.directory):
+                if coroutine := eval(compile(text, "sample", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), self._variables):
+                    asyncio.run(coroutine)
+        else:
+            self.run("bash", "-ec", "\n".join(command.text for command in commands_of(text)))
 
 
 @pytest.mark.interop
@@ -150,17 +123,15 @@ def test_each_example_of_the_clients_page_writes_its_record(tmp_path: Path) -> N
     requirements.need("kcat")
     requirements.need_peer()
     site = Site(tmp_path)
-    (_, settings), (_, setup), *examples = site.blocks()
-    site.follow("properties", settings)
-    preparation, _, serve = commands(setup).strip().rpartition("\n")
-    site.run("bash", "-ec", preparation)
-    site.run("moldau", "cert", "issue", "login", "--host", "localhost")
-    with identity_provider(site.login_port, tmp_path / "certs" / "login.pem"), site.broker(serve):
-        output = [site.follow(kind, text) for kind, text in examples]
-        (consumed,) = [each for each in output if each]
-        assert "from kcat" in consumed.splitlines()
-        command = "moldau consume orders --exit --command-config alice.properties -b"
-        read = site.run("bash", "-ec", f"{command} {site._names['kafka.example.org:9093']}").splitlines()
-    wanted = [value for _, text in examples for value in WRITES.findall(text)]
-    assert len(wanted) >= 9
+    (oauth,) = [text for _, _, text in site.blocks(PAGE.with_name("logins.md")) if "OAUTHBEARER" in text]
+    examples = site.blocks(PAGE)
+    with secured_platform(tmp_path, site.address, tomllib.loads(oauth)["broker"]):
+        site.run("moldau", "cert", "issue", "login", "--host", "localhost")
+        site.run("moldau", "role", "grant", "writer", "oidc-alice", "--topic", "orders")
+        with identity_provider(site.login_port, tmp_path / "certs" / "login.pem"):
+            for example in examples:
+                site.follow(*example)
+        read = site.run("moldau", "consume", "orders", "--exit").splitlines()
+    wanted = [value for _, _, text in examples for value in WRITES.findall(text)]
+    assert len(wanted) >= 11
     assert sorted(read) == sorted(wanted)

@@ -1,4 +1,4 @@
-"""The rights that docs/security/index.md names for each kind of program are enough, also at its second start."""
+"""The rights that docs/reference/security.md names for each kind of program are enough, also at its second start."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from tests.support.apps.connectors import written
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.security.sasl_logins import SETTINGS
 
-PAGE = Path(__file__).parents[3] / "docs" / "security" / "index.md"
+PAGE = Path(__file__).parents[3] / "docs" / "reference" / "security.md"
 RIGHT = re.compile(r"`([a-z,-]+ on [^`]+)`")
 RULES = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -37,8 +37,8 @@ RULES = {
 
 def rights(program: str) -> list[str]:
     """What the page says of a kind of program."""
-    (row,) = re.findall(rf"^\| {program} \|(.*)\|$", PAGE.read_text(), re.MULTILINE)
-    return RIGHT.findall(row)
+    (item,) = re.findall(rf"^- \*\*An? {program}\*\*(.*(?:\n  .*)*)", PAGE.read_text(), re.MULTILINE)
+    return RIGHT.findall(" ".join(item.split()))
 
 
 @pytest.fixture(scope="module")
@@ -71,8 +71,8 @@ def test_connectors_run_with_the_documented_acls(
     tenant: Callable[..., Connection], admin: Connection, tmp_path: Path
 ) -> None:
     Admin(admin).create_topic("lines", 1, 1, {})
-    source = ConnectRig(tmp_path, tenant("source", "source connector NAME", TOPIC="lines", NAME="lines"))
-    sink = ConnectRig(tmp_path, tenant("sink", "sink connector NAME", TOPIC="lines", NAME="out"))
+    source = ConnectRig(tmp_path, tenant("source", "source", GROUP="connect", TOPIC="lines", NAME="lines"))
+    sink = ConnectRig(tmp_path, tenant("sink", "sink", TOPIC="lines", NAME="out"))
     for start in (1, 2):
         source.grow(5)
         with source.worker() as worker, sink.worker() as other:
@@ -86,9 +86,7 @@ def test_two_teams_can_run_sources_with_the_same_name(
 ) -> None:
     for team in ("red", "blue"):
         Admin(admin).create_topic(team, 1, 1, {})
-        rig = ConnectRig(
-            tmp_path, tenant(team, "source connector NAME of a team", TOPIC=team, NAME="lines", GROUP=team)
-        )
+        rig = ConnectRig(tmp_path, tenant(team, "source", TOPIC=team, NAME="lines", GROUP=team))
         if team == "red":
             rig.grow(3)  # both read this file from its beginning
         with rig.worker(group_id=team) as worker:
@@ -99,7 +97,7 @@ def test_two_teams_can_run_sources_with_the_same_name(
 
 def test_a_source_names_its_denied_transactional_id(tenant: Callable[..., Connection], tmp_path: Path) -> None:
     """What is fatal to its producer comes again when that is closed, and must not take the place of the reason."""
-    rig = ConnectRig(tmp_path, tenant("idless", "source connector NAME", TOPIC="lines", NAME="other"))
+    rig = ConnectRig(tmp_path, tenant("idless", "source", GROUP="connect", TOPIC="lines", NAME="other"))
     with rig.worker() as worker:
         (task,) = worker.create(rig.source()).tasks
         until(lambda: task.failure is not None)
@@ -116,7 +114,7 @@ def test_a_stream_program_runs_with_the_documented_acls(tenant: Callable[..., Co
         streams.StreamWorker(app.plan(), connection, ShutdownFlag(), once=True).run()
 
     producer = admin.producer({})
-    connection = tenant("totals", "stream program APP", INPUT="words", OUTPUT="counts", APP="totals")
+    connection = tenant("totals", "stream program", INPUT="words", OUTPUT="counts", APP="totals")
     for _ in range(2):
         producer.produce("words", "a")
         assert producer.flush(30) == 0
@@ -126,7 +124,7 @@ def test_a_stream_program_runs_with_the_documented_acls(tenant: Callable[..., Co
 def test_a_stream_program_names_its_denied_group(tenant: Callable[..., Connection], admin: Connection) -> None:
     """It waited for its partitions without a word."""
     Admin(admin).create_topic("in", 1, 1, {})
-    connection = tenant("groupless", "stream program APP", INPUT="in", OUTPUT="in", APP="other")
+    connection = tenant("groupless", "stream program", INPUT="in", OUTPUT="in", APP="other")
     create_acls(admin, acl_text.entries(["deny", "User:groupless", "all", "on", "group", "other"]))
     app = App("other")
     app.stream("in", value=str).to("in")

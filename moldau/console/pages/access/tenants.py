@@ -1,4 +1,12 @@
-"""The tenant pages: all tenants for an operator, and its own limits and usage for a tenant's user."""
+"""In the console, **Tenants** shows every tenant to an operator, and **Limits** shows a tenant's user its own usage.
+
+- **Limits** needs `describe-configs` on the virtual cluster.
+- The audit log, reassignments and changes to brokers are only for operators.
+- Suspending or deleting a tenant logs its users out.
+- Masking rules match both `orders` and `red.orders`. A shared topic needs its own rule.
+- The services of `--connect`, `--program` and `--projection` are shown to operators, and to the tenant in the console's
+  own `sasl.username`. `--tenant-service` names the services of other tenants.
+"""
 
 from __future__ import annotations
 

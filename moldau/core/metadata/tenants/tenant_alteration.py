@@ -1,7 +1,7 @@
 """Tenants can be created only while every broker and voter has an authorizer, and runs a release with tenants.
 
-While a tenant exists, other nodes cannot join, and that includes Apache Kafka's. Tenants are part of the cluster's
-metadata, and therefore of every backup.
+While a tenant exists, a node that lacks either cannot join, and neither can an Apache Kafka node. Tenants are part of
+the cluster's metadata, and therefore of every backup.
 
 Implementation:
 IncrementalAlterConfigs on tenants: create one, change its settings, delete it. Pure.
