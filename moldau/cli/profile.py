@@ -22,7 +22,12 @@ _HIDDEN = "(hidden)"
 
 @click.group()
 def profile() -> None:
-    """Manage connection profiles. After `moldau profile use NAME`, all commands connect to that cluster."""
+    """Manage connection profiles. After `moldau profile use NAME`, all commands connect to that cluster.
+
+    Profiles are stored in ~/.config/moldau/config.toml. A file .moldau.toml in the current folder or above it, up to
+    the root of the git checkout, takes precedence. Options and variables override a profile. So do the settings in the
+    file of --command-config, except its address.
+    """
 
 
 def _without_login(url: str) -> str:
@@ -84,6 +89,10 @@ def create(
 
     It does not become the current profile until `moldau profile use NAME`. Keep passwords in the file of
     --command-config rather than in -X.
+
+    \b
+    Example:
+      moldau profile create staging -b localhost:9092
     """
     validate_text_params(click.get_current_context())
     path = profile_files.user_file()
@@ -103,7 +112,12 @@ def create(
 @profile.command()
 @click.argument("name")
 def use(name: str) -> None:
-    """Make NAME the current profile."""
+    """Make NAME the current profile.
+
+    \b
+    Example:
+      moldau profile use staging
+    """
     path = profile_files.user_file()
     profile_files.all_profiles(Path.cwd()).get(name)
     known = profile_files.read(path)

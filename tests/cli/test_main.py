@@ -49,6 +49,19 @@ def test_help_lists_every_command(capsys: pytest.CaptureFixture[str]) -> None:
     assert all(f"  {name}" in shown for name in COMMANDS)
 
 
+def test_each_command_is_under_exactly_one_heading() -> None:
+    assert sorted(name for names in main.COMMAND_GROUPS.values() for name in names) == sorted(COMMANDS)
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [("topics", "topic"), ("topic lsit", "topic list"), ("user token rnew", "user token renew"), ("ps", "status")],
+)
+def test_a_mistyped_command_gets_a_suggestion(typed: str, meant: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(typed.split()) == Exit.USAGE
+    assert f"Did you mean 'moldau {meant}'?" in capsys.readouterr().err
+
+
 def test_the_version_flag_prints_the_version(capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["--version"]) == Exit.OK
     assert capsys.readouterr().out == f"moldau {__version__}\n"

@@ -127,7 +127,12 @@ def apply(connection: Connection, *, dry_run: bool, yes: bool, **options: Any) -
 @files_options
 @connection_options_without_x
 def diff(connection: Connection, **options: Any) -> int:
-    """Show what `apply` would change. Exits with 6 if there are changes."""
+    """Show what `apply` would change. Exits with 6 if there are changes.
+
+    \b
+    Example:
+      moldau diff -f cluster.toml
+    """
     planned, _ = _compare(connection, **options)
     return Exit.CHECK_FAILED if planned.changes or planned.skipped else Exit.OK
 

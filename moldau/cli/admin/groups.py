@@ -36,7 +36,10 @@ from moldau.core.base.text import decode_text
 
 @click.group()
 def group() -> None:
-    """List, describe, reset and delete consumer groups."""
+    """List, describe, reset and delete consumer groups.
+
+    All commands support the classic group protocol and KIP-848 (group.protocol=consumer).
+    """
 
 
 @group.command("list")
@@ -53,7 +56,18 @@ def list_groups(connection: Connection, output: str) -> None:
 @connection_options
 @output_option
 def describe(connection: Connection, output: str, name: str) -> None:
-    """Show a group's members, assignments, offsets and lag."""
+    """Show a group's members, assignments, offsets and lag.
+
+    Lag counts records. Unlike Kafka's tool, it leaves out transaction markers, aborted records and compacted offsets.
+    In JSON, lag_is_exact is false if the lag is an upper bound, or if it leaves out offline partitions, whose end is
+    null. A committed offset after the log end counts as 0, with a warning.
+
+    For a KIP-848 group, it also shows the epochs, and each member's protocol and target assignment.
+
+    \b
+    Example:
+      moldau group describe billing
+    """
     cluster = Admin(connection)
     item = group_details(connection, cluster, name)
     emit_object(output, item, lambda: _group_lines(item))
@@ -125,6 +139,9 @@ def reset(connection: Connection, output: str, name: str, **given: Any) -> None:
       @TIME              the first record at or after this time (epoch ms or ISO-8601)
       -PT1H, -P2D        the first record since this long ago (an ISO-8601 duration)
 
+    The file of --from-file has lines of TOPIC,PARTITION,OFFSET, as Kafka's tool writes them. If a partition's leader is
+    missing or does not respond, nothing is changed.
+
     \b
     Examples:
       moldau group reset billing --to @2026-11-24T08:00 --dry-run
@@ -156,7 +173,12 @@ def reset(connection: Connection, output: str, name: str, **given: Any) -> None:
 @connection_options
 @output_option
 def delete(connection: Connection, output: str, names: tuple[str, ...], **flags: bool) -> None:
-    """Delete empty groups and their committed offsets."""
+    """Delete empty groups and their committed offsets.
+
+    \b
+    Example:
+      moldau group delete billing
+    """
     cluster = Admin(connection)
     items = [cluster.group(name) for name in names]
     if flags["dry_run"]:
@@ -184,7 +206,12 @@ def delete(connection: Connection, output: str, names: tuple[str, ...], **flags:
 @connection_options
 @output_option
 def delete_offsets(connection: Connection, output: str, name: str, **given: Any) -> None:
-    """Delete offsets of topics that a group no longer consumes."""
+    """Delete offsets of topics that a group no longer consumes.
+
+    \b
+    Example:
+      moldau group delete-offsets billing -t orders
+    """
     with usage_errors():
         wanted = parse_topics(given["topics"])
     cluster = Admin(connection)

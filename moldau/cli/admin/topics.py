@@ -68,7 +68,14 @@ def create(
     configs: tuple[tuple[str, str], ...],
     **flags: bool,
 ) -> None:
-    """Create topics."""
+    """Create topics.
+
+    -X sets a topic config here, not a client setting.
+
+    \b
+    Example:
+      moldau topic create orders -p 3 -X retention.ms=86400000
+    """
     cluster = Admin(connection)
     dry_run = flags["dry_run"]
     for name in names:
@@ -90,7 +97,12 @@ def create(
 @connection_options
 @output_option
 def describe(connection: Connection, output: str, names: tuple[str, ...], all_configs: bool) -> None:
-    """Show partitions, offsets and configs."""
+    """Show partitions, offsets and configs.
+
+    \b
+    Example:
+      moldau topic describe orders
+    """
     cluster = Admin(connection)
     described = []
     for item in cluster.topics(names):
@@ -113,7 +125,12 @@ def describe(connection: Connection, output: str, names: tuple[str, ...], all_co
 @connection_options
 @output_option
 def delete(connection: Connection, output: str, names: tuple[str, ...], **flags: bool) -> None:
-    """Delete topics and all their records."""
+    """Delete topics and all their records.
+
+    \b
+    Example:
+      moldau topic delete orders
+    """
     cluster = Admin(connection)
     there = []
     for name in names:
@@ -140,7 +157,12 @@ def delete(connection: Connection, output: str, names: tuple[str, ...], **flags:
 @connection_options_without_x
 @output_option
 def alter(connection: Connection, output: str, names: tuple[str, ...], **given: Any) -> None:
-    """Change the configs of topics."""
+    """Change the configs of topics.
+
+    \b
+    Example:
+      moldau topic alter orders -X retention.ms=3600000 --reset segment.ms
+    """
     setting, removing, dry_run = dict(given["setting"]), given["removing"], given["dry_run"]
     if not setting and not removing:
         raise CliError("give --set KEY=VALUE or --reset KEY", code=Exit.USAGE)
@@ -174,7 +196,12 @@ def _config_overrides(
 @connection_options
 @output_option
 def add_partitions(connection: Connection, output: str, name: str, **given: Any) -> None:
-    """Add partitions to a topic. This changes which partition a key maps to."""
+    """Add partitions to a topic. This changes which partition a key maps to.
+
+    \b
+    Example:
+      moldau topic add-partitions orders -p 6 --dry-run
+    """
     cluster = Admin(connection)
     (before,) = cluster.topics([name])
     total = given["partitions"]
@@ -200,7 +227,16 @@ def add_partitions(connection: Connection, output: str, name: str, **given: Any)
 @connection_options
 @output_option
 def trim(connection: Connection, output: str, names: tuple[str, ...], **given: Any) -> None:
-    """Delete the oldest records of topics."""
+    """Delete the oldest records of topics.
+
+    The counts leave out transaction markers and compacted offsets; the output says if a count is only an upper bound.
+    `--before -N` reads the records that stay. Without the right to read them, it warns and keeps N offsets. If a
+    partition's leader is missing or does not respond, nothing is changed.
+
+    \b
+    Example:
+      moldau topic trim orders --before @2026-11-01
+    """
     cluster = Admin(connection)
     keys = _partitions(cluster, names)
     with usage_errors("--before"):
@@ -241,7 +277,14 @@ def trim(connection: Connection, output: str, names: tuple[str, ...], **given: A
 @connection_options
 @output_option
 def offsets(connection: Connection, output: str, names: tuple[str, ...], at: str | None) -> None:
-    """Show the start and end offset of each partition."""
+    """Show the start and end offset of each partition.
+
+    The offsets of a partition whose leader is missing or does not respond are shown as -.
+
+    \b
+    Example:
+      moldau topic offsets orders:0,1 --at 2026-11-24T08:00
+    """
     cluster = Admin(connection)
     keys = _partitions(cluster, names)
     starts, ends = cluster.offsets(keys, latest=False), cluster.offsets(keys, latest=True)

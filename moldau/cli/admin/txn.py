@@ -22,7 +22,11 @@ HANGING_AFTER = "PT15M"
 
 @click.group()
 def txn() -> None:
-    """List, describe and abort transactions."""
+    """List, describe and abort transactions.
+
+    Consumers with read_committed cannot read past a hanging transaction. With Apache Kafka, these commands need version
+    3.0 or later.
+    """
 
 
 @txn.command("list")
@@ -39,7 +43,13 @@ def txn() -> None:
 def list_transactions(
     connection: Connection, output: str, states: tuple[str, ...], longer_than: str | None, hangs: bool, older_than: str
 ) -> None:
-    """List transactional ids, or hanging transactions."""
+    """List transactional ids, or hanging transactions.
+
+    \b
+    Examples:
+      moldau txn list --state Ongoing --longer-than PT10M
+      moldau txn list --hanging
+    """
     if hangs:
         _list_hanging(connection, output, _ms(older_than))
         return

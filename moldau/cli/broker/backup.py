@@ -43,6 +43,8 @@ def backup(output: str, target: str, previous: str | None, keep: int | None, **g
     stopped Apache Kafka. Backups share closed segments as hard links, but each is complete, so you can delete any of
     them. The next backup or broker start cleans up after a killed backup.
 
+    In the folder of a running platform, the default is the data of that platform's broker.
+
     \b
     Examples:
       moldau backup /backup/monday --data-dir /var/lib/moldau

@@ -22,7 +22,11 @@ COLUMNS = ("key", "value", "source")
 
 @click.group()
 def config() -> None:
-    """Show, validate and migrate broker settings, without a running broker."""
+    """Show, validate and migrate broker settings, without a running broker.
+
+    MOLDAU_... and KAFKA_... variables apply as for `moldau serve`, unless --no-environment is given. To change a
+    running broker, use `moldau cluster alter`.
+    """
 
 
 source_options = option_group(
@@ -40,6 +44,10 @@ def show(output: str, everything: bool, **sources: Any) -> None:
     """Show the effective settings and the source of each.
 
     These are the settings that `moldau serve -c FILE` would use.
+
+    \b
+    Example:
+      moldau config show server.properties
     """
     from moldau.core.server.config.node_config import options
 
@@ -63,6 +71,10 @@ def validate(**sources: Any) -> int:
     """Validate settings as a broker does at startup.
 
     Reports all errors and exits with 6 if there are any. Warns about settings that have no effect.
+
+    \b
+    Example:
+      moldau config validate server.properties
     """
     from moldau.core.server.authentication.inter_node_login import inter_node_logins
     from moldau.core.server.config.node_config import config_warnings, parse_node_config

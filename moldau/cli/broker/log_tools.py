@@ -36,6 +36,10 @@ def dump(output: str, paths: tuple[str, ...], records: bool) -> None:
 
     FILE is a segment (.log), an index, a producer snapshot or a checkpoint. Records of __cluster_metadata and
     __consumer_offsets are decoded.
+
+    \b
+    Example:
+      moldau log dump data/__cluster_metadata-0/*.log
     """
     for path in paths:
         found = dump_file(path, records=records, complain=message)
@@ -96,6 +100,10 @@ def verify(output: str, paths: tuple[str, ...]) -> int:
 
     DIRECTORY is a log directory or a partition's directory. Exits with 6 if anything is damaged. If the broker is
     running, its newest, partly written batches may be reported as incomplete.
+
+    \b
+    Example:
+      moldau log verify data
     """
     files = OsFiles()
     found = [
@@ -119,6 +127,10 @@ def repair(output: str, paths: tuple[str, ...], dry_run: bool, yes: bool) -> Non
     Truncates the log after the last intact batch and rebuilds its indexes. All records after the damage are lost to
     consumers; later segments are renamed to *.damaged. Use it for a damaged closed segment: a broker repairs an
     incomplete tail and indexes by itself at startup.
+
+    It also rebuilds a damaged or missing .txnindex without loss; until then, read_committed consumers get
+    CORRUPT_MESSAGE. With another in-sync replica, a damaged replica repairs itself. The consumer that finds the damage
+    can still get the error, and must be started again.
     """
     files = OsFiles()
     found = [

@@ -64,6 +64,19 @@ def serve(*, list_settings: bool, brokers: int | None, **given: Any) -> int:
     Settings have Kafka's names. In order of precedence they come from: -X and the other options, MOLDAU_... variables,
     KAFKA_... variables (as in Kafka's container image), and the files of -c.
 
+    After a clean shutdown the exit code is 0. The path of --data-dir cannot contain a comma; for several directories,
+    set log.dirs.
+
+    MOLDAU_NUM_PARTITIONS sets num.partitions, and MOLDAU_DURABILITY sets moldau.durability. In a KAFKA_... name, write
+    a dot as _, an underscore as __ and a dash as ___. Its value is read like a line of a properties file, with escapes.
+    The variables that Kubernetes sets for a Service called moldau or kafka are ignored. --dev only changes a default.
+
+    An unknown key or an invalid value stops the start. These cause only a warning: a Kafka setting that Moldau does not
+    use, an unknown KAFKA_... variable, and a key in server.properties that resembles no setting, such as a plug-in's.
+
+    config.providers takes values from other files and variables, as in Kafka. In TOML, quote a key if another key is
+    its prefix, as with "max.connections.per.ip" beside max.connections.
+
     \b
     Examples:
       moldau serve

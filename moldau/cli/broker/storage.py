@@ -42,6 +42,10 @@ def info(output: str, **given: Any) -> int:
     """Show the cluster and node id of each data directory.
 
     Exits with 3 if one is not formatted.
+
+    \b
+    Example:
+      moldau storage info --data-dir data
     """
     rows = [describe(path) for path in directories_of(running_settings_of(**given))]
     emit_rows(output, COLUMNS, rows)
@@ -92,6 +96,11 @@ def format_command(
 
     `serve` does this automatically. Use this command to choose the cluster id, an initial user or the initial
     controllers.
+
+    \b
+    Examples:
+      moldau storage format -t "$(moldau storage random-uuid)" -X log.dirs=/a,/b
+      moldau storage format --user admin -c server.properties
     """
     settings = settings_of(**given)
     paths = directories_of(settings)

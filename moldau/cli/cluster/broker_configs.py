@@ -50,6 +50,10 @@ def alter(connection: Connection, output: str, node: int | None, **given: Any) -
 
     Changes broker NODE, or with --default the default for all brokers. No restart is needed.
 
+    Changes are stored in the cluster metadata and override the broker's file. The default also applies to brokers that
+    join later, and a broker's own value overrides it. --from-file keeps passwords off the command line. Brokers accept
+    unknown names, so the command warns about them.
+
     \b
     Examples:
       moldau cluster alter --default --set min.insync.replicas=2

@@ -32,7 +32,12 @@ LEADERLESS = QuorumInfo(-1, -1, -1, ())
 
 @click.group()
 def cluster() -> None:
-    """Show and manage brokers, controllers, configs and features."""
+    """Show and manage brokers, controllers, configs and features.
+
+    logdirs, quorum, apis, elect, alter, features, upgrade and downgrade do not use librdkafka. They need TLS keys as
+    PEM files, and support the SASL mechanisms PLAIN, SCRAM and OAUTHBEARER. The same holds for the commands reassign,
+    txn, quota, user, acl and `group delete-offsets`.
+    """
 
 
 @cluster.command()
@@ -69,6 +74,10 @@ def health(connection: Connection, output: str, watch: bool, exit_when_healthy: 
     """Check the health of partitions and controllers.
 
     Exits with 6 if a partition is leaderless or under-replicated, a replica is damaged, or a controller is unreachable.
+
+    \b
+    Example:
+      moldau cluster health -w --exit-when-healthy
     """
     while True:
         item = _health_if_reached(connection) if watch else _health(connection)
@@ -86,7 +95,13 @@ def health(connection: Connection, output: str, watch: bool, exit_when_healthy: 
 @connection_options
 @output_option
 def config(connection: Connection, output: str, node: int | None, everything: bool, default: bool) -> None:
-    """Show the configs of broker NODE, or of every broker."""
+    """Show the configs of broker NODE, or of every broker.
+
+    \b
+    Examples:
+      moldau cluster config 1
+      moldau cluster config --default
+    """
     if default:
         if node is not None or everything:
             raise CliError("--default cannot be combined with a broker or --all", code=Exit.USAGE)
@@ -151,6 +166,8 @@ def unregister(connection: Connection, node: int, yes: bool) -> None:
     """Unregister a broker that is permanently gone.
 
     If the broker is started again, it registers again.
+
+    Its replicas stay assigned to it.
     """
     admin = Admin(connection)
     if any(broker.id == node for broker in admin.description().brokers):

@@ -34,7 +34,10 @@ dry_run_option = click.option("--dry-run", is_flag=True, help="Validate the leve
 @connection_options
 @output_option
 def features(connection: Connection, output: str) -> None:
-    """List the finalized and supported feature levels."""
+    """List the finalized and supported feature levels.
+
+    Levels are numbers. For example, metadata.version 4.3-IV0 is 30.
+    """
     with BrokerPool(connection) as brokers:
         rows = [asdict(each) for each in describe_features(brokers)]
     emit_rows(output, ("name", "level", "min_supported", "max_supported"), rows)
@@ -46,7 +49,12 @@ def features(connection: Connection, output: str) -> None:
 @connection_options
 @output_option
 def upgrade(connection: Connection, output: str, pairs: tuple[tuple[str, str], ...], dry_run: bool) -> None:
-    """Raise feature levels. Every node must support the new levels, and some cannot be lowered again."""
+    """Raise feature levels. Every node must support the new levels, and some cannot be lowered again.
+
+    \b
+    Example:
+      moldau cluster upgrade --feature transaction.version=2
+    """
     _update(connection, output, _levels(pairs), UPGRADE, dry_run=dry_run, yes=True)
 
 
@@ -58,7 +66,12 @@ def upgrade(connection: Connection, output: str, pairs: tuple[tuple[str, str], .
 @connection_options
 @output_option
 def downgrade(connection: Connection, output: str, pairs: tuple[tuple[str, str], ...], **flags: Any) -> None:
-    """Lower feature levels. Level 0 disables a feature."""
+    """Lower feature levels. Level 0 disables a feature.
+
+    \b
+    Example:
+      moldau cluster downgrade --feature transaction.version=1 --dry-run
+    """
     kind = UNSAFE_DOWNGRADE if flags["unsafe"] else SAFE_DOWNGRADE
     _update(connection, output, _levels(pairs), kind, dry_run=flags["dry_run"], yes=flags["yes"])
 

@@ -40,6 +40,14 @@ def elect(connection: Connection, output: str, topic: str | None, partition: int
     By default, the preferred (first) replica of each partition becomes its leader. With --unclean, a leaderless
     partition gets a leader even if that replica is out of sync; records that it lacks are lost. Exits with 1 if an
     election fails.
+
+    A preferred election loses no records, because it needs that replica to be in sync. An unclean election asks first.
+    Without --topic, both cover all topics that you may describe.
+
+    \b
+    Examples:
+      moldau cluster elect --unclean --dry-run
+      moldau cluster elect --unclean --topic orders --partition 0
     """
     if partition is not None and topic is None:
         raise CliError("--partition needs --topic", code=Exit.USAGE)

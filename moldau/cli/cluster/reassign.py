@@ -114,6 +114,10 @@ def apply(
     FILE is a plan from `reassign plan` or Apache Kafka's kafka-reassign-partitions; use - for standard input. With
     --throttle the command waits until they finish, then removes the throttle. Moves between log directories are
     skipped with a warning.
+
+    \b
+    Example:
+      moldau reassign apply plan.json --throttle 50MB
     """
     with usage_errors(file.name):
         text = file.read()

@@ -66,6 +66,14 @@ def throttle(connection: Connection, rate: str) -> None:
     """Change or remove the throttle of running reassignments.
 
     RATE is bytes per second per broker, such as 50MB.
+
+    The units are kB, MB, GB, KiB, MiB and GiB; `off` removes the throttle. The rate limits what each broker sends, and
+    what it receives, for all throttled replicas together. Replicas that are in sync are never throttled. A reassignment
+    finishes only if the rate exceeds the produce rate of its partitions.
+
+    The throttle uses Kafka's settings leader.replication.throttled.replicas and .rate, and their follower counterparts.
+    It replaces a rate that was set manually. Removing it also removes replicas that were listed manually, except `*`.
+    The rates are removed when no topic lists a replica.
     """
     if rate == OFF:
         if not release(connection, lambda _: True):
@@ -83,7 +91,11 @@ def throttle(connection: Connection, rate: str) -> None:
 @click.command()
 @connection_options
 def wait(connection: Connection) -> None:
-    """Wait for all reassignments, then remove the throttle."""
+    """Wait for all reassignments, then remove the throttle.
+
+    Run this after `apply --no-wait` or Ctrl-C. Brokers never remove a throttle themselves, and a leftover one slows
+    down a replica that must catch up later. `reassign status` warns about it.
+    """
     wait_and_release(connection, None)
 
 

@@ -98,6 +98,7 @@ _HINT_AUTHORIZER = (
     "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 )
 _HINT_PARTITIONS = "`moldau topic describe NAME` shows its partitions, and which of them have no leader"
+_HINT_STOP_MEMBERS = "stop its consumers first; `moldau up --without streams.NAME` runs a platform without a program"
 _HINT_LIST = "`moldau topic list` and `moldau group list` show what exists"
 
 # The exit code and hint of each exception class. A subclass comes before its base class.
@@ -130,6 +131,7 @@ _BY_CODE: dict[int, tuple[Exit, str | None]] = {
     ErrorCode.SASL_AUTHENTICATION_FAILED: (Exit.DENIED, _HINT_CREDENTIALS),
     ErrorCode.MESSAGE_TOO_LARGE: (Exit.ERROR, _HINT_RECORD_SIZE),
     ErrorCode.INVALID_TOPIC_EXCEPTION: (Exit.ERROR, _HINT_TOPIC_NAME),
+    ErrorCode.NON_EMPTY_GROUP: (Exit.ERROR, _HINT_STOP_MEMBERS),
     ErrorCode.SECURITY_DISABLED: (Exit.ERROR, _HINT_AUTHORIZER),
     LocalCode.AUTHENTICATION: (Exit.DENIED, _HINT_CREDENTIALS),
     LocalCode.UNKNOWN_PARTITION: (Exit.NOT_FOUND, _HINT_PARTITIONS),

@@ -1,7 +1,15 @@
-"""Gives a command the addresses and the login of the platform in its folder, unless the user has chosen others.
+"""A command uses the addresses and the login of the platform in its folder, unless you choose others.
 
-The platform's login is used whole or not at all. A command does not get it if the user gives any security setting, or
-if the command knows an address outside the platform to which it could pass the login on.
+- The nearest folder with a platform counts, from the current one upwards. If several platforms run there,
+  `platform.toml` is preferred. `moldau up` must run as the same user and see the same `/tmp`.
+- The login of `[client]` is used whole or not at all. With `--command-config` or any security setting of your own, only
+  the platform's address, protocol and certificate authority are used.
+- A command does not get the login if it could pass it on to another address. This applies to `connect run` and
+  `connect preview`, and when `--connect` or `MOLDAU_REGISTRY` names a server outside the platform.
+- `moldau streams` uses the platform for each program in its file, even one that `--without` has left out. Another
+  program keeps the address in its code, if it has one.
+- `backup`, `storage info`, `doctor` and `debug bundle` also use the broker's data directory. `serve`, `restore` and
+  `storage format` never do.
 """
 
 from __future__ import annotations
@@ -69,7 +77,8 @@ def running_platform(fallback: str, section: str = "bootstrap") -> RunningPlatfo
         use.note("stopped", f"note: {os.path.relpath(platform)} is not running, so this command uses {fallback}")
         return None
     if platform is not None and section not in platform.addresses:
-        use.hint = f"add [{section}] to {platform.name}, and start `moldau up` again"
+        if section != "broker":  # without that section, the platform uses an existing cluster
+            use.hint = f"add [{section}] to {platform.name}, and start `moldau up` again"
         use.note(section, f"note: {platform.name} runs without [{section}], so this command uses {fallback}")
         return None
     return platform

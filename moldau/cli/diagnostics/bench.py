@@ -52,6 +52,10 @@ def produce(connection: Connection, output: str, topic: str | None, **given: Any
     """Measure producing to TOPIC, or to a temporary topic.
 
     Latency is the time until a record is acknowledged.
+
+    \b
+    Example:
+      moldau bench produce -n 100000 -s 100
     """
     with ShutdownGuard() as ending, _topic(connection, topic, given["partitions"], ending) as name:
         measured = _produce(connection, name, given, ending.check)
@@ -64,7 +68,12 @@ def produce(connection: Connection, output: str, topic: str | None, **given: Any
 @connection_options
 @output_option
 def consume(connection: Connection, output: str, topic: str, count: int) -> None:
-    """Measure consuming up to --count records from the start of TOPIC."""
+    """Measure consuming up to --count records from the start of TOPIC.
+
+    \b
+    Example:
+      moldau bench consume orders
+    """
     with ShutdownGuard() as ending:
         measured = _consume(connection, topic, count, ending.check)
     _show(output, measured)
@@ -83,6 +92,10 @@ def latency(connection: Connection, output: str, **given: Any) -> None:
     """Measure end-to-end latency from producer to consumer.
 
     Sends single records at a steady rate to a temporary topic.
+
+    \b
+    Example:
+      moldau bench latency -r 500 -n 1000
     """
     with ShutdownGuard() as ending, _topic(connection, None, 1, ending) as name:
         measured = _end_to_end(connection, name, given, ending.check)

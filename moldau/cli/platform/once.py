@@ -1,7 +1,15 @@
-"""`moldau up --once`: runs each stage to the end of its input, in the order in which records flow.
+"""`moldau up --once` runs each stage to the end of its input, in the order in which records flow:
 
-services with `once = true`  ->  source connectors  ->  stream programs  ->  sink connectors
-                             ->  subscriptions  ->  projections  ->  services with `once = "last"`
+1. services with `once = true`, which get `MOLDAU_ONCE=1` and must end by themselves;
+2. source connectors;
+3. stream programs, in the order of their topics;
+4. sink connectors;
+5. subscriptions, which run again while their handlers append events;
+6. projections;
+7. services with `once = "last"`, which never run without `--once`.
+
+The console and other services do not start. A connector or program that a signal stops early runs again, up to five
+runs in all. The exit code is 1 if a stage fails, or if the broker or the registry fails five times.
 """
 
 from __future__ import annotations

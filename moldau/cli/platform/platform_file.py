@@ -1,6 +1,36 @@
-"""Reads `platform.toml`: its sections, references to secrets, and the overrides of `--set`.
+"""A platform file has one section for each part. A part without a section does not start.
 
-Only the file's structure is checked here. Each part checks its own section, in its own process.
+| section | keys |
+|---|---|
+| `[broker]` | `listener`, `data` (default `data`), `config` (a `server.properties`), `brokers`, any broker setting |
+| `[client]` | client settings for all parts, `config` (a properties file with such settings) |
+| `[registry]` | `listener`, or `url` to use an existing registry instead of starting one |
+| `[connect]` | `listener`, any worker setting; `"config.storage.topic"` joins a cluster of workers |
+| `[connectors.NAME]` | the connector's settings |
+| `[streams.NAME]` | `app`, `listener`, `processes`, the program's settings |
+| `[projections.NAME]` | `projection`, `store`, `database` (a SQLAlchemy URL), `listener` |
+| `[subscriptions.NAME]` | `subscription` (or a process manager), `store`, `target` (other stores), `listener` |
+| `[console]` | `listener` |
+| `[services.NAME]` | `command`, `env` (a table of variables), `listener`, `once` (`true` or `"last"`) |
+| `tenants`, `topics`, `users`, `acls`, `roles`, `quotas` | as in the files of `moldau apply` |
+| `[up]` | time limits and delays |
+
+- Two keys go before the first section. `state` is the directory for the files of `up` (default `.moldau`).
+  `bootstrap = "HOST:PORT"` selects an existing cluster, and `[broker]` is then ignored. Without `bootstrap` and
+  `[broker]`, the cluster is the `bootstrap.servers` of `[client]`.
+- Paths and modules are relative to the file. Python objects are named as `"MODULE:NAME"`. Different programs need
+  different `App` names.
+- A part also takes the options of the command that runs it, without the dashes, such as `certificate`, `masking` or
+  `skip-deleted = true`. Client settings in its section override `[client]`, so a part can have its own user.
+- `brokers = N` runs N brokers. `group.initial.rebalance.delay.ms` defaults to 0.
+- Each table `[connectors.NAME.transforms.ALIAS]` is a transform, in the order of the file; `predicates` work alike.
+  Quote a key that continues another key, such as `"value.converter.schemas.enable"`.
+- A string may contain `${env:NAME}`, `${env:NAME:-default}`, `${file:PATH:KEY}` for a properties file, or
+  `${directory:PATH:FILE}`. A reference without a value is an error. Settings do not appear in the process list.
+
+Implementation:
+This module reads the file and applies `--set`. It checks only the structure: each part checks its own section, in
+its own process.
 """
 
 from __future__ import annotations

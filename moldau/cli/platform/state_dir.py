@@ -1,11 +1,13 @@
-"""The directory in which `moldau up` keeps its own files. Only connectors.json cannot be rebuilt.
+"""`moldau up` keeps its own files in the directory that `state` names. Only `connectors.json` cannot be rebuilt.
 
-up.lock          locked by `up` and by every part, until the last has ended
-addresses.json   the address of each part, while the platform runs
-connectors.json  the connectors that were created over the worker's REST API
-logs/PART.log    each part's output, and the previous file as PART.log.1
-status/          the last report of each program or projection that failed
-streams/         the default `state.dir` of stream programs
+| file | content |
+|---|---|
+| `up.lock` | locked by `up` and by every part, until the last has ended |
+| `addresses.json` | the address of each part, while the platform runs |
+| `connectors.json` | the connectors that were created through the REST API or the console |
+| `logs/PART.log` | each part's output, with the previous file as `PART.log.1` |
+| `status/` | the last report of each program or projection that failed |
+| `streams/` | the default `state.dir` of stream programs |
 """
 
 from __future__ import annotations

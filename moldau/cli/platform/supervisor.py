@@ -1,7 +1,16 @@
-"""Starts the parts of a platform in order, and stops them in the reverse order, with the sources first.
+"""`moldau up` checks all parts, which imports your modules. A mistake exits with 2. Then it starts, in this order:
 
-check all  ->  broker  ->  topics, users, ACLs, quotas  ->  registry  ->  worker, programs, projections, console
-           ->  services
+1. the broker, followed by topics, users, ACLs and quotas;
+2. the registry;
+3. the worker, programs, projections, subscriptions and console;
+4. the services.
+
+If the broker, registry, worker or console fails at its first start, `up` exits with the reason. Otherwise a part that
+ends is restarted, after a delay that doubles with each failure. If the broker's data is deleted or moved, `up` stops.
+
+Ctrl-C and SIGTERM stop the services and source connectors first. A service and its child processes get SIGTERM. `up`
+then waits for the other parts to catch up, and stops them in reverse order. It does not wait for a part that has
+failed, or whose input another producer keeps writing. Remaining records are processed after the next start.
 """
 
 from __future__ import annotations

@@ -44,6 +44,8 @@ def up(
     Connect worker and the console start with their defaults. Each part is a process of its own, and is restarted when
     it ends. Without a terminal, a line that starts with `ready` is printed once every part answers.
 
+    Without a file, the broker has the data of `moldau serve`, and the console starts only if its extra is installed.
+
     \b
     Examples:
       moldau init logs my-logs && moldau up my-logs

@@ -1,6 +1,9 @@
-"""`moldau up --watch`: restarts the parts whose section or code has changed.
+"""`moldau up --watch` restarts the parts whose section or code has changed.
 
-The new process checks its section and imports its code before the old one stops, so a mistake stops nothing.
+It follows the file, the modules below its folder that a part has imported, and the scripts of services. The new process
+checks its section and imports its code before the old one stops, so a mistake stops nothing. Changing one connector
+restarts the worker with all connectors. A change that the cluster rejects, such as fewer partitions, is reported, but
+the parts still restart with the new file.
 """
 
 from __future__ import annotations

@@ -1,4 +1,15 @@
-"""Turns the sections of a platform file into the specs of its parts: each gets its port and the others' addresses."""
+"""Each part gets its port, and the addresses of the other parts, before any part starts.
+
+- A `listener` is `HOST:PORT` or a port, and 0 means any free port. The broker's may also be `NAME://HOST:PORT`, or a
+  list. The parts connect to the first.
+- Without `listener`, the broker, registry, worker and console take 9092, 8081, 8083 and 8080, or a free port if that
+  one is in use. Programs, projections and subscriptions take a free port.
+- Connectors and programs find the registry without `schema.registry.url`. The console knows the registry, the worker,
+  the programs and the projections.
+- With TLS, set `bootstrap.servers` in `[client]` to a name in the broker's certificate. A part with `certificate`
+  serves HTTPS, and its `name` must be a name in that certificate.
+- If the parts log in with SASL, their HTTP listeners require a login too, unless their section has `login = false`.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,11 @@
 """The quickstart's connector: FileStreamSource, with each line's bytes unchanged and its byte range in a header.
 
-The header also tells the quickstart's records from others in the same topic.
+The header also tells the quickstart's records from others in the same topic. It has the file's identity
+(device, inode, length and CRC of its first bytes), the line's first byte, and the byte after its newline:
+
+    moldau.file.position: 801-3c2a1-1024-9f8e7d6c 52110 52187
+
+If the topic has lines without source offsets, the offsets are recovered from these headers and quickstart.json.
 """
 
 from __future__ import annotations

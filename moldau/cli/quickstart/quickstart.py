@@ -51,6 +51,23 @@ def quickstart(
 
     Without a terminal it behaves as with --once. Exits with 6 if the numbers of lines read and counted differ.
 
+    The demo needs no extra. To start a project of your own, use `moldau init`. A cluster that -b names must support
+    transactions. The data directory also holds broker.log and the counts, quickstart.json. Afterwards, `moldau serve`
+    serves the same topic.
+
+    Lines are committed together with their source offsets, which are in the topic quickstart-offsets. Your own
+    consumers therefore need isolation.level=read_committed. Renamed and rotated files are recognized, and a truncated
+    file counts as new. Binary and compressed files are skipped. Lines that were deleted, or rotated into anything but
+    gzip, before they were read are missing.
+
+    A last line without a newline counts with --once, or when the file has not changed for a minute. CR LF and byte
+    order marks are removed, and UTF-16 becomes UTF-8. A line over 512 KB becomes several records. A line counts in the
+    minute of its timestamp (ISO 8601, syslog, access logs, Apache, nginx, dpkg, apt or audit), or else of its arrival.
+    Its severity comes from the syslog priority, the HTTP status, or a word such as ERROR.
+
+    In the JSON summary, lines_read and lines_counted cover this run. caught_up counts the lines that a killed run had
+    not counted, repeated counts redelivered records, and left_out lists skipped files with the reason.
+
     \b
     Examples:
       moldau quickstart

@@ -97,6 +97,16 @@ def produce(
 ) -> None:
     """Produce each line of standard input as a record to TOPIC.
 
+    With --acks all, the producer is idempotent. A key goes to the same partition as with Java clients; librdkafka does
+    that only with partitioner=murmur2_random. With -i ndjson, -k applies to records without a key.
+
+    Lines end with LF or CR LF. Input with a byte order mark is read as UTF-8, UTF-16 or UTF-32, and other input is sent
+    unchanged. A blank line is a record with an empty value, but it is skipped with -K, -i ndjson or a format.
+
+    A file is checked before anything is written. For an invalid line from a pipe, the error says how many records were
+    already written. If the topic does not exist and the cluster does not create it, the command fails within 5 seconds.
+    After Ctrl-C, it reports how many records were not acknowledged; these may or may not be in the topic.
+
     \b
     Examples:
       moldau produce events < events.txt
@@ -183,6 +193,14 @@ def consume(
       %t topic      %p partition   %o offset      %T timestamp, ms   %h headers
       %k key        %v value       %K key length  %V value length    %% percent
       \\n \\t \\r \\0 \\\\ \\xHH
+
+    A filter must match the whole key, value or header. A group also commits the records that were filtered out. If a
+    partition moves to another member just as a record is printed, that member prints the record again. The command
+    needs READ on the topic, and with -g also on the group.
+
+    By default, only the value is printed. A null key or value prints as nothing, and its length is -1. Headers print as
+    k=v,k=v. JSON output has the fields topic, partition, offset, timestamp, key, value and headers. Data that is not
+    UTF-8 is in key_base64 and value_base64.
 
     \b
     Examples:

@@ -38,7 +38,10 @@ COLUMNS = ("permission", "principal", "host", "operation", "resource", "pattern"
 
 @click.group()
 def acl() -> None:
-    """List, create, delete, explain, import and export ACLs."""
+    """List, create, delete, explain, import and export ACLs.
+
+    The cluster needs an authorizer. An ACL has the same text form in a command and in a file.
+    """
 
 
 filter_options = option_group(
@@ -107,7 +110,12 @@ def create(connection: Connection, words: tuple[str, ...]) -> None:
 @connection_options
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 def delete(connection: Connection, yes: bool, **options: Any) -> None:
-    """Delete the ACLs that `list` shows for the same options."""
+    """Delete the ACLs that `list` shows for the same options.
+
+    \b
+    Example:
+      moldau acl delete --principal User:alice
+    """
     meant = _filter(options)
     if meant == AclFilter():
         raise CliError("select the ACLs with --principal, --resource, --name, --host or --operation", code=Exit.USAGE)
@@ -133,6 +141,8 @@ def explain(connection: Connection, output: str, host: str, member_of: tuple[str
     """Show whether an operation is allowed, and by which ACL.
 
     KIND is the resource type. Exits with 4 if the operation is denied.
+
+    It evaluates the ACLs and settings that the broker returns. Apache Kafka does not return its super.users.
 
     \b
     Example:
@@ -179,7 +189,12 @@ def _tenant_of(connection: Connection, user: str) -> Tenant | None:
 @filter_options
 @connection_options
 def export(connection: Connection, **options: Any) -> None:
-    """Print ACLs in a stable order, as input for `import`."""
+    """Print ACLs in a stable order, as input for `import`.
+
+    \b
+    Example:
+      moldau acl export > acls.txt
+    """
     click.echo(acl_text.text(acls(connection, _filter(options))), nl=False)
 
 
@@ -193,6 +208,10 @@ def import_acls(connection: Connection, file: str, *, exact: bool, dry_run: bool
     """Create the ACLs in FILE that do not exist yet.
 
     Prints the changes. Use - for standard input.
+
+    \b
+    Example:
+      moldau acl import acls.txt --exact --dry-run
     """
     with usage_errors(file, caught=AclSyntaxError):
         content = sys.stdin.buffer.read() if file == "-" else Path(file).read_bytes()

@@ -53,6 +53,10 @@ def verify_log(paths: tuple[str, ...], expect: KnownAuditLine | None, output: st
     Exits with 6 if the log was modified. A truncated log only looks like one that was not closed: to detect truncation,
     store the last hash elsewhere and pass it to --expect. Use - to read the output of `moldau consume` on the audit
     topic from standard input.
+
+    \b
+    Example:
+      moldau audit verify /var/log/moldau
     """
     with ExitStack() as stack:
         verdict = verify(_files(paths, stack), expect)
@@ -85,6 +89,10 @@ def show_log(paths: tuple[str, ...], tenant: str | None, kind: str | None, outpu
     """Show the events of an audit log, oldest first.
 
     It does not verify them. Use - to read the output of `moldau consume` on the audit topic from standard input.
+
+    \b
+    Example:
+      moldau audit show /var/log/moldau --tenant red --type limit
     """
     with ExitStack() as stack:
         rows = (

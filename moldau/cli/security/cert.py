@@ -32,7 +32,11 @@ DAYS = click.IntRange(1, 36_500)
 
 @click.group()
 def cert() -> None:
-    """Create TLS certificates for development and small sites."""
+    """Create TLS certificates for development and small sites.
+
+    These commands need the extra `security`. All clients need certs/ca.pem. The file certs/NAME.pem holds a key and its
+    certificate, for ssl.keystore.location.
+    """
 
 
 @cert.command()
@@ -89,6 +93,10 @@ def rotate(names: tuple[str, ...], days: int, directory: Path) -> None:
     """Reissue the named certificates, or all, with new keys.
 
     A running broker reloads its certificate automatically.
+
+    \b
+    Example:
+      moldau cert rotate broker
     """
     _require_cryptography()
     from moldau.security.tls import certificates

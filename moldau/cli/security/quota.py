@@ -18,7 +18,11 @@ _ENTITY_OPTIONS = (("user", "user"), ("client_id", "client-id"), ("ip", "ip"))
 
 @click.group()
 def quota() -> None:
-    """List, set and delete client quotas."""
+    """List, set and delete client quotas.
+
+    A quota applies to a user, a client id, both, or an address. The name `<default>` stands for all that have no quota
+    of their own.
+    """
 
 
 def entity_options(command: F) -> F:
@@ -77,7 +81,12 @@ def set_quotas(connection: Connection, pairs: tuple[str, ...], **names: str | No
 @entity_options
 @connection_options
 def delete(connection: Connection, keys: tuple[str, ...], **names: str | None) -> None:
-    """Delete quotas."""
+    """Delete quotas.
+
+    \b
+    Example:
+      moldau quota delete --client-id hasty producer_byte_rate
+    """
     alter_quotas(connection, _entity(names), dict.fromkeys(keys))
     message(f"{len(keys)} deleted")
 

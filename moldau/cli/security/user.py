@@ -37,7 +37,11 @@ STDIN = "-"
 
 @click.group()
 def user() -> None:
-    """Manage SCRAM users and delegation tokens."""
+    """Manage SCRAM users and delegation tokens.
+
+    Passwords come from a prompt, a file or standard input, never from an argument. They are salted and hashed before
+    they are sent.
+    """
 
 
 password_options = option_group(
@@ -107,7 +111,12 @@ def create(connection: Connection, name: str, mechanisms: tuple[str, ...], role:
 @password_options
 @connection_options
 def password(connection: Connection, name: str, **source: Any) -> None:
-    """Change a user's password. Open sessions are not closed."""
+    """Change a user's password. Open sessions are not closed.
+
+    \b
+    Example:
+      echo new-secret | moldau user password alice --password-file -
+    """
     there = users.users(connection, [name])[0]
     users.set_password(connection, name, password_from(name, **source), _mechanisms(there))
     message(f"changed the password of {name}")
@@ -118,7 +127,12 @@ def password(connection: Connection, name: str, **source: Any) -> None:
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @connection_options
 def delete(connection: Connection, name: str, yes: bool) -> None:
-    """Delete a user and its delegation tokens, and close its connections. Its ACLs and quotas remain."""
+    """Delete a user and its delegation tokens, and close its connections. Its ACLs and quotas remain.
+
+    \b
+    Example:
+      moldau user delete alice
+    """
     there = users.users(connection, [name])[0]
     confirm(f"Delete {name}?", yes=yes)
     users.delete_user(connection, name, _mechanisms(there))
@@ -130,7 +144,10 @@ def delete(connection: Connection, name: str, yes: bool) -> None:
 
 @user.group()
 def token() -> None:
-    """Manage delegation tokens: temporary credentials of a user."""
+    """Manage delegation tokens: temporary credentials of a user.
+
+    These commands need an authenticated connection.
+    """
 
 
 def lifetime_option(name: str, text: str) -> Callable[[F], F]:

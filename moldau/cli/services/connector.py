@@ -34,7 +34,10 @@ yes_option = click.option("--yes", "-y", is_flag=True, help="Do not ask for conf
 
 @click.group()
 def connector() -> None:
-    """Manage the connectors of a Moldau or Kafka Connect cluster."""
+    """Manage the connectors of a Moldau or Kafka Connect cluster.
+
+    --connect or MOLDAU_CONNECT names any worker. Credentials come from the URL, --command-config, --profile or -X.
+    """
 
 
 @contextmanager
@@ -96,6 +99,8 @@ def list_connectors(client: ConnectClient, output: str) -> None:
 @connect_options
 def create(client: ConnectClient, files: tuple[str, ...], replace: bool, stopped: bool) -> None:
     """Create the connectors defined in FILES: JSON, properties or TOML, as for `moldau connect run`.
+
+    If one connector is invalid, none is created.
 
     \b
     Example:

@@ -38,7 +38,11 @@ COLUMNS = ("stream", "version", "time", "type", "data")
 
 @click.group()
 def eventstore() -> None:
-    """Create, read and append to event stores, and run projections."""
+    """Create, read and append to event stores, and run projections.
+
+    `read`, `streams` and `append` work without the program's event types. Personal fields are shown encrypted, and
+    `append` does not encrypt them.
+    """
 
 
 eventstore.add_command(forget)
@@ -59,7 +63,14 @@ def _with_log(log: TopicLog, work: Callable[[EventLog], Awaitable[T]]) -> T:
 @click.option("--replication-factor", type=click.IntRange(1, 32_767), help="Default: up to 3, as the cluster allows.")
 @connection_options
 def create(connection: Connection, topic: str, partitions: int, replication_factor: int | None) -> None:
-    """Create the topic of an event store."""
+    """Create the topic of an event store.
+
+    It fails if the topic exists with another number of partitions or replicas.
+
+    \b
+    Example:
+      moldau eventstore create accounts
+    """
     from moldau.client.admin.admin_client import Admin
 
     async def work(log: EventLog) -> int:
@@ -86,7 +97,10 @@ def create(connection: Connection, topic: str, partitions: int, replication_fact
 def read(
     connection: Connection, topic: str, stream: str | None, after: int, limit: int, output: str, **modes: bool
 ) -> None:
-    """Show the events of one STREAM, or of all streams."""
+    """Show the events of one STREAM, or of all streams.
+
+    The events of all streams are printed partition by partition.
+    """
     if modes["backwards"] and stream is None:
         hint = f"`moldau eventstore streams {topic}` lists the most recently written streams"
         raise CliError("--backwards needs a STREAM", hint=hint, code=Exit.USAGE)
@@ -230,6 +244,8 @@ def append(
     """Append events to a stream atomically.
 
     Each EVENT is a JSON object with a "type" field.
+
+    An event is stored unchanged. NaN and duplicate keys are rejected.
 
     \b
     Example:

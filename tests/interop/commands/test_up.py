@@ -12,12 +12,13 @@ import sys
 import urllib.error
 import urllib.request
 from base64 import b64encode
-from contextlib import closing
+from contextlib import chdir, closing
 
 import pytest
 
 from tests.support.apps.platform_project import BROKER, FILE_SOURCE, PATIENCE_S, PIPELINE, PROGRAM, Project
 from tests.support.brokers.process import clean_environment
+from tests.support.cli.in_process import run_in_process
 from tests.support.security.certificates import Site
 
 EVENTS = """
@@ -112,6 +113,9 @@ def test_once_runs_all_stages_in_the_order_of_the_flow(tmp_path):
     project.append(500)
     assert project.run("--once") == 0, project.output
     assert project.stored() == list(range(500))
+    assert "files: records written 1000, skipped 0" in project.output
+    assert "database: records written 500, skipped 0" in project.output
+    assert ": events read 2\n" in project.output
     assert project.query("views.db", "select cents from payments") == [(5,), (7,)]
     assert project.processes() == {}
 
@@ -327,6 +331,11 @@ def test_a_secured_platform_requires_logins_everywhere_and_shows_no_secret(tmp_p
         reader = f"reader:{(tmp_path / 'reader.password').read_text().strip()}"
         assert get(f"{addresses['connect']}/connectors", tls, reader) == "[]"
         assert "top-s3cret" not in str(project.processes())
+        with chdir(tmp_path / "logs"):  # commands get the login, and the path of the CA, from `up`
+            for command, shown in {"topic": "errors", "schema": "errors-value", "connector": "database"}.items():
+                assert shown in run_in_process([command, "list"], clean_environment())[1]
+            report = json.loads(run_in_process(["status", "--output=json"], clean_environment())[1])
+            assert {"connectors.files", "streams.errors"} < {row["part"] for row in report["parts"]}
         assert project.stop() == 0
     assert "still under way" not in project.output
     written = [project.output_path, *(path for path in (tmp_path / ".moldau").rglob("*") if path.is_file())]

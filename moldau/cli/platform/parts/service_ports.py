@@ -1,4 +1,12 @@
-"""Finds out whether a service listens. A service is the user's own command, so it does not report that itself."""
+"""A service with `listener` counts as ready when that port accepts a TCP connection.
+
+The key does not choose the port: it repeats the one that the command uses. The service does not start while another
+program listens there.
+
+Without the key, `up` looks for a local port in the command, after `--port`, `--bind`, `--listen`, `runserver`,
+`http.server` or gunicorn's `-b`, or else as `PORT` in `env`. It waits up to 20 seconds for that port, and then
+continues with a warning. Any other service counts as ready once its process has started.
+"""
 
 from __future__ import annotations
 

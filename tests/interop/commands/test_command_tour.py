@@ -1,6 +1,6 @@
-"""The examples of docs/develop/cli.md, typed in their order against the broker that the page starts.
+"""The commands of command_tour.txt, typed in their order. Most are the examples in the commands' help.
 
-Every command ends with 0, and prints the lines that the page shows below it. Only addresses and one path are replaced.
+Every command ends with 0, and prints the lines shown below it. Only addresses and one path are replaced.
 """
 
 from __future__ import annotations
@@ -21,22 +21,19 @@ from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
 from tests.support.cli.in_process import ADMIN_COMMANDS, run_in_process
 
-PAGE = Path(__file__).parents[3] / "docs" / "develop" / "cli.md"
-CONSOLE = re.compile(r"^```console\n(.*?)^```", re.DOTALL | re.MULTILINE)
-COMMENT = re.compile(r"\s{2,}# .*")
+TOUR = Path(__file__).with_name("command_tour.txt")
 PLAIN = re.compile(r"\$ moldau [\w =:,./@-]+")  # nothing that a shell would interpret
 FOLLOWS = "$ moldau consume orders"  # goes on until Ctrl-C
 
 
 def examples(text: str) -> list[tuple[str, list[str]]]:
-    """Each command of the page, and the output that is shown for it."""
+    """Each command of the tour, and the output that is shown for it."""
     found: list[tuple[str, list[str]]] = []
-    for block in CONSOLE.findall(text):
-        for line in block.splitlines():
-            if line.startswith("$ "):
-                found.append((COMMENT.sub("", line), []))
-            else:
-                found[-1][1].append(line)
+    for line in filter(None, text.splitlines()):
+        if line.startswith("$ "):
+            found.append((line, []))
+        else:
+            found[-1][1].append(line)
     return found
 
 
@@ -88,9 +85,9 @@ class Terminal:
 
 
 @pytest.mark.interop
-def test_the_commands_of_the_cli_page_run_as_shown(tmp_path: Path) -> None:
+def test_the_commands_of_the_tour_run_as_shown(tmp_path: Path) -> None:
     port, metrics = free_port(), free_port()
-    text = PAGE.read_text()
+    text = TOUR.read_text()
     for there, here in {
         "0.0.0.0:9092": f"127.0.0.1:{port}",
         "localhost:9092": f"localhost:{port}",
@@ -122,7 +119,7 @@ def test_the_commands_of_the_cli_page_run_as_shown(tmp_path: Path) -> None:
 
 
 def problem_of(terminal: Terminal, command: str, shown: list[str]) -> str:
-    """What is wrong with an example; empty when it does what the page says."""
+    """What is wrong with an example; empty when it does what the tour says."""
     if command == FOLLOWS:
         following = terminal.start(command)
         assert following.stdout is not None

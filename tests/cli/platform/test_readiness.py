@@ -1,0 +1,102 @@
+"""What `moldau up` waits for before it prints `ready`, and what it and `moldau status` say meanwhile."""
+
+import json
+import signal
+import socket
+import urllib.request
+
+import pytest
+
+from moldau.cli.common.errors import Exit
+from moldau.cli.main import run
+from moldau.cli.platform import missing_extras
+from moldau.cli.platform.parts.messages import PartKind, PartSpec
+from moldau.cli.platform.parts.service_ports import guess_listener
+from tests.support.apps.platform_project import BROKER, Project
+from tests.support.brokers.ports import free_port
+
+COUNTS = """
+import msgspec
+from moldau.streams import App, count
+
+class Line(msgspec.Struct):
+    word: str
+
+app = App("counts")
+app.stream("lines", value=Line).group_by("word").aggregate("words", n=count())
+"""
+LATE_SERVER = """
+import os, socket, sys, time
+
+while not os.path.exists("go"):
+    time.sleep(0.05)
+server = socket.create_server(("127.0.0.1", int(sys.argv[1])))
+while True:
+    server.accept()[0].close()
+"""
+
+
+@pytest.mark.parametrize(
+    ("command", "address"),
+    [
+        ("python -m gunicorn app:app --workers=2 --bind=127.0.0.1:8091", "localhost:8091"),
+        ("gunicorn app:app -b :8000", "localhost:8000"),
+        ("uvicorn api:app --host 0.0.0.0 --port 8090", "localhost:8090"),
+        ("python load.py --host db.example --port 5432", ""),
+        ("gunicorn --bind 10.0.0.5:80", ""),
+        ("uvicorn api:app --port 0", ""),
+        ("moldau consume logs -b 9092", ""),
+    ],
+)
+def test_a_local_port_is_guessed_from_the_command(command, address):
+    assert guess_listener(command.split(), {}) == address
+
+
+def test_one_missing_package_reveals_all_missing_extras(monkeypatch):
+    monkeypatch.setattr(missing_extras, "find_spec", lambda _: None)
+    sink = {"connector.class": "JdbcSink", "connection.url": "jdbc:mysql://db/shop"}
+    specs = [PartSpec(PartKind.STREAMS, "streams.a"), PartSpec(PartKind.CONNECT, "connect", connectors={"a": sink})]
+    hint = missing_extras.extras_hint(specs, ["streams.a.app: No module named 'polars'"])
+    assert hint.startswith("missing extras: connect, mysql, streams.")
+    assert hint.count("sqlalchemy") == 1
+    assert missing_extras.extras_hint(specs, ["connect.x: unknown key"]) is None
+
+
+@pytest.mark.slow
+def test_late_parts_are_named_and_all_answer_after_ready(tmp_path, monkeypatch, capsys):
+    web, syslog = free_port(), free_port()
+    file = f"""state = "elsewhere"
+        {BROKER}
+        [connect]
+        listener = 0
+        "offset.storage.partitions" = 1
+        [connectors.syslog]
+        "connector.class" = "SyslogSource"
+        listeners = "tcp://127.0.0.1:{syslog}"
+        topic = "syslog"
+        [streams.counts]
+        app = "jobs:app"
+        [services.web]
+        command = "python web.py {web}"
+        listener = {web}
+    """
+    project = Project(tmp_path, file, jobs=COUNTS, web=LATE_SERVER)
+    monkeypatch.chdir(tmp_path)
+    with project.cleaned_up():
+        with socket.create_server(("127.0.0.1", syslog)):
+            project.launch()
+            reasons = ("(connector syslog has failed", "streams.counts (waiting for an input", "services.web (nothing")
+            project.wait_for("reasons", lambda: all(reason in project.output for reason in reasons))
+            assert run(["status"]) == Exit.CHECK_FAILED
+            assert "topic lines does not exist" in capsys.readouterr().out
+        assert "\nready" not in project.output
+        (tmp_path / "go").touch()
+        assert run(["connector", "restart", "syslog"]) == run(["topic", "create", "lines"]) == Exit.OK
+        project.wait_for("ready", lambda: "\nready: " in project.output)
+        for port in (web, syslog):
+            socket.create_connection(("127.0.0.1", port)).close()
+        program = json.loads((tmp_path / "elsewhere/addresses.json").read_text())["streams.counts"]
+        urllib.request.urlopen(f"{program}/tables/words").close()
+        project.wait_for("status", lambda: run(["status", "platform.toml"]) == Exit.OK)
+        project.stop(signal.SIGKILL)
+        assert run(["status"]) == Exit.TIMEOUT
