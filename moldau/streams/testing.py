@@ -100,7 +100,7 @@ class TestDriver:
     """Runs a stream program in a test, with topics in memory and a clock that the test controls.
 
     It uses the same engine as a running program, but needs no broker. Schemas are registered in memory, whatever the
-    program's registry settings say.
+    program's registry settings say, and their compatibility is not checked.
 
     By default, it is more lenient about time than a cluster. Record timestamps may run ahead of its clock without
     `advance`: by any amount, or in steps of up to the stream's `ahead` if `now_ms` is given. Without `now_ms`, a

@@ -1,4 +1,28 @@
-"""Turns the numbers and bytes of captured columns into dates, times and decimals. Nothing is guessed or rounded.
+"""A captured column is converted to the type of its field. Nothing is guessed or rounded.
+
+| Column | Field |
+|---|---|
+| date, time | `date`, `time`; `timedelta` for MySQL's times beyond one day |
+| timestamp | `datetime`, in UTC if the column has no time zone |
+| interval | `timedelta`, with days of 24 hours |
+| boolean, MySQL's `TINYINT` with 0 or 1 | `bool` |
+| numeric, decimal | `Decimal`, `float`, or `int` for whole numbers |
+| several bits | `bytes` or `int` |
+| MySQL's `SET` | `str` or `list[str]` |
+| json, text that contains JSON | `str`, or the `dict`, `list` or class of its content |
+| binary | `bytes`; `str` if it is UTF-8; `UUID` if it has 16 bytes |
+| uuid | `UUID` or `str` |
+| array | `list[...]` |
+
+A `str` field and `value=dict` get dates, times and decimals as text. Units and scales come from the record's schema, or
+from capture's header `moldau.types`. These values are rejected:
+
+- A date, time or Base64 decimal whose unit or scale is unknown. This affects Debezium's JSON without schemas, and the
+  dates and times in its Protobuf. An `int` field gets such a number as it is.
+- A known date or time for an `int` field, except for a timestamp in milliseconds.
+- What Python's type cannot hold, such as nanoseconds. Use `str` for `infinity` and for an interval with months.
+
+Implementation:
 
 Conversions raise ArithmeticError, LookupError, TypeError and ValueError.
 """

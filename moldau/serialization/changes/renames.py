@@ -1,4 +1,17 @@
-"""Finds the column of each field in the events before and after a table's columns were renamed.
+"""A field follows its column through the renames that capture reports.
+
+If another column later takes the field's name, the earlier rows lack its values. A table then stops, even with
+`errors="skip"`, and prints the argument that it needs. With `value=dict`, any rename does that.
+
+    renames=[("cents", None, 1798371000000), ("exact_cents", "cents", 1798371000000)]
+
+Each item has the old name, the new name or `None` for a drop, and a time by which the change was done. It applies to
+earlier records, unless their header already reports it. Debezium reports no renames, so declare them with exact times.
+A stream does not stop. Without `renames=`, its field gets the column that has that name in each event.
+
+Implementation:
+
+Finds the column of each field in the events before and after a table's columns were renamed.
 
 A field names the column that had its name after the declared renames. It follows that column through later renames. If
 one of those gives its name to another column, earlier and later events disagree about what the field is.

@@ -1,4 +1,18 @@
-"""When a fixed window closes, is revised, expires and is deleted. Both aggregation engines follow these rules.
+"""A window that idleness has closed keeps its state until every partition has passed it, so that it can be revised.
+
+The state is kept for at most `revise_for` (24 hours), and up to `revise_bytes` (64 MiB) in each partition. The oldest
+window is evicted first, and later records for it are logged and counted as `expired`. So are records that reach a final
+window because the grace period was increased.
+
+A window counts as 1 KiB plus 24 bytes for each row, whatever its columns. For hopping windows, the 24 bytes are divided
+by the number of overlapping windows. The actual state may be larger, and is subject to the memory budget.
+
+A tumbling, hopping or calendar window with many groups is emitted and deleted over several commits, while its input is
+paused. Consumers may see some of its results before the rest, but later windows in the program wait for all.
+
+Implementation:
+
+When a fixed window closes, is revised, expires and is deleted. Both aggregation engines follow these rules.
 
     open ---every partition has passed it-------------------------> final ---`keep`---> retired
     open ---idleness---> revisable ---every partition has passed it---^

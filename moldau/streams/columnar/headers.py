@@ -1,4 +1,12 @@
-"""A record's headers as one cell: the bytes that follow its value in a Kafka record, or None if it has none.
+"""A record's headers pass through stateless steps and repartitions, and reach its dead letter.
+
+The result of a stream's join has the headers of the left record. The results of aggregations do not have the headers of
+their input. Outputs omit `__value_schema_id`, which describes the input's bytes. With tracing, the program's
+`traceparent` replaces that of the input.
+
+Implementation:
+
+A record's headers as one cell: the bytes that follow its value in a Kafka record, or None if it has none.
 
 varint count, then for each header: varint length, name, varint length (-1 for null), value
 """

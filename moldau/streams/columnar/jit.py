@@ -1,4 +1,16 @@
-"""The decorator that compiles a kernel with Numba, and what kernels need that Numba lacks.
+"""With the extra `streams-fast`, steps that use only expressions create no Python object for each value.
+
+This needs a Struct without a tag, constraints or `__post_init__`. In JSON, its fields must be `int`, `float`, `str`,
+`bool`, `datetime` or `Any`, each optional or not. A datetime that passes through to an output still needs objects.
+
+Avro is decoded into columns too. If a function or `to` needs whole values, the fields must be numbers, booleans,
+strings, bytes or datetimes. Other values are decoded one by one.
+
+The first run after an installation compiles the decoders, which takes several seconds and additional memory.
+
+Implementation:
+
+The decorator that compiles a kernel with Numba, and what kernels need that Numba lacks.
 
 The intrinsics take contiguous arrays of bytes, and check no bounds.
 """

@@ -1,4 +1,19 @@
-"""Decoders for the values of source topics in MessagePack and in the formats of a schema registry."""
+"""Each record is read with the schema that it was written with, and its fields are matched by their encoded names.
+
+- A field that your type lacks is skipped.
+- A field that the record lacks gets its default. In Avro and Protobuf it may also be `None`, if its type allows that.
+- An integer fits a `float` field. Except in JSON Schema, a string fits a `bytes` field, and the reverse.
+- An Avro or Protobuf timestamp becomes a `datetime` in UTC, to the microsecond. An `int` field gets milliseconds.
+- In JSON Schema, Kafka Connect writes decimals as Base64, and dates and times as integers. A field of the matching
+  Python type gets their value. With `use.latest.version`, they are also written in that way.
+- An enum becomes a `str`, or the member of an `Enum` or `Literal` whose value is the symbol.
+- A proto3 zero value is `0`, `""` or `False`, and not the field's default.
+- An unset Protobuf `optional` or message field is `None` if its type allows that, and otherwise gets its default.
+
+Implementation:
+
+Decoders for the values of source topics in MessagePack and in the formats of a schema registry.
+"""
 
 from __future__ import annotations
 

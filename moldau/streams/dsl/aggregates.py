@@ -1,6 +1,11 @@
-"""The aggregate functions of the DSL. No result depends on how records are batched.
+"""The aggregate functions ignore nulls, and no result depends on how records are batched.
 
-Each ignores nulls, and takes `where`: a condition that selects the records for this aggregate alone.
+The quantiles and `by=` also ignore NaN. `min` and `max` are NaN only if all values are. `sum` and `mean` add floats
+exactly and round once, so the order does not matter. Only sessions and sliding windows round at each addition. A record
+of a stream fails if it makes a sum exceed 64 bits, or 38 decimal digits.
+
+The state of an accumulator is stored as JSON. If `add` raises an exception, the record fails. If `result` raises one,
+the group fails, and a program that continues emits the row with null in that column.
 """
 
 from __future__ import annotations

@@ -1,4 +1,21 @@
-"""`map`, `flat_map` and `filter` with an `async def` function."""
+"""`map`, `flat_map` and `filter` take an `async def` function, and `flat_map` also takes one that yields.
+
+An attempt is cancelled after `timeout`. Retries wait from 0.1 to 10 seconds, and the record fails after the last one.
+The step's default name is `INPUT-async`.
+
+Calls for one record key never overlap, so if all records share a key, spread them with `with_key`. The results of a
+key, and of a partition of the repartition topic, keep the order of their records.
+
+Records wait in the step's state. So commits, rebalances and SIGTERM do not wait for a call, and `timeout` may exceed
+the transaction timeout. A call whose result was not committed is repeated after a restart or a rebalance.
+
+An async `map` or `filter` of a table stores each row's result, and retracts it without another call. A row whose call
+fails is deleted. To retract other results, such as those of windows or re-keyed tables, the function is called again,
+and must return the same value.
+
+All async functions and lifespans of a process share one event loop, in a thread of its own. A lifespan gets 5 seconds
+to finish. `TestDriver` waits for the calls, retries without a delay, and also works in an async test.
+"""
 
 from __future__ import annotations
 

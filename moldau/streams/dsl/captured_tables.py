@@ -1,4 +1,24 @@
-"""Builds the steps of a table that is read from change events. Does not import polars."""
+"""`changes="debezium"` reads envelopes, and events that `ExtractNewRecordState` has flattened.
+
+| Event | Table | Stream |
+|---|---|---|
+| insert, update, row of a snapshot | Replaces the row. | A record with the new row. |
+| delete, tombstone, `"__deleted": "true"` | Removes the row. | A tombstone. |
+| truncate | Removes the earlier rows. | Dropped. |
+| a table that capture reads again | Removes the rows that were not found. | Dropped and counted as `repeated`. |
+| update without an unchanged large value | The row keeps its value. | Rejected, if the class has that field. |
+
+JSON may have schemas or not. Only the declared columns are converted and stored. `value=dict` gets all columns, and so
+does a pydantic model with `extra="allow"` or with a validator of its whole input. Stored rows keep the last values of a
+dropped column.
+
+If a rejected event is skipped, the table keeps the earlier row. Results do not inherit the headers that start with
+`moldau.` or `__debezium.`. Without `changes=`, keys stay as they are, and a table only warns about a truncate.
+
+Implementation:
+
+Builds the steps of a table that is read from change events. Does not import polars.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,18 @@
-"""Gives a step that cannot take a record back the final results of windows and joins. Does not import polars."""
+"""Some steps cannot take a record back, so they get only the final results of a window or an outer join.
+
+These are `process`, `deduplicate`, `reduce`, accumulators without `retract`, sessions, sliding windows and windows of
+processing time. The results wait in a step named `NAME-final` until their window has closed. An outer join needs
+`within` or `window`. A table without windows has no final results, so these steps reject it.
+
+If idleness has closed a window and its result is revised later, the program stops with `ResultRevised`. With
+`dead_letters=` or `errors="skip"`, the step keeps the first result instead. The outdated and the corrected result are
+then counted as `broken`, and become dead letters. A correction with another key, or the pair of an outer join, is
+processed as a new record. With `idle=None`, no result is revised.
+
+Implementation:
+
+Gives a step that cannot take a record back the final results of windows and joins. Does not import polars.
+"""
 
 from __future__ import annotations
 

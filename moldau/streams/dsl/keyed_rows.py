@@ -1,4 +1,17 @@
-"""Builds the step that stores a table's rows under their current keys. Does not import polars.
+"""When `with_key` or `map_record` changes a row's key, the old key is deleted, unless another row has taken it.
+
+The next step decides what happens if rows share a key, or if a key is null:
+
+- `group_by` sees all rows, and needs no further state.
+- `to` writes each new value. When a row leaves a shared key, a remaining row is written again. The state is named
+  `TOPIC-keys`, or `TABLE-route-keys`.
+- `join` and `as_table` see the row with the greatest original key, compared as bytes. The others are logged and counted
+  as `duplicate-key`, which can also happen briefly while a key moves between rows. A null key is counted as `null-key`.
+  A join's state is named `TABLE-rekeyed`. Call `as_table` first if several joins should share one copy.
+
+Implementation:
+
+Builds the step that stores a table's rows under their current keys. Does not import polars.
 
 `with_key` and `map_record` are stateless, so a grouping after them sees all rows. Whatever needs one row for each key
 reads this step instead.

@@ -1,4 +1,11 @@
-"""`merge` and `deduplicate`: the steps that pass records on unchanged, in timestamp order."""
+"""`merge` and `deduplicate` pass records on unchanged, in timestamp order.
+
+`merge` also passes retractions on. A merge of tables has the rows of all of them, and a grouping counts each row. A
+topic gets every update, and a tombstone only when no input has the key any more. If several inputs have a key, a join
+sees the row of the last input.
+
+`deduplicate` deletes an id when all partitions have passed its time, or 24 hours later if one is idle.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,12 @@
-"""`process`: a user's function with state and timers for each key, and the `Context` that it is given."""
+"""A processor reads its input through `APP-NAME-repartition`, and stores its state in `APP-NAME-changelog`.
+
+If only `col` filters lie between a JSON topic and the processor, values may be repartitioned as they were read. Both
+topics can then hold fields that the value type does not declare.
+
+Implementation:
+
+`process`: a user's function with state and timers for each key, and the `Context` that it is given.
+"""
 
 from __future__ import annotations
 

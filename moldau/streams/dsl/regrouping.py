@@ -1,4 +1,21 @@
-"""Builds the aggregations that partial aggregates cannot compute.
+"""When a row of a grouped table changes, its old value is first retracted from its old group.
+
+A group without rows is deleted. Its topic gets a tombstone, or with windows the old result with the header
+`moldau.retraction`. A result that stays the same is not emitted again. With such updated input:
+
+- A retracted float leaves no rounding error, and a sum of integers may exceed 64 bits.
+- Ties in `top` and `collect` are decided by the timestamp, if there is one, and then by the value's JSON.
+- `first`, `last` and windows need event time. The results of windows and of stream joins have it, but a table without
+  windows does not.
+- `ttl=` needs input that becomes final: the results of windows, or of a join with `within` or `window`. A row does not
+  expire while its input can still be corrected. If the input is a table without windows, set `ttl=` on that table.
+
+`group_by("window_start")` over the results of a window may emit a row several times while the partitions report. To
+emit it once, use `group_by(start="window_start")` with a window of the same size.
+
+Implementation:
+
+Builds the aggregations that partial aggregates cannot compute.
 
 They take updated results, keep an entry for each value, or emit a result for every record.
 """

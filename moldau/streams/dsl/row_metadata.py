@@ -1,4 +1,15 @@
-"""Finds the steps that read the timestamp or the headers of a table's rows. Does not import polars.
+"""A row of a topic's table has the timestamp and headers of its record.
+
+The table stores those that later steps read, and all of them for `map_record`. A record that changes only its timestamp
+or headers is an update for those steps alone. A tombstone has the timestamp of the change that causes it.
+
+The rows of aggregations and joins have no headers, and their timestamp is the clock's. You can write it into a result.
+To filter, route, group or re-key by it, first store it with `as_table`. Otherwise such an expression is rejected, and
+such a function is not deterministic.
+
+Implementation:
+
+Finds the steps that read the timestamp or the headers of a table's rows. Does not import polars.
 
 To retract a row, these steps must see the metadata that it had, and not that of the change that replaces it. So a table
 stores with each row the parts that are read after it; see `state/formats/metadata_format.py`.

@@ -1,4 +1,16 @@
-"""Builds the steps that compute every version of a derived table's rows, for a lookup. Does not import polars.
+"""A lookup computes the versions of a computed table with its own copy of the table's steps.
+
+So functions are called twice, and a filter or map costs less after the join. `peek` is not copied, and only the table
+itself reports failed rows. The table's results and queries do not wait for the join. The copied steps are named
+`NAME-versions`, `NAME-versions-2` and so on.
+
+`history` and `history_rows` of the join default to the largest values of the tables that it is derived from. The copied
+steps keep at least 24 hours and 1,000,000 versions in each partition, to place rows that are out of order. Such a row
+makes an aggregation compute the later versions of its group again.
+
+Implementation:
+
+Builds the steps that compute every version of a derived table's rows, for a lookup. Does not import polars.
 
 A table applies a whole commit's records at once, in their order of arrival, so its results skip versions. A lookup
 reads a copy of the steps that lead to the table instead, in which each stateful step keeps the times:

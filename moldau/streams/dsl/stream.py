@@ -179,8 +179,8 @@ class Stream:
     def map_record(self, function: Callable[[StreamRecord[Any]], Any], *, value: Any = None) -> Stream:
         """Replace each record, including its key, timestamp and headers, with the result of a function.
 
-        The timestamp can be changed only if no stateful step follows. A value of None is written as a tombstone if `to`
-        follows directly; other steps drop such a record.
+        A record whose timestamp was changed fails if a stateful step follows, because watermarks come from the source's
+        timestamps. A value of None is written as a tombstone if `to` follows directly; other steps drop such a record.
 
         Args:
             function: A synchronous function that takes a `StreamRecord` and returns one, or a list of any number.
@@ -275,6 +275,14 @@ class Stream:
         Raises:
             ValueError: A field does not exist.
             TypeError: An expression does not fit the types of its fields.
+
+        Example:
+            >>> app = App("shop")
+            >>> app.stream("orders", value=Order).with_key("customer").to("by-customer")
+            >>> driver = TestDriver(app)
+            >>> driver.send("orders", Order("ann", 250))
+            >>> driver.read("by-customer")[0].key
+            b'ann'
         """
         return Stream(add_key(self._step, key), self._register)
 
@@ -317,6 +325,12 @@ class Stream:
 
         Raises:
             TypeError: `function` is not a synchronous function.
+
+        Example:
+            >>> app = App("shop")
+            >>> app.stream("orders", value=Order).peek(print).to("copies")
+            >>> TestDriver(app).send("orders", Order("ann", 250))
+            Order(customer='ann', cents=250)
         """
         return Stream(add_peek(self._step, function), self._register)
 
@@ -471,10 +485,10 @@ class Stream:
             revise_for: For two streams, how long to keep records that expired only because a partition was idle, so
                 that a delayed partner still finds them.
             revise_bytes: The maximum size of those records in each partition.
-            history: For a table that this program computes, how long a replaced row is kept. The default is 24 hours.
-                For a topic's table, pass it to `App.table` instead.
-            history_rows: For such a table, the maximum number of replaced rows in each partition. The default is
-                1,000,000.
+            history: For a table that this program computes, how long a replaced row is kept. The default is the
+                longest of its source tables, or 24 hours. For a topic's table, pass it to `App.table` instead.
+            history_rows: For such a table, the maximum number of replaced rows in each partition. The default is the
+                largest of its source tables, or 1,000,000.
 
         Returns:
             A stream, or for two tables a `Table`, whose values have the fields of both sides. The key is the join key,
@@ -615,7 +629,8 @@ class Stream:
             format: The encoding of the values, as for `App.stream`. For a registry format, a schema is derived from the
                 value type and registered when the program starts.
             topics: The topics that an expression or function may choose; a record for any other topic fails. Without
-                this list, the chosen topics must exist, and registry formats cannot be used.
+                this list, registry formats cannot be used, and ACLs are not checked at the start. A record then fails
+                if its topic is missing or internal, and the program stops if it may not write to the topic.
             tombstones: Whether to also write the source's records that have no value, regardless of filters. This needs
                 a fixed topic, and only stateless steps that keep the key may precede it.
             key_format: The encoding of the keys: "long", "int", "short", "double" or "float" for Java's serializers, or
@@ -880,6 +895,24 @@ class Grouped:
 
         Raises:
             TypeError: An argument is not a grouped stream.
+
+        Example:
+            >>> app = App("shop")
+            >>> def on_event(event, ctx):
+            ...     if isinstance(event, Order):
+            ...         ctx.state = event
+            ...     elif ctx.state is not None:
+            ...         ctx.emit(ctx.state)
+            ...         ctx.state = None
+            >>> orders = app.stream("orders", value=Order).group_by("customer")
+            >>> payments = app.stream("payments").group_by("payer")
+            >>> orders.cogroup(payments).process("paid", on_event, state=Order, value=Order).to("paid")
+            >>> driver = TestDriver(app)
+            >>> driver.send("orders", Order("ann", 250))
+            >>> driver.send("payments", {"payer": "ann"})
+            >>> driver.advance(timedelta(minutes=1))
+            >>> driver.read("paid")[0].json()
+            {'customer': 'ann', 'cents': 250}
         """
         if not all(isinstance(other, Grouped) for other in others):
             raise TypeError("cogroup takes grouped streams: call group_by(...) or group_by_key() on each")

@@ -1,4 +1,27 @@
-"""Joins of two streams in the topology, and the arithmetic of their time bounds. Does not import polars."""
+"""One argument says which records of two streams are paired.
+
+| Argument | The times of a pair | A record is late after | Default `grace` |
+|---|---|---|---|
+| `within=d`, `ttl=d` | differ by at most `d` | its time plus `grace` | `d` |
+| `within=(before, after)` | right minus left is from `-before` to `after` | its time plus `grace` | the larger one |
+| `window=tumbling(size)` | are in one window | the window's end plus `grace` | 0 |
+| `ttl=None` | are not limited, so the state grows forever | never | |
+
+A result has the later of the two times. In a join of a stream with itself, a record also pairs with itself. Either side
+may be the results of a window or a join, and a corrected result then retracts its earlier pairs. An inner join does not
+count records without a partner as dropped. The default name is `LEFT-RIGHT-join`, with a number if that is taken.
+
+`within` and `window` delay the windows after the join by `grace`. `ttl` does so only if results can be retracted.
+
+An outer join with `within` or `window` emits a record without a partner when all partitions have passed the time of its
+last possible partner plus `grace`, or when idleness closes it. With `ttl`, it emits the record at once. If a partner
+still arrives, the result is retracted and the pair follows. With `within` or `window`, `idle=None` prevents that. With
+`ttl=None` it can happen at any time, so no window or other step that needs event time may follow.
+
+Implementation:
+
+Joins of two streams in the topology, and the arithmetic of their time bounds. Does not import polars.
+"""
 
 from __future__ import annotations
 

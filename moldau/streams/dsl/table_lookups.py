@@ -1,4 +1,23 @@
-"""Joins of a stream with a table's row as of each record's time, in the topology. Does not import polars."""
+"""A record waits until the lookup has every row that was in the table's topic when the record was fetched.
+
+The join's default name is `TOPIC-join`, with a number if that is taken. It copies the table to `APP-NAME-table`, where
+compaction keeps the history, and repartitions the stream through `APP-NAME-repartition`. Further joins of that table
+without a `name` share the copy. A named join that is added later sees only the rows that are written from then on.
+
+A stream is not repartitioned for a further `join` without `on`. Neither is an input with `partitioned_by_key=True`. Its
+producers must use Java's partitioner, which librdkafka calls `murmur2_random`. If both inputs declare this, they need
+the same number of partitions. Before you change the declaration, drain the repartition topics with `--once`.
+
+A table that is not copied has only the history that compaction has left. Set `min.compaction.lag.ms` to keep it. This
+includes a global table, which has no internal topics or snapshots, and is read before its process joins the group.
+
+A row that is too large for the copy stops the program. With `errors="skip"` or `dead_letters=` on the table, the row is
+counted as `broken` without a dead letter, and lookups find the key's earlier row.
+
+Implementation:
+
+Joins of a stream with a table's row as of each record's time, in the topology. Does not import polars.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,14 @@
-"""Builds the steps of tables: a topic read as one, and joins of two. Does not import polars.
+"""A join of two tables always combines their current rows, and its results have the clock's timestamp.
+
+While changes are on their way, a result may briefly show an older row of one side. A row whose foreign key changes
+keeps its old result until the new match is known. The inputs need not have the same partitions or partitioner.
+
+The default name is made of both tables' names, with a number for a second join of the same two. A join by foreign key
+also has the topics of `NAME-matches`.
+
+Implementation:
+
+Builds the steps of tables: a topic read as one, and joins of two. Does not import polars.
 
 A join by foreign key has two operators, because a row and its match are in different partitions:
 

@@ -1,4 +1,15 @@
-"""Builds the steps of aggregations, and checks their options for windows and time to live."""
+"""Without windows, each commit emits the rows that got records, even if their values have not changed.
+
+With `emit="record"`, the rows follow the order in which the records reach the table. If the input is a table, each of
+its updates counts as one record. A column may also be named `emit` or `ttl`.
+
+Equal values form one group: `0.0` and `-0.0`, all NaNs, decimals that differ in trailing zeros, and one instant in
+different time zones. This also holds inside lists and nested classes.
+
+Implementation:
+
+Builds the steps of aggregations, and checks their options for windows and time to live.
+"""
 
 from __future__ import annotations
 

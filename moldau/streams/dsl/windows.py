@@ -1,4 +1,16 @@
-"""Windows of time. Pure arithmetic on milliseconds since 1970.
+"""The timestamp of a window's result is the window's last millisecond.
+
+A record that is late for only some of its hopping or sliding windows counts in the others, and is not late. Hopping
+windows aggregate and store a record once, however many of them contain it. `Table.late` looks only at times, so it also
+has late records without a group.
+
+With `time="processing"`, a record belongs to the time at which its table processes it, and the clock closes windows. No
+record is late or in the future, and no result is revised, but a replay gives other results. If the clock is set back,
+records count in the first open window. With `--once`, such windows close only while records arrive.
+
+Implementation:
+
+Windows of time. Pure arithmetic on milliseconds since 1970.
 
 The bounds of a `FixedWindow` follow from the time alone, and its start identifies it. Those of a `DynamicWindow` depend
 on the records of a key.

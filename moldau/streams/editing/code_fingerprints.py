@@ -1,4 +1,15 @@
-"""Fingerprints of users' functions and types. They change with the logic, and with nothing else.
+"""The fingerprint of a function covers its syntax tree, and your own helper functions and constants that it uses.
+
+That includes values that are read from the environment at import. Start once with `--rebuild-all` if one of these
+changes a result:
+
+- installed packages, modules that are imported inside a function, and library objects such as clients and models;
+- data that is read while the program runs, and values from the clock, randomness or the host;
+- variables that a step, a callback or a thread can change.
+
+Implementation:
+
+Fingerprints of users' functions and types. They change with the logic, and with nothing else.
 
 They are stored with a program's state, so a change to the hashed text stops every program at its next upgrade. The
 user's code is described by its content; a library's, including Moldau's, only by its name. Does not import polars.

@@ -1,4 +1,21 @@
-"""Compares a program with the manifest of its stored state."""
+"""At each start, a program is compared with the fingerprints in its topic `APP-program-manifest`.
+
+| Change | Without an option | With `--keep-state` |
+|---|---|---|
+| comments, Python names, `peek`, logging, error handling, limits | starts | starts |
+| a function, type or stateless step on a stream; `grace`; the length of `ttl` | warns | warns |
+| a step, function or type after a table or other updated results | stops | continues |
+| a table's type; an input topic | stops | continues |
+| a recreated input topic; expired offsets | stops | reads the input from its beginning |
+| a new output for a table | stops | writes only later changes |
+| a new or renamed stateful step on a stream that was already read | stops | starts the step empty |
+| a new stateful step after a table | stops | stops |
+| other aggregates, groups, windows or join keys; `emit="record"` | stops | stops |
+| a removed step | warns | continues |
+| a removed step in which records wait for an output | stops | drops those records |
+
+After a warning, the change applies from then on. The topics of a removed step stay until a reset.
+"""
 
 from __future__ import annotations
 

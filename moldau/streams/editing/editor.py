@@ -1,4 +1,11 @@
-"""Decides at each start whether a program may run on its stored state, and rebuilds that if it is asked to."""
+"""State without fingerprints gets them at its first start, so run the unchanged program once before you edit it.
+
+With `--rebuild`, that first start rebuilds everything.
+
+Implementation:
+
+Decides at each start whether a program may run on its stored state, and rebuilds that if it is asked to.
+"""
 
 from __future__ import annotations
 

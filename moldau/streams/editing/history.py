@@ -1,4 +1,17 @@
-"""Finds the records that a rebuild replays, and checks that the topics still hold them."""
+"""A rebuild first checks that it can compute the right result. It changes nothing in these cases:
+
+- Retention has deleted records that the state includes, or their topic was recreated.
+- Compaction has removed records of a stream, or versions of a table whose lookups feed the state.
+- A step depends on the clock: an aggregation with `ttl=`, `time="processing"`, or wall-clock timers.
+
+A lookup in a computed table whose results feed no state starts from the stored rows instead, with a warning.
+
+`moldau streams reset` needs no history. It deletes snapshots and spilled state only on its own machine.
+
+Implementation:
+
+Finds the records that a rebuild replays, and checks that the topics still hold them.
+"""
 
 from __future__ import annotations
 

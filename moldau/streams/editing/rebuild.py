@@ -1,4 +1,12 @@
-"""Computes the state of edited steps again, and corrects their outputs.
+"""One process does a rebuild, within the memory budget. It needs `read` on the output topics.
+
+It waits `moldau.rebuild.wait.ms` for the other processes to stop. Those that start meanwhile wait, or stop with the
+reason. An interrupted rebuild starts over. Nothing has changed until the log says "storing the new state". After that,
+no version of the program starts without `--rebuild`.
+
+Implementation:
+
+Computes the state of edited steps again, and corrects their outputs.
 
     replay -> mark the manifest -> replace the topics -> write state and outputs -> manifest and offsets
 

@@ -1,4 +1,20 @@
-"""Computes the new state in this process. Nothing is written to the cluster, so a failure changes nothing.
+"""A rebuild has no pauses and reads tables first, so some results differ from those of a program that kept running.
+
+- A record that found no row, because its key was created later, now finds that key's oldest row.
+- Lookups, timers and sessions that idleness completed just before the stop may come again. `idle=None` prevents that.
+- An edit that delays results repeats those within the delay. Examples are a later timer, a join's longer `grace`, and a
+  processor that is added after sessions. An edit that makes a processor emit sooner omits those within the difference.
+- Records that wait in an async step keep what the earlier steps made of them. Drain them with `--once` before you move
+  a step across the async step.
+- Early results are not retracted, and sessions with another gap may overlap written ones. The rebuild warns of both.
+- A new input stream is read after the rebuild, so the rows that depend on it are missing until then.
+
+`peek`, `foreach` and dead letters are skipped, also for the records that were on their way at the stop. Dropped records
+are counted in the log.
+
+Implementation:
+
+Computes the new state in this process. Nothing is written to the cluster, so a failure changes nothing.
 
 Tables are read before streams, so that no lookup waits. Internal topics are queues that are emptied after each chunk.
 """

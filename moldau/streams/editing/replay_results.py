@@ -1,4 +1,15 @@
-"""Holds what a replay writes, within the memory budget, and finds what the outputs lack of it.
+"""After a rebuild, a table's output gets the rows that differ, and tombstones for the keys that are gone.
+
+They have the present time, and rows from a stored table have no headers. The rebuild finds the old keys in the topic,
+so no other transactional producer may write to it. If a stream of the program does, the rebuild warns and deletes
+nothing.
+
+The output of a stream or window keeps its results. It gets those that were still due, unless it has one with the same
+key and timestamp. A new output of a rebuilt step gets all results.
+
+Implementation:
+
+Holds what a replay writes, within the memory budget, and finds what the outputs lack of it.
 
 Each key starts with its kind and a topic:
 

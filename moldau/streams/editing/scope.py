@@ -1,4 +1,8 @@
-"""Decides which steps a rebuild replaces, and which stored tables and topics it starts from."""
+"""A rebuild computes the affected steps and all steps after them, up to the committed offsets.
+
+It starts from the nearest unchanged stored table, or else from the topics. Windows, processors, joins of streams, and
+computed tables that a stream looks up do not store their earlier results. So they are rebuilt with any step after them.
+"""
 
 from __future__ import annotations
 

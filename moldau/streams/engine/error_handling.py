@@ -1,4 +1,18 @@
-"""Dropped and failed records: each is counted once, and handled as its stream's `errors` and `dead_letters` say."""
+"""A record that fails is handled as its input's `errors` and `dead_letters` say. Other branches still process it.
+
+A record fails in these cases:
+
+- Its value cannot be decoded, its output cannot be encoded, or its timestamp is missing or negative.
+- `group_by_key` gets a key that is not a string.
+- A function raises an exception, or returns a value that cannot be stored as its declared type.
+- An integer overflows, or an expression results in a time outside the years 1 to 9999 in UTC.
+- The broker permanently rejects its output, for example for its size or timestamp.
+
+A dead letter has the record's own headers and Kafka Streams' `__streams.errors.*` headers, with your code's frames in
+`__streams.errors.stacktrace`. It has the source record's offset, or for a table's result the table and key. Its topic
+must differ from the input. If the broker rejects it, the program warns and writes an empty value with the key
+`TOPIC-PARTITION@OFFSET`. The header `__streams.errors.omitted` then has the broker's reason.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,21 @@
-"""Translates between the keys of topics and the keys inside a program, which are as `key_of` writes them."""
+"""By default, the key of an input record is compared and written as it is.
+
+A key from `with_key`, a group or a join is UTF-8 text if it is a string, a datetime (in UTC), a date, a decimal
+(without trailing zeros), a UUID or an enum of strings. Bytes stay as they are, and any other key is JSON.
+
+With `key_format=`, an input decodes its keys, and `to` encodes them. `"long"`, `"int"`, `"short"`, `"double"` and
+`"float"` are the numbers of Java's serializers. In any format of values, a key is a single value, or a record that
+stands for the values of its fields in their order. Its schema id may be in the header `__key_schema_id`. An output
+registers the subject `TOPIC-key`.
+
+A record fails if its key does not fit the format, or has its fields in another order than the previous key. An output
+without `key_format` gets decoded keys as text, such as `7`. Decoded keys are always repartitioned, so
+`partitioned_by_key` has no effect on them.
+
+Implementation:
+
+Translates between the keys of topics and the keys inside a program, which are as `key_of` writes them.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,14 @@
-"""Warns about a join whose two sides write their keys in different forms. Keys are compared as bytes."""
+"""A process warns once if the first keys of a join's two sides have different forms. Keys are compared as bytes.
+
+| Key | Read its topic with |
+|---|---|
+| `{"id":7}` | `changes="debezium"` or `key_format="json"` |
+| `"ann"`, with the quotes | `key_format="json"` |
+| a number from Java's serializers | `key_format="long"`, `"int"` or `"short"` |
+| a schema id and a value | `key_format="avro"`, `"protobuf"` or `"json-schema"` |
+
+`join` itself raises an error if the types cannot match, such as a date and a number, or different numbers of fields.
+"""
 
 from __future__ import annotations
 

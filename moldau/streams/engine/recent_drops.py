@@ -1,4 +1,25 @@
-"""The positions of the last few records that were dropped for each reason, as examples for the counters."""
+"""Dropped records are counted by reason, from zero in each process. A filtered record does not count.
+
+| Counter | Reason |
+|---|---|
+| `broken` | The record failed. |
+| `null-value` | A stream got a tombstone, or JSON's `null`. |
+| `null-key` | The key of a table, a group or an inner join was null. |
+| `unmatched` | An inner join with a table found no row. |
+| `duplicate` | `deduplicate` had seen the id. |
+| `duplicate-key` | Another row of a re-keyed table has the same key. |
+| `repeated` | Capture has read the row again. |
+| `late` | The grace period had passed. |
+| `future` | The time was more than `ahead` in the future. |
+| `expired` | The state that a correction needs was gone. |
+
+A record is counted once, unless another branch also drops it after a repartition or in a table's state. The alert
+`MoldauStreamsDropsRecords`, the dashboard and the warning of `--once` ignore `unmatched` and `duplicate`.
+
+Implementation:
+
+The positions of the last few records that were dropped for each reason, as examples for the counters.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,19 @@
-"""Finds the rows that an update removes.
+"""A row that leaves a step's result is retracted from later tables, and its topic gets a tombstone.
+
+- `app.table` emits only the last change of a key in each commit, and none if the value stays the same.
+- `filter` and `branch` delete a row whose new value no longer matches.
+- `map`, `select` and `with_columns` give a table with the same keys.
+- The items of `flat_map` and `explode` share their row's key. Later steps see replaced items retracted, but a topic
+  gets only the new items, or a tombstone if none is left. The items can be grouped, and joined after `with_key`.
+- `peek` and `foreach` are called only for new values.
+- If `to` chooses another topic for a row, the old topic gets a tombstone.
+
+If a new value fails and is skipped, its row is deleted from that step's result, and is reported once. A failure of
+`peek` is reported too, but the row stays if a stateful step follows.
+
+Implementation:
+
+Finds the rows that an update removes.
 
 An update passes through the stateless steps in one batch, as its old value (UPDATE_BEFORE) and its new one. Wherever
 only the old value arrives, the row has left: it was filtered, routed elsewhere, given another key, or has failed.

@@ -1,6 +1,20 @@
-"""Stream time: the highest timestamp seen in a partition, and whether the partition is idle.
+"""The stream time of a partition is its highest timestamp so far, capped at the wall clock.
 
-Only data makes a record late. Idleness and the clock may close a window sooner, but such a result can be corrected.
+A partition is idle when it has been read to its end and has received nothing for `idle`, by default 5 seconds. With
+`--once`, only empty partitions are idle. Only data makes a record late. Idleness may close a window sooner, but such a
+result can be corrected. When data resumes, windows without a result open again.
+
+The watermark of a step is the earliest stream time of its partitions that are not idle. It follows the clock while all
+are idle. Windows close and timers fire up to the watermark, so if results are missing, look for the first step whose
+watermark lags. The console, `/status` and the metric `moldau_streams_watermark_seconds{program, stage}` show it. With
+several processes the earliest is shown, so an idle source may appear to lag behind the step after it.
+
+An idle program commits about once a second to pass the time on. To save work, the clock reaches joins, sessions and
+timers at intervals. An interval is a sixteenth of the time spent idle, but at least 1 and at most 8 seconds. Wall-clock
+timers of an idle program may fire up to half a second late.
+
+Windows drop a record that is more than `ahead` in the future. It is counted as `future`, and sent to the dead letter
+topic if there is one. Timestamps that appear to be in seconds cause one warning.
 """
 
 from __future__ import annotations

@@ -1,4 +1,22 @@
-"""The formats of a program's source and output topics. Internal topics always use `ValueSerde`.
+"""`format=` applies to the values of one input or output topic, and not to internal topics.
+
+With `"json"`, a `str` or `bytes` value is written as it is. NaN and the infinities are written as the strings `"NaN"`,
+`"Infinity"` and `"-Infinity"`, which `float` fields also accept.
+
+`"avro"`, `"protobuf"` and `"json-schema"` use Confluent's wire format, in which each value starts with the id of its
+schema. An id or GUID in the header `__value_schema_id` is read too. A program takes the settings of the serializers.
+Without `schema.registry.url`, it uses the registry in the variable `MOLDAU_REGISTRY`.
+
+A derived schema follows the subject's latest version. It keeps the names of records and messages, Protobuf's field
+numbers, and the units of timestamps. The number of a removed Protobuf field is reserved, and a removed JSON property
+stays as an optional one.
+
+With `auto.register.schemas=false`, the derived schema must already be registered. Add `use.latest.version=true` or
+`use.schema.id=ID` to write with an existing schema instead. That schema is looked up once, at the start.
+
+Implementation:
+
+The formats of a program's source and output topics. Internal topics always use `ValueSerde`.
 
 Only `register` and `fetch` ask the schema registry. The runner calls them before it feeds the engine, so an outage can
 delay a record, but never interrupt it or make it fail.

@@ -1,4 +1,11 @@
-"""Runs a `faust.App` as `faust worker` would, with our connection, security and telemetry settings."""
+"""`moldau streams run` and `moldau up` run a `faust.App` as `faust worker` would.
+
+- `-b`, a profile or the platform replaces the app's broker, and TLS and SASL settings replace its credentials. Other
+  client settings are rejected, so set them in `faust.App`.
+- `--http` serves `/status`, `/health` and `/metrics`, and takes `--login` and `--certificate`.
+- With OpenTelemetry configured, each event is a span.
+- `--once`, `--processes`, `describe` and `reset` do not apply.
+"""
 
 from __future__ import annotations
 

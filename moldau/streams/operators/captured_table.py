@@ -1,4 +1,13 @@
-"""The operator of a table that is read from change events. `CapturedRows` has its rules."""
+"""A captured table keeps a large (TOAST) value that PostgreSQL omits from an update.
+
+It recognizes only the default `unavailable.value.placeholder`. The update is rejected if compaction or retention
+removed the event with the value before the program read it, or if an event was skipped since. `REPLICA IDENTITY FULL`
+on the source table avoids that.
+
+Implementation:
+
+The operator of a table that is read from change events. `CapturedRows` has its rules.
+"""
 
 from __future__ import annotations
 

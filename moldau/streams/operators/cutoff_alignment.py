@@ -1,4 +1,12 @@
-"""Orders the messages of a captured table around truncates and the ends of snapshots, if a lookup needs its versions.
+"""If a stream looks up a captured table, a truncate waits for the earlier events of all partitions.
+
+A replay therefore has the same versions of each row. With several partitions, only the current rows are exact in two
+cases. One is a global table, which does not wait. The other is a row that returns after a truncate from Debezium, which
+only one partition shows.
+
+Implementation:
+
+Orders the messages of a captured table around truncates and the ends of snapshots, if a lookup needs its versions.
 
 The current rows are right in any order. Their history is right only if a cutoff follows the earlier changes of all
 source partitions, and the earlier cutoffs. So a partition's messages wait from a cutoff on, until the topic was read to

@@ -1,4 +1,12 @@
-"""Makes a retraction take back what its record was joined with, although the table may have changed since.
+"""The results of a window can look up a table too.
+
+If a later step groups or joins them, the join stores each result in `APP-NAME-results-changelog`. A correction can then
+retract it even if the row has changed. A result is kept until it is final, but at most for `history` or 24 hours,
+whichever is longer. A later retraction is counted as `expired`.
+
+Implementation:
+
+Makes a retraction take back what its record was joined with, although the table may have changed since.
 
     time + digest of the key and the left value     msgpack: the results that have not been retracted
 

@@ -1,4 +1,12 @@
-"""Takes the rows of all senders of an operator in timestamp order, whatever the batches in which they arrive.
+"""`process`, `merge` and `deduplicate` always take the oldest next record of all input partitions.
+
+Each partition's own order is kept. Ties go to the earlier input, and then to the lower partition. So a record waits in
+the step's state until every other partition has passed its time or is idle. With `idle=None`, a quiet partition holds
+the others until its next record.
+
+Implementation:
+
+Takes the rows of all senders of an operator in timestamp order, whatever the batches in which they arrive.
 
 The order is (stream time, input, sender's partition, arrival). For source partitions this is Kafka Streams' choice of
 the smallest head of queue. A row is released when no sender that is neither idle nor ended can send an earlier one.

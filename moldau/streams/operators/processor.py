@@ -1,4 +1,16 @@
-"""Calls a user's functions for records and timers, in one sequence ordered by stream time.
+"""A timer fires before the first record whose stream time has reached it, or when all partitions have passed it.
+
+Idleness also fires timers. A fired timer stays fired, and older records are still processed. With `idle=None`, the
+calls depend only on the data. With `on_timer` or `ttl`, records more than `ahead` in the future are dropped.
+
+A failed call leaves no state change, timer or output, and a failed timer does not fire again. To undo calls,
+`errors="skip"` and `dead_letters=` serialize the key's state at each call, which is slow for a large state.
+
+Processors work for about one second in each commit, and their input is paused until they have caught up.
+
+Implementation:
+
+Calls a user's functions for records and timers, in one sequence ordered by stream time.
 
 A timer for T comes before the records with a stream time of T or later, and after all others. The watermark only
 reveals that no such other record will come, so the sequence does not depend on batching. Idleness does change it: a

@@ -1,4 +1,18 @@
-"""The join of two streams. Each commit's records are looked up in the stored rows of the other side, and then stored.
+"""A join of two streams stores each record until every partner would be late.
+
+Records that only idleness has closed are kept for `revise_for` (24 hours), up to `revise_bytes` (64 MiB) in each
+partition. A record whose partners may have been evicted is counted as `expired`.
+
+The join stores only the fields that later steps read, if all are numbers, booleans, strings or bytes. Otherwise it
+stores whole values. So it needs a rebuild if a later step starts to read another field. It also needs one if the sides
+are swapped, or the key, `how` or the bound changes. `grace` may change.
+
+The state may exceed the memory budget. In addition, each partition caches up to 16 MiB of decoded rows. Large state is
+fastest with integer keys that grow with time. With random keys, each match may read 256 KiB.
+
+Implementation:
+
+The join of two streams. Each commit's records are looked up in the stored rows of the other side, and then stored.
 
     "s"        a `StreamJoinState` in msgpack
     "0", "1"   the rows of the left and of the right side, by their key's code

@@ -1,4 +1,26 @@
-"""Joins a stream with a computed table as of each record's time.
+"""A stream can look up a table that was filtered, mapped, re-keyed, merged, joined or aggregated.
+
+A record gets the row that those steps give as of the record's time, and its result is not corrected afterwards.
+
+- A row of a topic counts from its own time, even if it is out of order. A record waits until the rows that were in the
+  topic have passed through the steps. Snapshot rows with `changes=` and without `timestamp=` count from the beginning.
+- A record of an aggregated stream counts from its time, or from its partition's stream time if that is later. A
+  window's result counts from its last millisecond. A lookup waits until that stream has passed its time, is idle, or
+  has ended with `--once`.
+
+A replay gives the same results, unless an input arrived after a record had stopped waiting for it. For a stream,
+`idle=None` prevents that.
+
+An aggregation includes a row only from that row's own time. Other steps also see a key's oldest row before its time, so
+a filter gives the same result before and after the join. With windows, filter after the join. Otherwise a record finds
+the last window that passed the filter.
+
+Two kinds of tables have no event time, so a record gets their current row: an aggregation of an outer join with
+`ttl=None`, and a join of a table with the results of a window.
+
+Implementation:
+
+Joins a stream with a computed table as of each record's time.
 
 A record waits in a `RowQueue` until the table includes what its topics had when the record was fetched, and until the
 streams that it aggregates have passed the record's time. The table's rows are `RowTimelines` if they come as spans, and

@@ -1,4 +1,20 @@
-"""How a program's consumer group divides its tasks.
+"""A program has a task for each partition of its input and repartition topics. Its consumer group divides the tasks.
+
+With the default `partition.assignment.strategy`, `cooperative-sticky`, only the tasks that move are paused. The group
+assigns only the topic with the most partitions, and the owner of its partition N runs partition N of every topic. So a
+smaller topic may be spread unevenly, and Kafka's tools show its lag but no owner. An idle program commits its offsets
+every 30 seconds, so that they do not expire.
+
+With `range`, each topic is spread evenly. All tasks then pause until every process has rejoined, usually within a
+second, and more tasks may move.
+
+Processes cannot run together if they differ in the strategy or in the assigned topic. The later process says why in its
+log and in `/status`, and waits. So such a rolling upgrade completes, but the old processes do all the work until the
+last one stops. Version 0.2 uses `range` and cannot read newer internal records, so keep the default while it runs.
+
+Implementation:
+
+How a program's consumer group divides its tasks.
 
 With `cooperative-sticky`, the group assigns only the *anchor*: the input with the most partitions. Whoever owns its
 partition N runs the tasks of partition N of all inputs. Given all topics, that assignor would separate the sides of a

@@ -53,7 +53,8 @@ class StreamsConfig:
     state_dir: str = option(
         "state.dir",
         "",
-        doc="The directory for state snapshots and spilled state, with a subdirectory per program. "
+        doc="The directory for state snapshots and spilled state. Each program has the subdirectory PROGRAM, or "
+        "PROGRAM@TENANT for a tenant's login. "
         "Default: $XDG_STATE_HOME/moldau/streams, usually ~/.local/state/moldau/streams.",
     )
     memory_bytes: int = option(
@@ -61,7 +62,7 @@ class StreamsConfig:
         1 << 30,
         at_least=0,
         at_most=LONG_MAX,
-        doc="How much memory all state stores of a process may use together. The rest spills to `state.dir`.",
+        doc="The memory for all state stores, which `--processes` divides. The rest spills to `state.dir`.",
     )
     snapshot_interval_ms: int = option(
         "moldau.snapshot.interval.ms",

@@ -1,4 +1,15 @@
-"""Notices that an input topic has gained partitions, before the work that was done since then is committed.
+"""When an input topic gains partitions, the program restarts its tasks from the last commit.
+
+A program with state checks before each commit with records, and otherwise every five seconds. Internal topics keep
+their partition counts, and no rebuild is needed.
+
+`group_by_key` with a plain aggregate, and `partitioned_by_key=True`, rely on the input's partitioning. New partitions
+move keys away from their state, so such a program stops before it commits their records. Group by a field or remove the
+declaration, and rebuild.
+
+Implementation:
+
+Notices that an input topic has gained partitions, before the work that was done since then is committed.
 
 Otherwise windows would become final without the new partitions, and keys that have moved would have split counts.
 """

@@ -1,4 +1,8 @@
-"""Warns about results that are older than their topic's retention when they are written, as in a backfill."""
+"""A program warns once if a result is older than its topic's `retention.ms`, because the broker may soon delete it.
+
+It checks the first record that each commit writes to a topic. If it may not describe the topic's configs, it assumes
+seven days. To keep such results, raise `retention.ms`, or set the topic's `message.timestamp.type` to `LogAppendTime`.
+"""
 
 from __future__ import annotations
 

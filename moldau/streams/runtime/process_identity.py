@@ -1,4 +1,10 @@
-"""Lets a restarted process take the place of a killed one, without waiting for its session to time out.
+"""After `kill -9`, a process on the same host with the same `state.dir` replaces the killed one immediately.
+
+Otherwise the other processes take over after `session.timeout.ms`, by default 9 seconds.
+
+Implementation:
+
+Lets a restarted process take the place of a killed one, without waiting for its session to time out.
 
 A running process locks a file in the state directory that names its transactional id and its member id. The next
 process takes over a file that nobody has locked. If it names a member, that process was killed: the next one fences its

@@ -1,4 +1,18 @@
-"""The further worker processes of `--processes`. Each is an ordinary member of the program's group.
+"""With `--processes`, each process imports the program's module and runs its lifespans.
+
+- The command is ready when every process has started. With `--once`, it ends when all are idle at the same time.
+- `--http` responds for all processes. The others listen on free ports, which other machines must be able to reach.
+- The processes divide the memory budget equally. They share `state.dir`, so a moved task starts from its snapshot.
+- Ctrl-C or SIGTERM to any process makes all commit and stop. An error also stops all. `MOLDAU_TRACEBACK=1` prints its
+  traceback only if it occurred in the first process.
+- A killed process is restarted after a second. Five kills in a row, each within a minute of its start, stop the
+  command. If the first process is killed, the others commit and stop.
+
+Each process sets `POLARS_MAX_THREADS` to 1, unless that variable is set or the program has already imported polars.
+
+Implementation:
+
+The further worker processes of `--processes`. Each is an ordinary member of the program's group.
 
 The first process works too. It starts the others, restarts one that is killed, and stops all when one fails or stops.
 Each child has a socket to it, which carries pickles: a `ChildSpec` down, and a `ChildReport` up several times a second.

@@ -1,4 +1,12 @@
-"""Holds a program back while the schema registry is unavailable, without blocking its worker.
+"""A program pauses while it needs the schema registry and cannot reach it.
+
+It needs the registry at its start if it writes with a schema, and when it first reads a schema id. Its log and status
+show the pause. It keeps its partitions, and responds to queries and signals. With `--once`, it exits with an error
+after `moldau.once.registry.timeout.ms`.
+
+Implementation:
+
+Holds a program back while the schema registry is unavailable, without blocking its worker.
 
 Between attempts the worker polls its group and commits, so it keeps its partitions and no transaction times out.
 """

@@ -1,4 +1,4 @@
-"""The counts with which a run with `--once` ends."""
+"""A run with `--once` ends with the record counts of all its processes, without internal topics and global tables."""
 
 from __future__ import annotations
 

@@ -1,4 +1,14 @@
-"""Resolves `auto.offset.reset` at a program's first start, and stores the result with the group's offsets.
+"""`auto.offset.reset` applies only while the program's group has no offsets.
+
+That is so at the first start, after `moldau streams reset`, and after the offsets have expired. The start offsets are
+committed at once, and a rebuild replays from them. Tables are read from the beginning, even if their topic is also a
+stream. So are partitions, topics and streams that are added later.
+
+A program waits for a missing input topic, and says so in its log and in `/status`. With `--once` it stops instead.
+
+Implementation:
+
+Resolves `auto.offset.reset` at a program's first start, and stores the result with the group's offsets.
 
 A start is the first if the group has no offsets. They are committed before the process joins the group, and the broker
 accepts that only while the group has no members. So all processes agree, and a restart skips nothing more. A partition

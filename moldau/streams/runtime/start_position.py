@@ -1,4 +1,16 @@
-"""The values of `auto.offset.reset`: where the streams of a new program start. Pure."""
+"""`auto.offset.reset` says where each partition of a new program's streams starts.
+
+| Value | Start |
+|---|---|
+| `earliest` | the first record |
+| `latest` | the end |
+| `by_duration:PT2H` | the first record that is at most this old, in ISO 8601 days, hours, minutes and seconds |
+| `by_time:2026-01-31T08:00:00Z` | the first record at or after this time |
+
+A time is ISO 8601, local if it has no zone, or epoch milliseconds. It must not be in the future. It is compared with
+record timestamps, and not with `timestamp=`. A window that began before the start has only the later records.
+librdkafka's synonyms are accepted, and its `error` means `earliest`.
+"""
 
 from __future__ import annotations
 

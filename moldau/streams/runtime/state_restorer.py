@@ -1,4 +1,10 @@
-"""Reads changelogs for the stores that are being restored, a batch at a time, and reports the progress."""
+"""A process restores a partition from its local snapshot, if it has one, and then from the rest of the changelog.
+
+It reads a batch at a time, spills as needed, and stays in its group. A rebalance or a stop interrupts the restore. The
+progress is in `/status`, and is shown as a bar on a terminal, or else logged every 5 seconds.
+
+A store is also discarded and restored after an aborted transaction, and when its partition returns after a rebalance.
+"""
 
 from __future__ import annotations
 

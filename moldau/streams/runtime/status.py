@@ -1,4 +1,22 @@
-"""`GET /status` of a stream program: its topology, its counters, and its recent dropped and failed records."""
+"""`/status` describes one instance of a program, with all its `processes`. Counters start with the instance.
+
+| Field | Meaning |
+|---|---|
+| `state` | `starting` (also while it restores or waits), `running`, `rebalancing` or `failed` |
+| `steps` | each step's `inputs` and `watermark` |
+| `tables` | each table's columns, window size and changelog |
+| `inputs`, `outputs`, `dead_letters`, `internal_topics` | the program's topics |
+| `records_in`, `records_out`, `dropped` | counts as of the last commit, by topic or by reason |
+| `restore` | `done` and `total` of a restore, in changelog offsets |
+| `errors` | the last ten dropped records of each reason, with their offsets; a current outage |
+
+With logins, a topic's name needs `describe` on that topic or on the cluster. An error message needs `read` on the topic
+of its record, and on joined topics.
+
+A process that stops on an error leaves its last status as `PORT.json` in the directory `MOLDAU_STATUS_DIR`, which
+`moldau up` sets. A console with the same variable shows that file. The next process on that port reports `failed` until
+it gets past the record.
+"""
 
 from __future__ import annotations
 

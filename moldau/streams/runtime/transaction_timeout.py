@@ -1,4 +1,12 @@
-"""Raises the transaction timeout while the work of one commit does not fit into it.
+"""A single call, and all calls on the results of one commit, should finish within `transaction.timeout.ms` (10 s).
+
+Records are processed in chunks of about 0.3 seconds, so a program with a slow function still commits. If a transaction
+times out, its chunk is processed again, one record at a time. If a commit times out twice, the program warns and raises
+the timeout, up to four minutes, until its commits are quick again. A timeout that you set never changes.
+
+Implementation:
+
+Raises the transaction timeout while the work of one commit does not fit into it.
 
 Otherwise the broker would abort the same transaction again and again. The timeout is short at other times, because it
 is also the longest that a killed process's transaction blocks readers.

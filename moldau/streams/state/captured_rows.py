@@ -1,4 +1,21 @@
-"""The rows of a captured table, and the rules by which change events replace and remove them.
+"""A truncate removes a captured table's earlier rows in all partitions, also in a replay.
+
+Rows of other tables and connectors in the same topic stay, if the events name their source. While capture reads a table
+again, its rows stay. Those that were not found are removed at the end. If compaction or retention has removed records
+of that snapshot, it ends when each partition has a later record. Idle partitions get `snapshot_wait`, by default 30
+seconds.
+
+Rows that are gone from the database stay in the table in these cases:
+
+- Debezium writes truncates only with `skipped.operations=none`, and `ExtractNewRecordState` drops them. Debezium also
+  does not mark a second snapshot. Moldau's capture needs no setting for either.
+- `delete.tombstone.handling.mode=drop` drops deletes. With that mode or `rewrite`, a truncate or a new snapshot only
+  causes a warning.
+- A topic to which a program has copied the events may lack rows, so capture's marks in it only cause a warning.
+
+Implementation:
+
+The rows of a captured table, and the rules by which change events replace and remove them.
 
 A truncate, or the end of a snapshot, is in one source partition, and the others may be ahead or behind. So each row
 keeps its origin, and a cutoff removes exactly the rows from before it, whether they arrive earlier or later.

@@ -1,4 +1,19 @@
-"""Restores what msgpack loses of a Python value: a tuple in an untyped list, a `Counter`, the zone of a datetime.
+"""A processor's state is read back with the types that it had, even where `state=` does not declare them.
+
+- Numbers, strings, bytes, `Decimal`, `UUID`, and the types of the module `datetime` are restored.
+- So are lists, tuples, sets, dicts, `Counter`, `OrderedDict`, and `defaultdict` with a class as its factory.
+- So are Structs, dataclasses, pydantic models, named tuples and enums. Such a class must be defined at the top of a
+  module, or be part of `state=`, `value=` or the input's type.
+
+Any other undeclared class fails the call, or is read back as plain data with a warning. An object that occurs twice
+comes back as two objects. State that has exactly its declared types is smaller and faster to store.
+
+If you change `state=`, stored state is read as the new type. The program stops with `StateMismatch` if that fails, or
+if you rename a stored class that `state=` does not declare.
+
+Implementation:
+
+Restores what msgpack loses of a Python value: a tuple in an untyped list, a `Counter`, the zone of a datetime.
 
 A value is stored in msgpack and read as its declared type, so that this type may change. Where that does not give the
 original back, a patch is stored with it:

@@ -1,4 +1,18 @@
-"""The memory budget that all stores of a process share, and the directory into which they spill.
+"""When the stores exceed `moldau.state.memory.bytes`, the largest ones spill to RocksDB under `state.dir`.
+
+Results do not depend on the budget. The default holds about 3.5 million groups with a short key and two aggregates.
+Processing pauses while a store spills, for about 4 seconds per million keys.
+
+The budget covers the stores with their indexes and temporary copies, and reserves up to 128 MiB for one transaction and
+for RocksDB. Near the budget, a program commits after about 16,000 records, and its steps handle about 32,000 rows per
+commit. With a budget below 256 MiB, it also fetches less at a time.
+
+With a budget of at least 128 MB, each process needs about 300 MB more. Half of that is library code, which processes
+share. RocksDB also keeps about 2 bytes in memory for each spilled key.
+
+Implementation:
+
+The memory budget that all stores of a process share, and the directory into which they spill.
 
 Stores spill only between transactions and while they are restored. So the disk never holds uncommitted state. A
 part of the budget is reserved for the changes of one transaction and for RocksDB.

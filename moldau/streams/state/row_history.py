@@ -1,4 +1,16 @@
-"""The rows of a joined table with their earlier versions, in a `KeyedStore`.
+"""A lookup gives a record the table's row as of the record's time, so a replay gives the same results.
+
+If the key has no row that old, its oldest known row counts. A tombstone deletes the row from its timestamp on.
+Tombstones, and rows whose `timestamp=` cannot be read, use the record timestamp. Of two rows, the one with the later
+time is the newer. Between the newest row and a tombstone, their order in the topic decides. Stored rows without a time
+count as older than all others.
+
+Beyond `history_rows`, the oldest replaced rows are deleted, with a warning if the stream may still need them. Within
+that limit, deleted keys are remembered for longer than `history`.
+
+Implementation:
+
+The rows of a joined table with their earlier versions, in a `KeyedStore`.
 
     "l" + key                       its latest version: time + flag + value
     "h" + key prefix + time         an earlier version: when it was replaced + flag + value

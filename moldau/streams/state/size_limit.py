@@ -1,4 +1,19 @@
-"""The size limit of a stored value. It is checked while its record can still fail alone, before the commit."""
+"""A record fails if it would make a stored value too large.
+
+- `count_distinct`, `quantile` and `collect` store an entry for each value, so a commit writes only the new ones. A
+  short session has one entry, and sliding windows have one for each timestamp.
+- `min`, `max`, `first`, `last`, `top` and `bottom` store their result, with at most 512 KiB for each group. With
+  updated input, they also store an entry for each row that can still be retracted.
+- The other functions store one value for each group. That of an accumulator has at most 512 KiB.
+
+An entry, or a value of `reduce`, may have 1,000 bytes less than the program's `message.max.bytes`, which is 1,000,000
+by default. If you raise that setting, also raise `max.message.bytes` of the internal topics. The program stops if the
+broker rejects state that is within these limits. A list must also fit into one output record, unless it is exploded.
+
+Implementation:
+
+The size limit of a stored value. It is checked while its record can still fail alone, before the commit.
+"""
 
 from __future__ import annotations
 

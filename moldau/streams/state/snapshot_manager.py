@@ -1,4 +1,17 @@
-"""Decides when to take snapshots, and which ones a restart may use.
+"""Snapshots are taken every `moldau.snapshot.interval.ms` and at a clean stop.
+
+The snapshot of a spilled store consists of hard links, so no files are copied. Everything under `state.dir` may be
+deleted while the program is stopped. The next process deletes the files of a killed one.
+
+- A process warns and reads the whole changelog if a snapshot is corrupt, is too old, belongs to another program or
+  topic, or may include records that were lost when the cluster was restored from a backup.
+- If a spilled file is corrupt, the process warns, and restores the spilled stores without their snapshots.
+- If the disk is full during a snapshot, the process warns and continues.
+- If the disk is full during a spill, the program stops and names the directory. No committed state is lost.
+
+Implementation:
+
+Decides when to take snapshots, and which ones a restart may use.
 
 The processing loop only copies a few references; a thread writes the files. A snapshot failure is logged and costs only
 time, because the changelog has all state.

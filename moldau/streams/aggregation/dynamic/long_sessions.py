@@ -1,4 +1,11 @@
-"""The values of count_distinct, quantile and collect in long sessions, as one store entry each.
+"""A session with more than 4 KiB of values for `count_distinct`, `quantile` and `collect` can spill them to disk.
+
+When a record joins two such sessions, the values of the smaller one are moved in one commit. The result of `collect`
+must still fit into memory and into one record.
+
+Implementation:
+
+The values of count_distinct, quantile and collect in long sessions, as one store entry each.
 
     "v" + id + place + element     the element's count; `place` (u16) is that of the aggregate among the parts
     "x" + end + id                 empty: the session is closed, and its values are deleted at that horizon

@@ -1,8 +1,20 @@
-"""Session windows. Each entry of a key's timeline is one session.
+"""A session is emitted at its end plus `grace`.
 
 A record is late when the session that it would form alone has closed. So for one gap after a session has closed, a
-record that is not late can still join it. The session is then retracted, as after a close by idleness. Without idleness
-results are final, and wait for that further gap. They also wait if a later step needs final results.
+record can still extend it. The result is then retracted at once, and the corrected session follows when it closes. The
+same happens after a close by idleness, and to early results.
+
+With `idle=None`, a session is emitted one gap later, and is never retracted. It also waits for that gap if a later step
+needs final results.
+
+`reduce` sees each batch in the order of time. If records arrive out of order, its function must be commutative.
+
+A session's timestamp is one gap after its last record, as in Flink. A join warns if its bound cannot reach back to that
+record. Use `timestamp="last_record"` then, which does not change `window_end`.
+
+Implementation:
+
+Each entry of a key's timeline is one session.
 """
 
 from __future__ import annotations

@@ -1,4 +1,11 @@
-"""Sliding windows. A key's timeline has the parts of each timestamp; a window is computed when it is emitted.
+"""Records of a group with the same timestamp share a sliding window.
+
+If the window that ends at a record has closed, the first open window takes its place. A key's state has an entry for
+each timestamp within `size + grace + keep`. Each commit that closes one of its windows reads those within `size`.
+
+Implementation:
+
+Sliding windows. A key's timeline has the parts of each timestamp; a window is computed when it is emitted.
 
 A window is identified by its end, which it includes. A record with timestamp t is in the windows that end from t to
 t + size, so a window ends wherever the content changes: at t, and at t + size + 1 unless that one is empty. If the

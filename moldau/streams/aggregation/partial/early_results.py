@@ -1,4 +1,15 @@
-"""Remembers which groups the next early results of a table are for."""
+"""The timestamp of an early result is capped at the clock, because brokers reject times far in the future.
+
+The results of `emit=timedelta(...)` are not stored. So they are never retracted, cannot be grouped or joined, and may
+be repeated after a restart.
+
+`emit="record"` is slower than `"update"`. It limits a single key to a few hundred records per second in sliding
+windows, and in sessions with `count_distinct`, `quantile`, `collect` or your own functions.
+
+Implementation:
+
+Remembers which groups the next early results of a table are for.
+"""
 
 from __future__ import annotations
 

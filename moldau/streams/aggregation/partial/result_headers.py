@@ -1,4 +1,19 @@
-"""The headers that tell a window's early and corrected results from its first one."""
+"""Headers distinguish the results of a window.
+
+| Header | Meaning |
+|---|---|
+| none | The first result of a closed window. |
+| `moldau.early` | The window is still open. |
+| `moldau.revision` | Replaces the result of a closed window. Revisions are numbered from 1. |
+| `moldau.retraction` | Takes back the result with the same key and value. |
+
+A key alone does not identify a window's result. So if a filter passed a result and drops its revision, the topic gets
+the earlier result again as a retraction. Steps that group or join the results see each replaced value retracted.
+
+Implementation:
+
+The headers that tell a window's early and corrected results from its first one.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,12 @@
-"""Finds the rows of a table without windows whose time to live has run out.
+"""With `ttl=`, a row that has had no record for that long by the clock is deleted.
+
+Topics get a tombstone, later steps get a retraction, and the next record starts a new row. In a large table, the
+tombstone can be up to ten seconds late for each million rows. The length of `ttl` may change between runs. Adding or
+removing the argument changes the stored state, and only a table without `ttl=` can be rebuilt.
+
+Implementation:
+
+Finds the rows of a table without windows whose time to live has run out.
 
 Each row has the clock time of its last update. There is no index by that time, which would double the changelog.
 Instead the table is scanned when its oldest row is due, and a large table less often.

@@ -1,4 +1,23 @@
-"""Type checking of expressions. It runs when the program is built, so a misspelt field fails before anything runs."""
+"""Expressions are checked when the program is built, so a misspelt field fails before anything runs.
+
+A field of a plain dict, or one annotated with `Any`, gets its type from its use. A record fails if the field has
+another type. A missing field is null.
+
+| Use | The field is read as |
+|---|---|
+| `col("n", int)` | the given type: a plain one, `datetime`, `date`, `Decimal`, `UUID`, or a list of one |
+| with a constant or a typed field, as in `col("n") + 1` | that type, but `float` in `col("n") > 1` and with `/` |
+| as a condition | `bool` |
+| `.dt` | `datetime` |
+| `mean`, quantiles | `float` |
+| `select`, `is_null`, `count`, `first`, `last`, `collect` | whatever it is |
+| `sum`, `min`, `max`, `by=` | The program is rejected until you give a type. |
+| anything else, such as `group_by("page")` | `str` |
+
+In such a field, a JSON number with a fraction or an exponent becomes a `float`, even if it only passes through. So
+`12345678901234567.89` is written as `1.2345678901234568e16`, and `12.50` as `12.5`. To keep the digits, declare the
+field as `Decimal`, which is written as a JSON string. With `value=bytes`, whole values stay as they are.
+"""
 
 from __future__ import annotations
 

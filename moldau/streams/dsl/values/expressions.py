@@ -621,6 +621,8 @@ def lit(value: object) -> Expr:
 def when(condition: Expr) -> When:
     """Start a conditional expression, in which the first true condition decides the result.
 
+    A branch that is not taken cannot make a record fail.
+
     Args:
         condition: A boolean expression.
 

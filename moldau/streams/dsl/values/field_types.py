@@ -1,4 +1,25 @@
-"""The types of fields and expressions, and how their Python values correspond to the cells of a column.
+"""These types work in expressions, as the keys of groups, and in the aggregates that suit them.
+
+| Type | In expressions |
+|---|---|
+| `int`, `float`, `str`, `bool`, `bytes` | Integers have 64 bits. |
+| `datetime` | An instant, to the microsecond. It needs a time zone. Computed values are in UTC. |
+| `Decimal` | 38 digits, 9 of them after the point. |
+| `date`, `UUID`, `Literal` | Compared with constants of the same type. |
+| `Enum` of strings or integers | Compared with members or their values, and ordered by value. |
+| `list`, `set`, `tuple[X, ...]` | The methods of `.list`. |
+| a nested class, `dict[str, X]` | `col("a.b")`, which is null if `a` is null or lacks the key. |
+
+A value that only passes through a step keeps its digits and its time zone. A value that an expression cannot hold
+fails, and is not rounded. You can add a `timedelta` to a `datetime`, or subtract one.
+
+`Annotated[Decimal, msgspec.Meta(extra={"scale": 2})]` or pydantic's `decimal_places` sets another scale. Computed
+decimals then have exactly that many places, as they do after `round`. Otherwise they have no trailing zeros. `+`, `-`,
+`*` and `sum` are exact, `/` rounds to at least 9 places, and `mean` is a float. Decimals do not mix with floats.
+
+Implementation:
+
+The types of fields and expressions, and how their Python values correspond to the cells of a column.
 
     int, float, str, bool, bytes    the value itself
     datetime                        its instant, in UTC

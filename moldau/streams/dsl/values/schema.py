@@ -1,4 +1,21 @@
-"""`ValueType`: the type of a stream's values, whatever kind of class it is. Does not import polars."""
+"""The argument `value=` gives the type of a stream's values.
+
+- A `msgspec.Struct` is the fastest. `select` and joins produce Structs.
+- A dataclass or a `TypedDict` is validated by its annotations.
+- A pydantic model's validators and aliases apply when a topic is read or written, but not again after a repartition.
+  `select` and joins keep the aliases of the top-level model, but not its serializers.
+- `dict`, the default, takes any object. It cannot be written in a format that needs a schema.
+- `str`, `bytes`, `int`, `float` and `bool` have one field, named `value`.
+
+A class's `__post_init__` runs again after each repartition and for each stored value, so a second run must change
+nothing. The program tests this on samples of the top-level class, and warns.
+
+A function may modify the value that it gets, because each branch has its own copy.
+
+Implementation:
+
+`ValueType`: the type of a stream's values, whatever kind of class it is. Does not import polars.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,22 @@
-"""Converts the change events of one source partition: to rows for a stream, and to messages for a table."""
+"""Without `timestamp=`, a change event has its time in the database, `source.ts_ms`.
+
+So a connector's lag does not move an event to another window, or to another row in a lookup. There are exceptions:
+
+- A flattened event has the time at which it was sent, unless the transform has `add.fields=source.ts_ms`.
+- So does a tombstone without a delete event, and a truncate or the end of a snapshot from Moldau's capture.
+- MariaDB and MySQL may give the statement's time, in whole seconds. Use a `grace` as long as your transactions.
+
+The key `{"id":7}` becomes `7`, and `{"shop":"a","id":7}` becomes `["a",7]`. A table rejects an event without a key. A
+field of `on=` needs the type of its key column, such as `Decimal` for a numeric one. A decimal or timestamp that the
+key has as plain text, without a schema type, matches only a `str` with the same text.
+
+Keys may be JSON, MessagePack or the text of one column. They may have schema ids if the values do. For other keys, set
+`key_format=`. `Struct{id=7}`, which Java's `StringConverter` writes, is rejected.
+
+Implementation:
+
+Converts the change events of one source partition: to rows for a stream, and to messages for a table.
+"""
 
 from __future__ import annotations
 

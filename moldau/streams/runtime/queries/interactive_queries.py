@@ -1,6 +1,17 @@
-"""The HTTP routes of a running program: queries of its tables, and its metrics.
+"""A running program serves its tables over HTTP, as of the last commit.
 
-Any process serves a whole table by querying the others. Responses show the last commit.
+`moldau streams run` listens on `--http`: by default 127.0.0.1:8084, or a free port if that one is taken.
+
+| Path | Response | Permission with `--login` |
+|---|---|---|
+| `/tables/NAME` | rows | `read` on topic `APP-NAME-changelog` |
+| `/tables/NAME/KEY` | one row; a key with several fields is a JSON array | the same |
+| `/` | the tables and the dropped records | `describe` on group `APP` |
+| `/status` | what the console shows | the same |
+| `/health` | 200 once the program runs | none |
+
+`/metrics` has the counters for Prometheus. Any process serves a whole table by querying the others. During a rebalance,
+or if a process is unreachable, the response is 503 with the reason.
 """
 
 from __future__ import annotations

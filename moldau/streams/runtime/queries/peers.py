@@ -1,4 +1,16 @@
-"""Queries between a program's processes, so that any of them can serve a whole table.
+"""A program's processes query each other, so give `--certificate` and `--login` to all of them.
+
+Anyone who may join the consumer group can advertise an address, so processes never send each other a password. The
+process that receives a query checks the user's permission, and signs its own requests with a key from the topic
+`APP-query-key`. **Whoever may read that topic can read every table of the program.** Delete the topic to replace the
+key. The processes follow within a minute.
+
+A certificate must be valid for the address that its process advertises, which `application.server` can set. The others
+verify it with `ssl.ca.location`, the system's CAs, or their own certificate and the `ca.crt` beside it.
+
+Implementation:
+
+Queries between a program's processes, so that any of them can serve a whole table.
 
 A process advertises its HTTP address after the last "@" of its consumer's client id. Any Kafka broker returns that in
 the group's description, and forgets it when the member leaves.

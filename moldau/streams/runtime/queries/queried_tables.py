@@ -1,4 +1,19 @@
-"""The tables that can be queried, and how one partition of each kind is read, as of its last commit."""
+"""The fields of a queried row depend on the kind of table.
+
+- An aggregation has the group's fields, the window's bounds if any, and the aggregates. `reduce` has `value` instead.
+- With sessions and sliding windows, a table query returns all windows that are kept, and a key query the last one.
+- A topic's table, a join of tables and `as_table` have `_key` and the value's fields.
+- A processor has `_key` and `state`.
+
+Queries also see spilled state. A query by key reads an index, and a query with `by` reads the whole window in slices. A
+range reads only its own rows if the key is one string, or if the table has plain aggregates with fixed windows or none.
+Otherwise it reads all rows. Except in those plain aggregates, the first range query, and the first after a spill, sorts
+the keys in memory while commits continue.
+
+Implementation:
+
+The tables that can be queried, and how one partition of each kind is read, as of its last commit.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,19 @@
-"""A query as the parameters of a URL, both from users and between processes. Parsing raises RestError with 400."""
+"""The parameters of a URL select the rows of a table.
+
+| Parameter | Meaning |
+|---|---|
+| `window` | `latest` (the default), `closed` for the last closed window, or a window's start in milliseconds |
+| `by`, `order` | the column to sort by; highest first, unless `order=asc` |
+| `first` | the number of rows; by default 100, and at most 10,000 |
+| `start`, `stop` | the rows with `start <= key < stop`, in the order of the keys unless `by` is given |
+| `since`, `until` | all windows that start in that time, or all sessions and sliding windows that overlap it |
+
+For a key with several fields, `start` and `stop` are arrays of the first fields.
+
+Implementation:
+
+A query as the parameters of a URL, both from users and between processes. Parsing raises RestError with 400.
+"""
 
 from __future__ import annotations
 
