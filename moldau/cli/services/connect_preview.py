@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import json
 import math
-import os
-import sys
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -17,6 +14,7 @@ from moldau.cli.common.errors import CliError, Exit, describe_error, usage_error
 from moldau.cli.common.options import deferred_connection_options
 from moldau.cli.common.output import emit_rows, message
 from moldau.cli.common.platform_defaults import names_cluster, platform_connection
+from moldau.cli.services.connect_files import connector_option, files_argument, read_connectors
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
@@ -27,33 +25,39 @@ if TYPE_CHECKING:
 
 
 @click.command()
-@click.argument("files", nargs=-1, required=True, type=click.Path(exists=True, dir_okay=False), metavar="FILE...")
+@files_argument
+@connector_option
 @click.option("-n", "--count", type=click.IntRange(1), default=5, show_default=True, help="Records per connector.")
 @click.option(
     "--wait", type=click.FloatRange(0.1), default=10.0, show_default=True, help="Seconds to wait for them, at most."
 )
 @click.option("-o", "--output", type=click.Choice(["text", "json", "ndjson"]), default="text", help="Output format.")
 @deferred_connection_options
-def preview(files: tuple[str, ...], count: int, wait: float, output: str, connection: Connection) -> int:
+def preview(
+    files: tuple[str, ...], names: tuple[str, ...], count: int, wait: float, output: str, connection: Connection
+) -> int:
     """Show the first records of the connectors in FILE before and after each transform.
 
-    Nothing is written: no record, offset, schema, table or replication slot. A source reads from its beginning and
-    needs no broker. For a sink, its topics are read from their beginning.
+    FILE is a platform file, by default platform.toml, or the files of `moldau connect run`. Nothing is written: no
+    record, topic, offset, group, schema, table, replication slot or publication.
+
+    A source reads from its beginning and needs no broker; its converters do not run. For a sink, its topics are read
+    from their beginning, and the sink does not start. Secrets and the values of config providers are hidden. The JSON
+    formats show whole records with their schemas.
 
     \b
     Example:
-      moldau connect preview logs.json -n 3
+      moldau connect preview --connector logs -n 3
     """
-    sys.path.insert(0, os.getcwd())  # for the user's own connectors and transforms
-    from moldau.connect.runtime import config_files
     from moldau.connect.runtime.worker_settings import WorkerSettings
 
-    found = config_files.read({name: Path(name).read_bytes() for name in files})
+    found = read_connectors(files, names)
     if not found.connectors:
         raise CliError("no file has a connector.class", code=Exit.USAGE)
     settings = WorkerSettings(found.worker)
     configs = validated_connectors(found.connectors, settings)
-    connection = worker_connection(settings, connection)
+    if not all(config.is_source for config in configs):
+        connection = worker_connection(settings, connection)
     rows = []
     for config in configs:
         traces = _traces(config, settings, connection, count, wait)

@@ -8,13 +8,13 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from moldau.cli.common.errors import TRACEBACK, CliError, Exit, usage_errors
 from moldau.cli.common.output import emit_object, message, table
+from moldau.cli.services.connect_files import connector_option, files_argument, read_connectors
 from moldau.cli.services.connect_preview import validated_connectors
 from moldau.core.base.errors import ConfigError
 
@@ -32,8 +32,8 @@ _LONGEST_VALUE = 80
 
 
 @click.command()
-@click.argument("source_file", type=_FILE)
-@click.argument("sink_file", type=_FILE)
+@files_argument
+@connector_option
 @click.option("--worker", "worker_file", type=_FILE, help="The worker's file, if it defines config providers.")
 @click.option("--table", "tables", multiple=True, metavar="REGEX", help="Only these source tables, as SCHEMA.TABLE.")
 @click.option("--ignore-column", "ignored", multiple=True, metavar="NAME", help="A column of the copy to leave out.")
@@ -58,8 +58,8 @@ _LONGEST_VALUE = 80
     help="The output format.",
 )
 def verify(
-    source_file: str,
-    sink_file: str,
+    files: tuple[str, ...],
+    names: tuple[str, ...],
     worker_file: str | None,
     tables: tuple[str, ...],
     ignored: tuple[str, ...],
@@ -70,16 +70,15 @@ def verify(
 ) -> int:
     """Compare the tables of a capture connector with their copy, and print the keys that differ.
 
-    SOURCE_FILE defines a capture connector of PostgreSQL, MySQL or MariaDB, and SINK_FILE a SQL sink. The command only
-    reads, needs no broker, and may run while changes continue. It exits with 1 if rows differ, and with 6 if something
-    could not be compared.
+    FILE is a platform file, by default platform.toml, or the files of `moldau connect run`. They define a capture
+    connector of PostgreSQL, MySQL or MariaDB, and a SQL sink. The command only reads, needs no broker, and may run
+    while changes continue. It exits with 1 if rows differ, and with 6 if something could not be compared.
 
     \b
     Example:
       moldau connect verify capture.json replica.json
     """
-    sys.path.insert(0, os.getcwd())  # for the user's own transforms
-    settings, source, sink = _connectors(source_file, sink_file, worker_file)
+    settings, source, sink = _connectors((*files, worker_file) if worker_file else files, names)
     from moldau.connect.runtime.tasks import summary
     from moldau.connect.verify.report import Result
     from moldau.connect.verify.verification import Limits, Verification
@@ -118,20 +117,22 @@ def verify(
 
 
 def _connectors(
-    source_file: str, sink_file: str, worker_file: str | None
+    files: tuple[str, ...], names: tuple[str, ...]
 ) -> tuple[WorkerSettings, ConnectorConfig, ConnectorConfig]:
-    from moldau.connect.runtime import config_files
     from moldau.connect.runtime.worker_settings import WorkerSettings
 
     with usage_errors(caught=(ConfigError, OSError)):
-        names = dict.fromkeys(filter(None, (source_file, sink_file, worker_file)))
-        files = config_files.read({name: Path(name).read_bytes() for name in names})
-        settings = WorkerSettings(files.worker)
-        configs = validated_connectors(files.connectors, settings)
+        worker, connectors = read_connectors(files, names)
+        settings = WorkerSettings(worker)
+        configs = validated_connectors(connectors, settings)
     sources, sinks = ([config for config in configs if config.is_source is kind] for kind in (True, False))
     if len(sources) != 1 or len(sinks) != 1:
         counts = f"{len(sources)} and {len(sinks)}"
-        raise CliError(f"the files must define one source and one sink, but they have {counts}", code=Exit.USAGE)
+        raise CliError(
+            f"the files must define one source and one sink, but they have {counts}",
+            hint="select both with --connector NAME" if sources and sinks else "",
+            code=Exit.USAGE,
+        )
     return settings, sources[0], sinks[0]
 
 
