@@ -15,7 +15,7 @@ class TargetUnavailable(MoldauError):
     """Raised by a sink's `start`, `open`, `put`, `tick` or `flush` to have the worker repeat the call later.
 
     The task is not restarted. Meanwhile it reads nothing and stays in its consumer group. `put` gets the same records
-    again, unless `close` comes first. A run with `--once` fails if the target stays unavailable for too long.
+    again, unless `close` comes first. A run with `--once` fails if the target stays unavailable for a minute.
 
     Args:
         why: The reason, which the task shows in its status.
@@ -42,10 +42,11 @@ class BatchingSink(SinkConnector, ABC):
         settings: The connector's own settings as text, by name. Each must be declared with a `Setting`.
 
     Attributes:
-        draining: True during `flush` if the task stops, pauses or loses its partitions. Write the whole buffer then.
+        draining: True during `flush` if the task stops, pauses, loses its partitions or ends with `--once`, and while
+            `moldau up` shuts down. Write the whole buffer then.
         reject: A function `reject(index, why)`, which the worker sets before each `put`. Keep it with the batch. If the
             target rejects a record later, call it in the task's thread before that record's offset is flushed. It
-            raises an exception unless `errors.tolerance` is `all`.
+            raises an exception unless `errors.tolerance` is `all`. The batch stays in memory while you keep it.
 
     Example:
         >>> class Archive(BatchingSink):

@@ -1,4 +1,15 @@
-"""The base class of the capture connectors: the settings that Debezium's connectors have in common."""
+"""The capture connectors take the settings of Debezium 3.7.
+
+Lists are comma-separated regular expressions that match whole names, in upper or lower case. A table is `SCHEMA.TABLE`,
+and a column is `SCHEMA.TABLE.COLUMN`. Old names such as `database.server.name` and `table.whitelist` work.
+
+Settings that only tune Debezium's queues and threads have no effect. The same holds for names that start
+with `_`, `#`, `//` or `comment`. These are not supported: `slot.drop.on.stop=true`, custom converters, post processors,
+naming strategies, notifications, and the `file` and `jmx` signal channels.
+
+Implementation:
+The base class of the capture connectors: the settings that Debezium's connectors have in common.
+"""
 
 from __future__ import annotations
 
@@ -94,14 +105,23 @@ class CaptureSource(SourceConnector):
     table_include = Setting("table.include.list", str, None, doc="Regular expressions of the tables to capture.")
     table_exclude = Setting("table.exclude.list", str, None, doc="Regular expressions of the tables to leave out.")
     ignores_builtin = Setting("table.ignore.builtin", bool, True, doc="Whether system tables are left out.")
-    column_include = Setting("column.include.list", str, None, doc="Regular expressions of the columns in values.")
+    column_include = Setting(
+        "column.include.list",
+        str,
+        None,
+        doc="Regular expressions of the columns in values. Keys keep their columns. If a change of the column lists "
+        "adds a column, its table is read again.",
+    )
     column_exclude = Setting("column.exclude.list", str, None, doc="Regular expressions of the columns to leave out.")
     key_columns = Setting("message.key.columns", str, None, doc="Keys other than the primary key: TABLE:A,B;TABLE:C.")
     typed_columns = Setting(
         "column.propagate.source.type", str, None, doc="The columns whose schemas name their database type."
     )
     typed_types = Setting(
-        "datatype.propagate.source.type", str, None, doc="The same by type: expressions of SCHEMA.TABLE.TYPE."
+        "datatype.propagate.source.type",
+        str,
+        None,
+        doc="Like `column.propagate.source.type`, but selects columns by `SCHEMA.TABLE.TYPE`.",
     )
     snapshot_mode = Setting(
         "snapshot.mode",
@@ -121,7 +141,11 @@ class CaptureSource(SourceConnector):
     )
     tombstones = Setting("tombstones.on.delete", bool, True, doc="Whether a tombstone follows each delete.")
     skipped_operations = Setting(
-        "skipped.operations", list[str], ["t"], allowed=["c", "u", "d", "t", "none"], doc="The operations to skip."
+        "skipped.operations",
+        list[str],
+        ["t"],
+        allowed=["c", "u", "d", "t", "none"],
+        doc="The operations to skip: create, update, delete or truncate.",
     )
     skips_unchanged = Setting(
         "skip.messages.without.change", bool, False, doc="Whether an update of no captured column is skipped."
@@ -154,20 +178,26 @@ class CaptureSource(SourceConnector):
         str,
         "fail",
         allowed=["fail", "warn", "skip", "ignore"],
-        doc="Whether a change that cannot be read stops the connector, or is skipped and counted.",
+        doc="Whether a change that cannot be read stops the connector. Otherwise it counts as `skipped_changes` in "
+        "PostgreSQL, or `skipped_events` in MySQL.",
     )
     conversion_failure_mode = Setting(
         "event.converting.failure.handling.mode",
         str,
         "warn",
         allowed=["fail", "warn", "skip"],
-        doc="Whether a value that its field cannot hold stops the connector, or becomes null and is counted.",
+        doc="Whether a value that its field cannot hold stops the connector. Otherwise it becomes null and counts as "
+        "`unconverted_values`.",
     )
     schema_adjustment = Setting(
         "schema.name.adjustment.mode", str, "none", allowed=_ADJUSTMENTS, doc="How schema names are made fit for Avro."
     )
     field_adjustment = Setting(
-        "field.name.adjustment.mode", str, "none", allowed=_ADJUSTMENTS, doc="How field names are made fit for Avro."
+        "field.name.adjustment.mode",
+        str,
+        "none",
+        allowed=_ADJUSTMENTS,
+        doc="How field names are made fit for Avro. Two columns that get the same name fail the task.",
     )
     heartbeat_ms = Setting("heartbeat.interval.ms", int, 0, least=0, doc="The time between heartbeats; 0: none.")
     heartbeat_query = Setting("heartbeat.action.query", str, None, doc="A statement to run with each heartbeat.")
@@ -182,7 +212,12 @@ class CaptureSource(SourceConnector):
         "signal.enabled.channels", list[str], ["source"], allowed=["source", "kafka"], doc="Where signals are read."
     )
     signal_topic = Setting("signal.kafka.topic", str, None, doc="The topic with signals; PREFIX-signal by default.")
-    signal_servers = Setting("signal.kafka.bootstrap.servers", str, None, doc="The brokers of that topic.")
+    signal_servers = Setting(
+        "signal.kafka.bootstrap.servers",
+        str,
+        None,
+        doc="The brokers of the signal topic. `signal.consumer.*` has further client settings.",
+    )
     signal_poll_ms = Setting("signal.poll.interval.ms", int, 5000, least=1, doc="How often that topic is read.")
     batch_size = Setting("max.batch.size", int, 2048, least=1, doc="Changes in a batch, at most.")
     yield_timeout_ms = Setting(
@@ -190,7 +225,8 @@ class CaptureSource(SourceConnector):
         int,
         1000,
         least=0,
-        doc="How long a migration waits for the table that a snapshot reads, before that gives way; 0: without end.",
+        doc="How long a migration waits for a snapshot's lock before the snapshot releases it. 0 means no limit. "
+        "MySQL rounds it up to seconds. Debezium has no such setting.",
     )
     rereads = Setting(
         "moldau.reread.enabled", bool, True, doc="Whether a table is read again if its rows changed without events."

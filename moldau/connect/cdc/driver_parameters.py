@@ -1,6 +1,10 @@
-"""Debezium passes `driver.NAME`, and each `database.NAME` that it does not know, to the JDBC driver.
+"""As in Debezium, `driver.NAME` and `database.NAME` set the parameter NAME of a JDBC URL, such as `database.useSSL`.
 
-Here they mean what the parameter NAME means in a JDBC URL. The parsers of URLs are imported only if there is one.
+`database.ssl.mode` and `database.sslmode` override `useSSL` and `ssl`. `ApplicationName` has no effect. Parameters that
+would change the types of columns are rejected. So is `sessionVariables`: use `database.initial.statements`.
+
+Implementation:
+The parsers of URLs are imported only if there is such a parameter.
 """
 
 from __future__ import annotations

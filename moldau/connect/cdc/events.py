@@ -1,4 +1,27 @@
-"""The records of a table's changes: Debezium's keys, envelopes, tombstones and headers."""
+"""A table's changes become records with Debezium's keys, envelopes, tombstones and headers.
+
+- `op` is `r` for a row of a snapshot, `c` for an insert, `u` for an update, `d` for a delete and `t` for a truncate.
+- A change of the key is a delete and a create, with the headers `__debezium.newkey` and `__debezium.oldkey`.
+- In a topic's name, `_` replaces each character that Kafka does not allow. Tables whose names differ only in such
+  characters share a topic, as in Debezium.
+- A required field becomes optional when a null arrives for it. Debezium writes a zero.
+
+Moldau adds these headers:
+
+- `moldau.snapshot` is on each record from the time that a table is read again or truncated. An example is
+  `{"id": 1798371000000, "topic": "shop.public.orders", "state": "last", "rows": 7}`. The states are `reading`, `last`,
+  `read`, `truncated`, `stopped` and `kept`. `rows` counts the records with the first two.
+- `moldau.repeated` marks rows that the connector sends again by itself. It is `table` if the whole table is read, `row`
+  for the one row that shows a quiet table's new columns or ends a snapshot, and `empty` for a carrier. Stream programs,
+  `EventRouter`, and sinks that append skip these records.
+- `moldau.renames` is on each record after a column was renamed or dropped, as `[[OLD, NEW, PLACE], ...]`. NEW is null
+  if the column was dropped, or got another kind of type, such as a date for a number.
+- `moldau.cascades` is on MySQL's deletes if their child tables are read again.
+
+A *carrier* is a record that only carries `moldau.snapshot`, with `"carrier": true`, for an empty table. It is a
+tombstone for a key of zeros, or that key's delete if the topic has no tombstones. For a table without a key it is a
+truncate, which is also sent before that table is read again. `moldau.reread.enabled=false` turns carriers off.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,24 @@
-"""What has happened to each table apart from its change events: renamed columns, and the latest snapshot.
+"""When rows change without change events, the connector reads the table again, logs the cause, and counts `rereads`.
+
+A SQL sink then deletes the rows that were not found. It also does so after any other snapshot of a whole table, except
+the first one into a new topic. The connector only warns and counts `skipped_rereads` with `snapshot.mode=no_data` or
+`never`, with `moldau.reread.enabled=false`, or outside of `snapshot.include.collection.list`. Send a signal then.
+
+| `skipped.operations` | TRUNCATE gives | copies lose the rows that are gone |
+|---|---|---|
+| not set | a carrier | yes |
+| `none`, or only `c`, `u` | a truncate record | yes; after a truncate with `truncate.enabled` |
+| with `t` | nothing | no |
+| with `d`, without `t` | a truncate record | only after a truncate |
+
+Copies also keep their rows if a condition or a SELECT of yours limits the snapshot, or if several tables share a topic.
+The connector warns and counts `unreported_removals`; `moldau connect verify` lists the rows.
+
+After the offsets were reset, the connector recognizes an earlier run only by its topics. If you delete those too, the
+SQL sink warns and keeps its rows. A snapshot signal then removes the rows that are gone.
+
+Implementation:
+What has happened to each table apart from its change events: renamed columns, and the latest snapshot.
 
 It is stored in the position as `moldau_table_history`, and supplies the `moldau.` headers of the table's records. A
 change takes effect with the next record that is built, so call the methods at the place in the stream that they

@@ -1,4 +1,11 @@
-"""Incremental snapshots: tables are read in chunks by key while the stream goes on.
+"""An incremental snapshot reads a table in chunks while the stream of changes continues.
+
+A table that newly matches the include lists is read in this way, without a signal. A row that changes meanwhile may
+arrive only as that change. A table without a key, or with its own SELECT, is read in one piece while the stream waits.
+The ORDER BY of such a SELECT is not kept.
+
+Implementation:
+Incremental snapshots: tables are read in chunks by key while the stream goes on.
 
     read a chunk, note the end of the log -> stream up to there, dropping the rows that change -> emit the rest
 

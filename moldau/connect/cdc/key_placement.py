@@ -1,4 +1,10 @@
-"""Notices when a table's rows move to other partitions, after which a row's records are no longer in order.
+"""A table is also read again when its rows move to other partitions of the topic.
+
+That happens when partitions are added, or when the topic has several and a key column gets another name, type or
+default. A SQL sink that deletes missing rows skips the older records. Let other consumers catch up before the change.
+
+Implementation:
+Notices when a table's rows move to other partitions, after which a row's records are no longer in order.
 
 A row's partition depends on the number of partitions and on the bytes of its key. Converters put the key's names, and
 its schema or the schema's id, into these bytes, so even a new default moves rows. A sink that lags could then apply an

@@ -1,4 +1,14 @@
-"""The settings that hide or shorten the values of columns. Their names hold their arguments."""
+"""These settings list columns whose values are hidden or shortened. The settings' names hold their arguments.
+
+| Setting | The value becomes |
+|---|---|
+| `column.truncate.to.N.chars` | its first N characters |
+| `column.mask.with.N.chars` | N times `*` |
+| `column.mask.hash.ALGORITHM.with.salt.SALT`, also with `hash.v2` | its hash |
+
+Keys are not masked. The task stops if a mask names a column that is not text, or if a mask or exclusion names only the
+root of captured partitions.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,12 @@
-"""Stops capture when a migration takes a column out of a setting that hides it or makes it a key."""
+"""The task stops when a migration takes a column out of a setting that hides it or makes it a key.
+
+So add the new name to the setting before you rename such a column. Do the same before you rename the table of a hidden
+column, or detach one of its partitions. The task also stops if a table is swapped for one that lacks a hidden column
+and has a new one.
+
+Exclude the temporary tables of tools such as gh-ost. Only `column.include.list` hides values that are copied to another
+column or table.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,12 @@
-"""Debezium's signals, from a row of the signal table or a record of the signal topic."""
+"""A signal is a command to the connector, in a row of the signal table or in a record of the signal topic.
+
+The table that `signal.data.collection` names has the text columns `id`, `type` and `data`. With the `kafka` channel,
+send `{"type": ..., "data": {...}}` with the topic prefix as the key.
+
+The types are `execute-snapshot`, `stop-snapshot`, `pause-snapshot`, `resume-snapshot` and `log`. The data may have
+`type` (`incremental` or `blocking`), `additional-conditions` and `surrogate-key`. Conditions are SQL that runs as the
+connector's user, so restrict who may send signals.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,12 @@
-"""Decides whether a worker with connectors in its own files stays alone, although it has `config.storage.topic`.
+"""A worker that cannot form its cluster runs the connectors of its own files alone, with a warning.
 
-Release 0.2 ignored that setting, so that a file written for Kafka Connect could be used. Such a worker may lack
-the rights of a cluster, or name the topic and group that Kafka Connect used. Its connectors need no cluster.
+That happens if it lacks the rights, if the topics are unsuitable, or if Kafka Connect uses the group or has left a
+connector of the same name. The worker stops instead if it can see that Moldau's workers have run tasks in this cluster,
+or that Kafka Connect is running that connector.
+
+Implementation:
+Release 0.2 ignored `config.storage.topic`, so that a file written for Kafka Connect could be used. Such a worker must
+keep working, and its connectors need no cluster.
 """
 
 from __future__ import annotations

@@ -1,6 +1,10 @@
-"""Assigns tasks to workers. Pure.
+"""Tasks are assigned to workers by their number, not by their load.
 
-The workers' task counts differ by at most one, and no assignment with that property moves fewer tasks.
+When a worker joins, as few tasks as possible move, until the workers' task counts differ by at most one. No other task
+restarts. `scheduled.rebalance.max.delay.ms` is ignored, so the tasks of a restarting worker move away and partly back.
+
+Implementation:
+This module does no I/O.
 """
 
 from __future__ import annotations

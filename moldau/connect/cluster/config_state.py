@@ -1,4 +1,13 @@
-"""The records of the config topic, in Kafka Connect's format, and the state that they add up to. Pure.
+"""The config topic has Kafka Connect's format, so Kafka Connect can take a cluster back.
+
+- Set `exactly.once.source.support=enabled` in Kafka Connect first. Otherwise it also reads aborted records.
+- Kafka Connect logs each record with the key `moldau-assignment` as invalid, and skips it.
+- Its tasks show as failed until their connector has started. A paused connector starts when you resume it.
+- Moldau's `FileStreamSource` reads Kafka's offsets, but Kafka's does not read Moldau's and would repeat lines. Stop
+  that connector first, and set its offset to `{"position": BYTES}` for the partition `{"filename": PATH}`.
+
+Implementation:
+The records of the config topic, in Kafka Connect's format, and the state that they add up to. Pure.
 
     connector-NAME            {"properties": {...}}                           null deletes the connector
     target-state-NAME         {"state": "PAUSED", "state.v2": "STOPPED"}      STARTED, PAUSED or STOPPED

@@ -1,4 +1,18 @@
-"""The life of a worker in a cluster: it joins, follows the config topic, and leaves."""
+"""A worker of a cluster checks its rights when it joins, and then handles failures as follows.
+
+- A worker that loses the brokers stops its tasks when its session may have expired. Until it is back, `/health` returns
+  500, and requests for the cluster's connectors return 503.
+- If the status topic is deleted, the workers create it again and write their statuses to it.
+- If the config topic is deleted, the connectors are lost. `/health` returns 500, and the log names them. Their tasks
+  continue until a worker starts and creates an empty topic. Create the connectors again; they keep their offsets.
+- A worker that names the config topic of another running `group.id` exits, or is unhealthy and runs nothing. It needs
+  `describe` on that group to notice this.
+- If a worker lacks a connector's class, the tasks that it gets fail and stay there. If it is the oldest worker, which
+  divides the work, the connector is `FAILED` and gets no new tasks.
+
+Implementation:
+The life of a worker in a cluster: it joins, follows the config topic, and leaves.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,9 @@
-"""Converters between values and the bytes of record keys and values, by the names that Kafka Connect uses.
+"""Converters turn keys and values into bytes and back. They have Kafka Connect's names, with or without the package.
 
+A converter's settings take the prefix `key.converter.` or `value.converter.`. An unknown setting is an error, but the
+converters without schemas accept `schemas.enable=false`.
+
+Implementation:
 A converter's module is imported on first use.
 """
 

@@ -1,4 +1,8 @@
-"""Debezium's converter for outbox payloads that the application has serialized."""
+"""Debezium's `BinaryDataConverter` passes on bytes, such as outbox payloads that the application has serialized.
+
+Its former name is `ByteBufferConverter`. Other values go to the converter that `delegate.converter.type` names, whose
+settings take that name as their prefix.
+"""
 
 from __future__ import annotations
 

@@ -39,10 +39,17 @@ class JsonConverter(Converter):
     schemas = Setting("schemas.enable", bool, True, doc="Whether each record includes its schema.")
     cache = Setting("schemas.cache.size", int, _SCHEMA_CACHE_SIZE, least=1, doc="How many schemas are cached.")
     decimals = Setting(
-        "decimal.format", str, "BASE64", allowed=["BASE64", "NUMERIC"], doc="How decimals are written in JSON."
+        "decimal.format",
+        str,
+        "BASE64",
+        allowed=["BASE64", "NUMERIC"],
+        doc="How decimals are written. Both forms are read.",
     )
     replaces_nulls = Setting(
-        "replace.null.with.default", bool, False, doc="Whether a null in an optional field becomes the field's default."
+        "replace.null.with.default",
+        bool,
+        False,
+        doc="Whether a null in an optional field becomes the field's default. Kafka's default is `true`.",
     )
 
     def __init__(self, settings: Mapping[str, str]) -> None:

@@ -1,4 +1,10 @@
-"""The converters whose records have no schema: bytes, text, numbers and MessagePack."""
+"""These converters write records without a schema.
+
+- `StringConverter` writes text, and `ByteArrayConverter` passes bytes on.
+- `BooleanConverter`, `ShortConverter`, `IntegerConverter`, `LongConverter`, `FloatConverter` and `DoubleConverter`
+  write the bytes of Kafka's serializers.
+- `MessagePackConverter` writes MessagePack, with decimals, dates and times of day as text.
+"""
 
 from __future__ import annotations
 

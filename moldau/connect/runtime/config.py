@@ -1,6 +1,21 @@
-"""The settings common to all connectors. Names and meanings are Kafka Connect's.
+"""The settings that all connectors share have Kafka Connect's names and meanings.
 
-An unsupported setting is an error. Only those of `misplaced_settings` are ignored, with a warning.
+All settings are validated before a connector starts, and an unsupported setting is an error. These prefixes configure
+the connector's Kafka clients:
+
+- `admin.override.` configures the client that creates the connector's topics.
+- `producer.override.` configures a source's producer, or a sink's producer of dead letters. In a source,
+  `compression.type` defaults to `lz4`. Any other override makes the built-in sources use a slower producer, and so does
+  a worker without transactions.
+- `consumer.override.` configures a sink's consumer. `max.poll.records` (default 5000) limits a batch. The partitions of
+  a killed worker move after `session.timeout.ms` (default 15000, or in a cluster the worker's value). A source reads
+  its offsets with the worker's settings, so it ignores this prefix, and rejects `bootstrap.servers` under it.
+
+`*.plugin.version` and `_comment*` have no effect. Kafka Connect's `offsets.storage.topic` and
+`transaction.boundary=connector` are rejected, and so is `errors.deadletterqueue.*` in a source.
+
+Implementation:
+`misplaced_settings` lists the only unknown settings that are ignored, with a warning.
 """
 
 from __future__ import annotations
@@ -45,8 +60,18 @@ _QUOTED_VALUE = re.compile(r"Invalid value .*(?<=['\"\d]): ", re.DOTALL)
 
 class _CommonSettings:
     connector_name = Setting("name", str, doc="The connector's name.")
-    connector_class = Setting("connector.class", str, doc="The connector's class.")
-    tasks_max = Setting("tasks.max", int, 1, least=1, most=1000, doc="The maximum number of tasks.")
+    connector_class = Setting(
+        "connector.class", str, doc="A built-in connector, the connector of an installed package, or `MODULE:CLASS`."
+    )
+    tasks_max = Setting(
+        "tasks.max",
+        int,
+        1,
+        least=1,
+        most=1000,
+        doc="The maximum number of tasks. A sink's tasks share the partitions, and the SQL source's tasks share the "
+        "tables. The other built-in sources have one task.",
+    )
     key_converter = Setting("key.converter", str, None, doc="Overrides the worker's key converter.")
     value_converter = Setting("value.converter", str, None, doc="Overrides the worker's value converter.")
     tolerance = Setting(
@@ -54,14 +79,21 @@ class _CommonSettings:
         str,
         "none",
         allowed=["none", "all"],
-        doc="Whether a record that cannot be converted or written stops the connector, or is skipped.",
+        doc="`all` skips and counts records that cannot be transformed, converted or written. With `none`, such a "
+        "record fails the task.",
     )
     log_errors = Setting("errors.log.enable", bool, False, doc="Whether each skipped record is logged.")
-    log_records = Setting("errors.log.include.messages", bool, False, doc="Whether keys and values are logged with it.")
+    log_records = Setting(
+        "errors.log.include.messages", bool, False, doc="Whether that log entry has the record's key and value."
+    )
     transforms = Setting("transforms", list[str], [], doc="The names of the transforms, in the order that they apply.")
     predicates = Setting("predicates", list[str], [], doc="The names of the predicates that transforms use.")
     header_converter = Setting(
-        "header.converter", str, None, doc="SimpleHeaderConverter, StringConverter or ByteArrayConverter."
+        "header.converter",
+        str,
+        None,
+        doc="SimpleHeaderConverter, StringConverter or ByteArrayConverter. All three pass headers on as bytes, and "
+        "transforms write text as SimpleHeaderConverter does.",
     )
     retry_ms = Setting(
         "errors.retry.timeout", int, 0, least=-1, doc="No effect: what can be retried is retried without a limit."
@@ -99,9 +131,14 @@ class SourceSettings(_CommonSettings):
         allowed=["interval", "poll"],
         doc="Whether a transaction has the batches of an interval, or a single one.",
     )
-    interval_ms = Setting("transaction.boundary.interval.ms", int, 100, least=1, doc="The length of the interval.")
+    interval_ms = Setting("transaction.boundary.interval.ms", int, 100, least=1, doc="The time between commits.")
     node = Setting(
-        "node", str, None, doc="The name of this machine, if the connector runs on many: each has its own offsets."
+        "node",
+        str,
+        None,
+        doc="The name of this machine, if the source runs on many. The offsets and the transactional id then use "
+        "`NAME@NODE`, so adding, changing or removing it starts the source from the beginning. Log sources write "
+        "it into records that have fields. The SQL source rejects it.",
     )
     topic_creation: Mapping[str, str] = {}  # the settings topic.creation.*, without that prefix
 
@@ -109,8 +146,14 @@ class SourceSettings(_CommonSettings):
 class SinkSettings(_CommonSettings):
     """The settings of every sink."""
 
-    topics = Setting("topics", list[str], [], doc="The topics to read.")
-    pattern = Setting("topics.regex", str, None, doc="The topics to read, as a regular expression of the whole name.")
+    topics = Setting("topics", list[str], [], doc="The topics to read. Either this or `topics.regex` is required.")
+    pattern = Setting(
+        "topics.regex",
+        str,
+        None,
+        doc="The topics to read, as a regular expression of the whole name. Groups that begin with `(?` are not "
+        "supported. New topics are found within `consumer.override.metadata.max.age.ms`, by default 10000.",
+    )
     dead_letters = Setting(
         "errors.deadletterqueue.topic.name", str, None, doc="The topic that receives skipped records."
     )
@@ -119,13 +162,21 @@ class SinkSettings(_CommonSettings):
         int,
         -1,
         least=-1,
-        doc="Its replicas, if it is created; -1 is three, brokers permitting.",
+        doc="The replicas of that topic, if it is created. -1 means up to three.",
     )
     dead_headers = Setting(
-        "errors.deadletterqueue.context.headers.enable", bool, False, doc="Whether to add error context headers."
+        "errors.deadletterqueue.context.headers.enable",
+        bool,
+        False,
+        doc="Whether dead letters get headers with their origin and the error.",
     )
     writes_repeated_rows = Setting(
-        "moldau.write.repeated.rows", bool, False, doc="Whether to write the rows that a capture reads again by itself."
+        "moldau.write.repeated.rows",
+        bool,
+        False,
+        doc="Whether to write the rows that a capture reads again by itself. Otherwise they count as "
+        "`skipped_repeated_rows`, unless the sink replaces rows by their key. The SQL sinks decide for each "
+        "table.",
     )
 
 

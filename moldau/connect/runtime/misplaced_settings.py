@@ -1,4 +1,18 @@
-"""Settings that files for the database connectors often have, although they belong somewhere else.
+"""The capture connectors, the SQL source and the SQL sinks ignore some settings that belong elsewhere.
+
+Many working files for Kafka Connect have them. Each causes a warning when the task starts.
+
+| The setting belongs to | Examples |
+|---|---|
+| the worker | `bootstrap.servers`, `offset.flush.timeout.ms`, `internal.key.converter` |
+| a client or converter, but lacks its prefix | `acks`, `producer.linger.ms`, `schemas.enable` |
+| a broker or topic | `message.max.bytes`, `retention.ms` |
+| Debezium for another database | `database.names`; `slot.name` in MySQL; `database.schema` in PostgreSQL |
+| a sink, but is in a source, or the reverse | `auto.create`; `decimal.handling.mode`, `poll.interval.ms` |
+| the other SQL sink | `schema.evolution` in Confluent's; `dialect.name` in Debezium's |
+
+Implementation:
+Settings that files for the database connectors often have, although they belong somewhere else.
 
 Kafka Connect ignores them there, so the records are the same without them. Only listed names are ignored, so that a
 typo stays an error. Nothing is listed that a user would rely on to encrypt, or to keep data out of a topic or table.

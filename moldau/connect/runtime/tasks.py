@@ -1,4 +1,13 @@
-"""The life cycle of a task: a thread that runs a connector, restarts it after failures, and pauses or stops it.
+"""A task that is stopped by SIGTERM or Ctrl-C first commits everything that it has read.
+
+A blocked task is interrupted 3 seconds after it was stopped or deleted. SQL connectors then cancel their statement.
+
+With `--once`, a task fails after five attempts if none of a sink's topics exists, or if a table stays locked. Each
+attempt waits for PostgreSQL's `lock_timeout`, or else for 5 seconds. A task also fails if expected records do not
+arrive for a minute, or if its target is unavailable for a minute.
+
+Implementation:
+The life cycle of a task: a thread that runs a connector, restarts it after failures, and pauses or stops it.
 
 UNASSIGNED -> RUNNING <-> PAUSED
                  |  ^

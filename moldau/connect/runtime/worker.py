@@ -1,4 +1,18 @@
-"""The Connect worker: manages the connectors that run in this process alone, and their tasks.
+"""A worker runs the connectors of its own files itself, also in a cluster, and no other worker lists them.
+
+`--once` runs only these connectors, and joins no cluster. If such a connector has the name of another:
+
+- It replaces a connector that the worker has stored, with a warning. The stored one returns when the file is gone,
+  unless you delete the name.
+- The worker does not start if the other connector is the cluster's, because both would use the same offsets.
+- A request to create the other connector fails with status 409, on any worker.
+
+If a stored connector's class is missing or a setting is not supported, the connector is `FAILED` with the reason in its
+status. The others run. Correct it with `PUT /connectors/NAME/config`, or fix the cause and restart the connector. A
+cluster also retries by itself.
+
+Implementation:
+The Connect worker: manages the connectors that run in this process alone, and their tasks.
 
 Those from files last as long as the process. Those from the REST API are kept in a `ConnectorFile`, unless the worker
 belongs to a cluster (`moldau.connect.cluster`), which then has them. Offsets are stored in topics.

@@ -1,6 +1,12 @@
-"""The settings of a worker. Names and meanings are Kafka Connect's.
+"""The settings of a worker have Kafka Connect's names and meanings.
 
-Those that do not apply here only cause a warning, so that a file written for Kafka Connect can be used.
+Put them into the section `[connect]` of a platform file, or into a file without `connector.class` for
+`moldau connect run`. That file may also have `bootstrap.servers` and other client settings. Settings that do not apply,
+such as `plugin.path`, only cause a warning, so that a file written for Kafka Connect can be used.
+
+Placeholders such as `${env:NAME}` are resolved whenever a task starts. To replace the default providers `file`, `env`
+and `directory`, set `config.providers` with Kafka's `FileConfigProvider`, `EnvVarConfigProvider` or
+`DirectoryConfigProvider`.
 """
 
 from __future__ import annotations
@@ -41,7 +47,7 @@ _ONLY_IN_A_CLUSTER = frozenset(
     }
 )
 _ONLY_ALONE = frozenset({"moldau.connectors.file"})
-_REPLICAS_DOC = "Its replicas, if it is created; -1 is three, brokers permitting."
+_REPLICAS_DOC = "The replicas of that topic, if it is created. -1 means up to three."
 _CLIENT = ("sasl.", "security.", "ssl.", "bootstrap.servers", "client.id", "request.timeout.ms", "retry.backoff.ms")
 
 _PROVIDERS = {"file": "FileConfigProvider", "directory": "DirectoryConfigProvider", "env": "EnvVarConfigProvider"}
@@ -50,30 +56,85 @@ _PROVIDERS = {"file": "FileConfigProvider", "directory": "DirectoryConfigProvide
 class WorkerSettings:
     """The worker's own settings file for `moldau connect run`."""
 
-    group = Setting("group.id", str, "connect", doc="The cluster's group, and the prefix of transactional ids.")
-    config_topic = Setting("config.storage.topic", str, "", doc="The topic of the cluster's connectors; none: alone.")
+    group = Setting(
+        "group.id",
+        str,
+        "connect",
+        doc="The cluster's group, and the prefix of transactional ids. Each cluster needs its own group and its own "
+        "three topics.",
+    )
+    config_topic = Setting(
+        "config.storage.topic",
+        str,
+        "",
+        doc="With this topic, the workers of a group form a cluster. It holds connectors, target states and the "
+        "assignment, is compacted, and has one partition.",
+    )
     config_replicas = Setting("config.storage.replication.factor", int, -1, least=-1, doc=_REPLICAS_DOC)
     _status_topic = Setting(
-        "status.storage.topic", str, "", doc="The topic of their statuses; by default GROUP-status."
+        "status.storage.topic",
+        str,
+        "",
+        doc="The compacted topic with a cluster's states, errors and counters; by default `GROUP-status`.",
     )
-    status_partitions = Setting("status.storage.partitions", int, 5, least=-1, doc="Its partitions, if it is created.")
+    status_partitions = Setting(
+        "status.storage.partitions", int, 5, least=-1, doc="The partitions of a new status topic."
+    )
     status_replicas = Setting("status.storage.replication.factor", int, -1, least=-1, doc=_REPLICAS_DOC)
     session_ms = Setting(
-        "session.timeout.ms", int, 8000, least=1000, most=3_600_000, doc="After this silence a worker's tasks move."
+        "session.timeout.ms",
+        int,
+        8000,
+        least=1000,
+        most=3_600_000,
+        doc="How long a cluster's worker may be silent before its tasks move. It is also the default for the "
+        "consumers of sinks.",
     )
-    heartbeat_ms = Setting("heartbeat.interval.ms", int, 1000, least=1, doc="The time between a worker's heartbeats.")
+    heartbeat_ms = Setting(
+        "heartbeat.interval.ms",
+        int,
+        1000,
+        least=1,
+        doc="The time between a worker's heartbeats. It may be at most half of the session timeout.",
+    )
     rebalance_ms = Setting(
-        "rebalance.timeout.ms", int, 60_000, least=1, most=86_400_000, doc="After this a hung worker leaves the group."
+        "rebalance.timeout.ms",
+        int,
+        60_000,
+        least=1,
+        most=86_400_000,
+        doc="How long a worker's interpreter may hang before the worker leaves the group.",
     )
-    advertised_host = Setting("rest.advertised.host.name", str, "", doc="The host in this worker's worker_id.")
-    advertised_port = Setting("rest.advertised.port", int, None, least=0, most=65_535, doc="The port in it.")
+    advertised_host = Setting(
+        "rest.advertised.host.name", str, "", doc="The host in the `worker_id` of statuses; by default the listener's."
+    )
+    advertised_port = Setting(
+        "rest.advertised.port",
+        int,
+        None,
+        least=0,
+        most=65_535,
+        doc="The port in the `worker_id`; by default the listener's.",
+    )
     connectors_file = Setting(
-        "moldau.connectors.file", str, "", doc="Where a worker alone keeps the connectors of the REST API, or none."
+        "moldau.connectors.file",
+        str,
+        "",
+        doc="The file in which a worker without a cluster keeps the connectors that were created through the REST "
+        "API. With `none`, they last until the worker stops.",
     )
     key_converter = Setting("key.converter", str, None, doc="The key converter; by default StringConverter.")
     value_converter = Setting("value.converter", str, None, doc="The value converter; by default JSON without schemas.")
-    offsets_topic = Setting("offset.storage.topic", str, "connect-offsets", doc="The topic that stores source offsets.")
-    offsets_partitions = Setting("offset.storage.partitions", int, 25, least=1, doc="Its partitions, if it is created.")
+    offsets_topic = Setting(
+        "offset.storage.topic",
+        str,
+        "connect-offsets",
+        doc="The topic that stores source offsets. A worker that is not authorized for the default uses "
+        "`GROUP-offsets`.",
+    )
+    offsets_partitions = Setting(
+        "offset.storage.partitions", int, 25, least=1, doc="The partitions of a new offsets topic."
+    )
     offsets_replicas = Setting("offset.storage.replication.factor", int, -1, least=-1, doc=_REPLICAS_DOC)
     commit_ms = Setting(
         "offset.flush.interval.ms", int, 1000, least=1, doc="How often sinks commit, and sources without transactions."
@@ -83,9 +144,12 @@ class WorkerSettings:
         str,
         "enabled",
         allowed=["enabled", "disabled"],
-        doc="Whether records and source offsets are written in one transaction.",
+        doc="Whether records and source offsets are written in one transaction. With `disabled`, offsets are stored "
+        "after the records are acknowledged, so records arrive sooner and a crash repeats some.",
     )
-    listeners = Setting("listeners", str, "http://127.0.0.1:8083", doc="Where the REST API listens.")
+    listeners = Setting(
+        "listeners", str, "http://127.0.0.1:8083", doc="Where the REST API listens. `https://` needs a certificate."
+    )
     certificate = Setting(
         "listeners.https.ssl.keystore.location",
         str,

@@ -1,10 +1,12 @@
-"""Parses `connection.url`. Every part of a URL is either used or rejected by name.
+"""`connection.url` selects the database. Every part of a URL is either used or rejected by name.
 
-jdbc:postgresql://db.example:5432/shop?sslmode=verify-full    with the parameters of the JDBC driver
-postgresql://db.example/shop?sslmode=verify-full              with those of libpq and psql
-jdbc:mysql://db.example/shop?sslMode=REQUIRED, jdbc:mariadb://..., mysql://...
-jdbc:sqlite:/var/lib/app/shop.db, sqlite:////var/lib/app/shop.db
-mssql+pymssql://db.example/shop                               any other URL of SQLAlchemy
+| URL | database |
+|---|---|
+| `jdbc:postgresql://HOST:PORT/DATABASE?...` | PostgreSQL, with the parameters of its JDBC driver |
+| `postgresql://HOST:PORT/DATABASE?...` | PostgreSQL, with the parameters of libpq and `psql` |
+| `jdbc:mysql://HOST:PORT/DATABASE?...`, `jdbc:mariadb://...`, `mysql://...` | MySQL or MariaDB |
+| `DIALECT+DRIVER://...` | Any other database that has a SQLAlchemy dialect |
+| `jdbc:sqlite:PATH`, `sqlite:///PATH` | An SQLite file |
 """
 
 from __future__ import annotations

@@ -1,6 +1,14 @@
-"""Converts column values to record fields with Kafka Connect schemas.
+"""Column values become record fields with Kafka Connect's types.
 
-A type that Kafka Connect lacks becomes a string, from which the sink restores the same value.
+- Types that Kafka Connect lacks (`json`, `uuid`, enums and others) are read as strings. So are values that its types
+  cannot hold: `NaN`, `infinity`, years before 1 or after 9999, `24:00:00`, arrays with custom bounds. The sink stores
+  them unchanged. Values of `timestamp` without time zone are in `db.timezone`.
+- `numeric(p,s)` is a decimal with that precision and scale. `numeric` without them is a decimal with `scale=None`,
+  which keeps all digits, NaN and the infinities.
+- With a schema registry, the schema is named after the table and depends only on the declared column types. A row with
+  a value that its type cannot hold is then a bad record: `infinity`, an array with several dimensions, or in SQLite
+  text in an integer column or a number in a date column. To read such a column, cast it to text in a view. A SQLite
+  column without a type is a string.
 """
 
 from __future__ import annotations

@@ -1,6 +1,20 @@
-"""The dialect for any other database: all statements go through SQLAlchemy Core, and nothing is written in bulk.
+"""The generic dialect reaches any other database through SQLAlchemy Core.
 
-It cannot see the running transactions, so the source waits a fixed time for a skipped number.
+Install the driver in the worker's environment, and use SQLAlchemy's URL in place of the JDBC URL:
+
+| database | package | URL |
+|---|---|---|
+| SQL Server | `pymssql` | `mssql+pymssql://HOST:1433/DATABASE` |
+| Oracle | `oracledb` | `oracle+oracledb://HOST:1521/?service_name=SERVICE` |
+| Db2 | `ibm-db-sa` | `db2+ibm_db://HOST:50000/DATABASE` |
+
+This dialect has run only with the drivers of SQLite and PostgreSQL. It has these limits:
+
+- The sink does not write in bulk.
+- The source cannot see running transactions. It waits 10 s for a missing id, or `incrementing.gap.ms` if longer. The
+  timestamp modes use the worker's clock, and need `timestamp.delay.interval.ms` set to the longest transaction.
+- The column types of a `query` are inferred from its first 1,000 rows when the task starts. A column that is `NULL` in
+  all of them is read as a string.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Rejects converted values that a column of any database would silently round or truncate."""
+"""A value that its column would silently round or truncate is rejected, in any database.
+
+Examples are 1.234 for `numeric(10,2)`, 16777217 for `real`, milliseconds for `timestamp(0)`, nanoseconds, and a time of
+day for `date`. With `moldau.rounding=allow`, they are rounded and counted as `rounded_values`, with one warning for
+each column. NaN in SQLite is always rejected.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,15 @@
-"""Converts record values to column types, and infers the types of new columns.
+"""Each value is converted to its column's type if that loses nothing, and is rejected otherwise.
 
-A value of the column's type is unchanged. JSON has fewer types than a database, so numbers and strings are converted if
-that loses nothing, and rejected otherwise.
+- A missing field leaves its column unchanged; a `null` field sets it to `NULL`. A field also matches a column whose
+  name differs only in case.
+- The types of new columns come from the record schemas, or else from the values in the first batch. Lists and objects
+  become `jsonb`. A batch of integers creates a `bigint` column, which rejects a later `10.5`: create such columns
+  yourself.
+- A string is converted if nothing is lost: `"12"`, `"NaN"`, `"Infinity"` and `"-Infinity"` to a number,
+  `"2026-03-01T12:00:00Z"` to a timestamp, JSON to `json`. PostgreSQL parses strings for `uuid`, enums, arrays and all
+  other types.
+- A number means milliseconds for a timestamp and days for a date. With schemas, Debezium's types are read in their own
+  units.
 """
 
 from __future__ import annotations

@@ -1,4 +1,11 @@
-"""Keeps the `moldau.` headers of captured records true as they pass a connector's transforms.
+"""Missing rows are deleted only if ordinary deletes pass the transforms of both connectors.
+
+The rows stay, with a warning, if a transform drops or rewrites deletes, or is Python code. They also stay if a filter
+or router looks at more than the topic and whether a record is a tombstone. If such a step passes all deletes on, set
+`transforms.NAME.passes.deletes=true`.
+
+Implementation:
+Keeps the `moldau.` headers of captured records true as they pass a connector's transforms.
 
 A sink may delete the rows that a snapshot did not find only if ordinary deletes reach it. So each step updates the
 forms of deletes in a record's mark, and the mark becomes `kept` once no form is certain to pass. Steps are asked, and

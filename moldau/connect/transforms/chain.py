@@ -1,6 +1,17 @@
-"""Runs the transforms of a connector over a batch, one step after the other.
+"""A connector's transforms run over each batch, one step after the other.
 
-The records that one input became share its fate: if a step rejects one of them, none comes out.
+- Offsets belong to where a record was read, wherever it is routed. A dropped record advances them too.
+- A record that a step rejects stops the task, or is skipped with `errors.tolerance=all`. In a sink, the dead letter is
+  the original message, with the stage `TRANSFORMATION`.
+- If one input became several records, and a later step, a converter or the sink rejects one of them, none is written.
+  Only the one record is skipped if it is too large for a source's topic, or if a target rejects it after the sink has
+  sent it, as in the HTTP and Elasticsearch sinks.
+- A source's record is also rejected if it is routed to an invalid topic name, or to the worker's offsets, config or
+  status topic.
+- A task's counters satisfy `transform_records_in` = `transform_records_out` + `transform_records_dropped` +
+  `transform_records_rejected`. An input that became several records is out once; the others are
+  `transform_records_added`. Records that are read again after a restart count again. A step's own counters are
+  `transforms.NAME.COUNTER`.
 """
 
 from __future__ import annotations

@@ -93,7 +93,10 @@ class ReadsStructs(Transform):
     """A transform with the setting replace.null.with.default."""
 
     replaces_nulls = Setting(
-        "replace.null.with.default", bool, True, doc="Whether a null field becomes the default of its schema."
+        "replace.null.with.default",
+        bool,
+        True,
+        doc="Whether a null field becomes the default of its schema. In a captured row, it does only if you set this.",
     )
 
     def __init__(self, settings: Mapping[str, str], *, on_key: bool = False) -> None:

@@ -1,4 +1,12 @@
-"""Masks, removes, renames and inserts fields of JSON objects without decoding their values.
+"""`MaskField`, `ReplaceField` and `InsertField` can change JSON objects without decoding their values.
+
+They do so for the file source and the listeners, if no step has a predicate. The built-in patterns of `Redact` work on
+the JSON too. This is fastest if the values of a batch have the same fields. A record with a copy of a removed value
+costs several times as much. Any other transform needs a Python object for each record, which can more than halve the
+rate of these sources and of the SQL sink.
+
+Implementation:
+Masks, removes, renames and inserts fields of JSON objects without decoding their values.
 
 The transforms work once, on an object of placeholders. Its result says where each column of the batch goes. The few
 rows that may have a copy of a removed value are listed, for the transforms to take them as records.

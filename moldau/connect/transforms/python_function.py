@@ -1,7 +1,16 @@
-"""Users' functions as transforms and predicates: `python:MODULE:FUNCTION`.
+"""The type `python:MODULE:FUNCTION` makes your function a transform or a predicate.
 
-A function gets its own copy of the record's key, value and headers, so it may change them in place. What it returns is
-checked here, where the error can name the function's mistake.
+A transform gets a `Record`, and returns a record, a list of records or None. It may also yield records. A predicate
+returns true or false. An exception rejects the record.
+
+- The function gets its own copy of the key, value and headers, so it may change them in place.
+- The schema follows the value. Removed fields leave it, and new or changed fields get an inferred, optional type.
+- A header value that is a `str` is encoded as UTF-8.
+- The function runs in the task's thread, so it must not block for long.
+- If it deletes a field of a log record, copies of the value in other fields are masked, unless you set `copies=keep`.
+
+Implementation:
+The result is checked here, where the error can name the function's mistake.
 """
 
 from __future__ import annotations

@@ -1,4 +1,15 @@
-"""Resolves `transforms.NAME.type` and `predicates.NAME.type`, and builds the steps of a chain from settings.
+"""A transform's settings take the prefix `transforms.NAME.`, and a predicate's take `predicates.NAME.`.
+
+An unknown setting is an error, and so is a NAME that `transforms` or `predicates` does not list. A built-in type is its
+Java class name, or the last part of that name. These types must end with `$Key` or `$Value`: `Cast`, `ExtractField`,
+`ExtractTopic`, `Flatten`, `HeaderFrom`, `HoistField`, `InsertField`, `MaskField`, `ReplaceField`, `SetSchemaMetadata`
+and `TimestampConverter`.
+
+Conditions in JSONPath or Groovy are not supported. In place of Confluent's and Debezium's `Filter` and of
+`ContentBasedRouter`, use `Keep`, `Drop` and `Route` or a Python function.
+
+Implementation:
+Resolves `transforms.NAME.type` and `predicates.NAME.type`, and builds the steps of a chain from settings.
 
 Add new built-in transforms to TRANSFORMS. Their modules are imported on first use.
 """
@@ -100,12 +111,15 @@ _MISSING_FIELDS = Setting(
     int,
     DEFAULT_RECORDS,
     least=0,
-    doc="After this many records, the step warns of each field that it names and none had. 0: never.",
+    doc="The step warns of a field that it names if none of this many first records has it. With fewer records, "
+    "it warns ten seconds after the first, or when the task or preview ends. 0 turns this off.",
 )
 _PASSES_DELETES = Setting(
     "passes.deletes", bool, False, doc="Whether a filter or your own code passes on all deletes of a captured table."
 )
-_STEP_SETTINGS: list[Setting[Any]] = [_TYPE, _PREDICATE, _NEGATE, _MISSING_FIELDS, _PASSES_DELETES]
+STEP_SETTINGS: dict[str, Setting[Any]] = {
+    setting.name: setting for setting in (_TYPE, _PREDICATE, _NEGATE, _MISSING_FIELDS, _PASSES_DELETES)
+}
 
 
 def build_steps(settings: Mapping[str, str]) -> list[Step]:
@@ -153,7 +167,7 @@ def chain_settings(settings: Mapping[str, str]) -> dict[str, Setting[Any]]:
     found: dict[str, Setting[Any]] = {}
     for group, plugins in (("transforms", TRANSFORMS), ("predicates", PREDICATES)):
         for name, own in _by_alias(group, settings, {}).items():
-            known: list[Setting[Any]] = _STEP_SETTINGS.copy() if group == "transforms" else [_TYPE]
+            known: list[Setting[Any]] = list(STEP_SETTINGS.values()) if group == "transforms" else [_TYPE]
             with suppress(BadSettings):
                 if isinstance(kind := _find(own, plugins), type):
                     known += declared(kind).values()
@@ -201,7 +215,7 @@ def _step(name: str, own: Mapping[str, str], predicates: Mapping[str, Predicate 
         raise BadSettings({"negate": "there is no predicate to negate"})
     negate, most_records = _parsed(_NEGATE, own), _parsed(_MISSING_FIELDS, own)
     kind, type_name = _find(own, TRANSFORMS), own["type"].strip()
-    rest = {key: text for key, text in own.items() if all(key != setting.name for setting in _STEP_SETTINGS)}
+    rest = {key: text for key, text in own.items() if key not in STEP_SETTINGS}
     transform: Transform
     if isinstance(kind, type) and issubclass(kind, Transform):
         transform = kind(rest, on_key=type_name.endswith("$Key"))

@@ -1,4 +1,18 @@
-"""A table of the sink with the source tables that are written to it. It gives the rows of both sides as texts.
+"""Rows are matched by the sink's key, or else by the source's primary key. Without either, equal rows are counted.
+
+- Values are compared in the type of the copy's column: `1.50` equals `1.5`, and JSON may differ in its spacing and the
+  order of members. Text is compared exactly in any collation, and NULL is not the empty string.
+- A value that capture replaced with null, or that the copy's column rounded, is a difference, also with
+  `moldau.rounding=allow`.
+- A column that the copy lacks counts as NULL. A row that ExtractNewRecordState has marked as `__deleted` counts as
+  deleted.
+- In a copy on PostgreSQL, the rows of an inheriting table count as its parent's, unless the sink writes that table too
+  or it also inherits in the source.
+- Columns that describe the change, such as `__op` and `__ts_ms`, and columns that only the copy has are named and left
+  out. So are captured tables whose topics the sink does not read.
+
+Implementation:
+A table of the sink with the source tables that are written to it. It gives the rows of both sides as texts.
 
 A row's *identity* is the texts of the sink's key, or else of the source's key, or else of all compared columns.
 """

@@ -1,4 +1,9 @@
-"""Finds the columns whose copy may match although it does not hold the source's values as they are."""
+"""A column that matches only after a conversion is `equal`, and a line below the table names it.
+
+The conversions are: bytes as text, dates and times as numbers, the reverse of both, decimals as floats, times in
+milliseconds, intervals as numbers, the source's masks, and MySQL's dates that the copy cannot hold. If you did not
+intend one, correct the column's type or the setting, and send a snapshot signal.
+"""
 
 from __future__ import annotations
 

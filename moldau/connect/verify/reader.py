@@ -1,4 +1,11 @@
-"""Reads one table as texts, in statements that each cover a bounded range. A subclass has one database's SQL."""
+"""Each statement covers one range of keys, and is its own read-only transaction.
+
+On PostgreSQL no setting outlives it, so the command may share a pooler such as PgBouncer with an application. A view,
+and a table of MySQL or PostgreSQL 13 without a primary key, is read in one statement.
+
+Implementation:
+Reads one table as texts, in statements that each cover a bounded range. A subclass has one database's SQL.
+"""
 
 from __future__ import annotations
 

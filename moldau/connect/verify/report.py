@@ -1,4 +1,18 @@
-"""The result of a comparison."""
+"""The result of a comparison is the worst result of its tables.
+
+The exit code is also 6 if a database cannot be reached or no table reaches the sink, and 2 for an invalid file. With
+`-o json` or `ndjson`, the output is one object with `result`, `tables` and `not_copied`. Each table has its counts,
+`problems`, `skipped_columns`, `mapped_columns` and `keys`. Keys beyond `--max-differences` count as `unchecked`.
+
+These are `not compared`:
+
+- A table that the user may not read. MySQL hides such tables, so they get only a warning unless `table.include.list`
+  names them.
+- A table whose snapshot has its own SELECT, or a table that stores change events.
+- A table whose rows a transform or the sink rejects, or whose rows are routed by their values or by time.
+- A column whose type the records lack.
+- A table or topic that the settings name, but that the source does not have.
+"""
 
 from __future__ import annotations
 

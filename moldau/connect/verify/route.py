@@ -1,4 +1,10 @@
-"""The way of a row from the source's record to the fields that the sink writes: topics, transforms and field lists.
+"""Each source row is compared with the row that the sink should have written for it.
+
+The comparison applies the table and column lists, masks, the publication's row filters and column lists, the transforms
+of both connectors, `topics` or `topics.regex`, the table name format, the field lists and the time zone.
+
+Implementation:
+The way of a row from the source's record to the fields that the sink writes: topics, transforms and field lists.
 
 Converters are left out, except before the user's own transforms. They should not change a value, and one that does
 is then found as a difference.

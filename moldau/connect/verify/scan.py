@@ -1,10 +1,12 @@
-"""The first pass over a copy, which finds the identities whose rows may differ.
+"""The first pass over a copy finds the rows that may differ, in the cheapest way that the tables allow.
 
-It takes the cheapest way that the tables allow:
+- If both databases sort the key alike, they compute a checksum for each range of keys: the count, and the sum of the
+  rows' SHA-256 hashes.
+- If a range differs, the keys sort differently, or tables share a target, they send a key and a hash for each row.
+- If masks, transforms or a time zone change values, all rows are read and converted. That takes several times as long.
+- Types whose text differs between the two databases, such as arrays stored as JSON, make each row need a lookup.
 
-1. If both databases sort the key alike, they compute a checksum for each range of keys.
-2. For a range that differs, or if they sort differently, they compute a hash for each row.
-3. If the connectors change values, the rows are read, converted and hashed here.
+The keys and hashes of rows that have no match yet move from memory to a temporary file in `TMPDIR`.
 """
 
 from __future__ import annotations

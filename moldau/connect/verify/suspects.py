@@ -1,4 +1,11 @@
-"""Decides whether a row that did not match is on its way, changes all the time, or differs. It does no I/O."""
+"""A row that does not match is looked up again in both databases until `--wait` has passed.
+
+It matches as soon as the copy has a state that the source had during that time. It is `changing` only if it changed on
+both sides, and no column was wrong throughout. A row that changes only in the source is `different`.
+
+Implementation:
+Decides whether a row that did not match is on its way, changes all the time, or differs. It does no I/O.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,15 @@
-"""One run of the connector: decides where to begin, and puts snapshots and the binlog into one sequence of batches."""
+"""A running connector reports these gauges in `moldau_connect_task_gauge`.
+
+| Gauge | Meaning |
+|---|---|
+| `binlog_lag_bytes` | binlog that is not read yet, measured every 5 s while the task streams |
+| `binlog_lag_seconds` | the age of the last event that was read; 0 when the server has no more |
+| `snapshot_tables`, `incremental_snapshot_tables` | tables that wait for a snapshot |
+| `cascade_tables` | tables that wait for `cascade.reread.interval.ms` |
+
+Implementation:
+One run of the connector: decides where to begin, and puts snapshots and the binlog into one sequence of batches.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,17 @@
-"""Reads a table again when a change of another table may have changed its rows in a way that the binlog lacks.
+"""Captured child tables are read again when a foreign key's `CASCADE` or `SET NULL` may have changed their rows.
+
+That happens when a parent's row is deleted or its referenced columns change, even if the parent is not captured. If the
+user cannot see a parent, a change of any table in that database counts. If the application changes the children itself,
+and the target's foreign keys have no actions, set `cascade.handling.mode=warn`.
+
+A session that logs statements instead of rows also hides what its views, triggers and functions change. After such a
+change of a table that is not captured, the captured tables of the same database are read again in the same way.
+
+A logged statement that changes a captured table from another database only causes a warning. So does a cascade from
+another database through a parent that the user cannot see.
+
+Implementation:
+Reads a table again when a change of another table may have changed its rows in a way that the binlog lacks.
 
 It lacks the rows that a foreign key's action changes, before MySQL 9.6. If a session logs statements instead of rows,
 it also lacks what these change through views, triggers and functions.

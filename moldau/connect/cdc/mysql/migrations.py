@@ -1,4 +1,22 @@
-"""Follows the DDL in the binlog: reports renamed and dropped columns, and tables whose rows changed without events."""
+"""The connector follows the DDL in the binlog, and reads a table again if a statement may have changed its rows.
+
+This also works if the connector was stopped or lags. These statements cause no read:
+
+- Indexes, comments, table options, a new default, ADD PARTITION, REORGANIZE PARTITION of ranges, and OPTIMIZE.
+- A new nullable column without a default, a wider integer, DECIMAL, VARCHAR or TEXT, and a new last member of an ENUM.
+- RENAME COLUMN, DROP COLUMN, and a CHANGE that keeps the values. The header `moldau.renames` reports them.
+- TRUNCATE, DROP followed by CREATE, and CREATE OR REPLACE. A record says that the table is empty.
+- DROP TABLE, DROP DATABASE, and a rename to another name. They cause a warning and count as `dropped_tables`. Copies
+  keep their rows.
+
+All others cause a warning and a read, including statements that the connector does not know. Examples are a rename to a
+captured name (as by gh-ost or pt-online-schema-change), any other new column or MODIFY, a new primary key, DROP FOREIGN
+KEY, ALTER IGNORE, IMPORT TABLESPACE, and TRUNCATE, DROP, EXCHANGE or CONVERT PARTITION. With `snapshot.mode` set to
+`no_data`, `never` or `recovery`, only a signal reads the table.
+
+DDL with `sql_log_bin=0` is noticed at the table's next change, and only if it changed the key, the names of the
+columns, or a type to or from binary data or a time.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,11 @@
-"""Places in the binlog, stored with the keys of Debezium's offsets.
+"""The connector resumes by GTIDs if the server has them, so it can follow another server of the replication group.
+
+If the offset is inside a transaction, the other server sends that whole transaction again, with a warning. After an
+anonymous or tagged GTID, the connector resumes by file and position. While the captured tables are quiet, the offset
+advances within a second. It has Debezium's keys `file`, `pos`, `gtids`, `event` and `row`.
+
+Implementation:
+Places in the binlog, stored with the keys of Debezium's offsets.
 
 file, pos   the start of the first transaction that is not completely written
 gtids       the transactions before it; absent if the server has no GTIDs

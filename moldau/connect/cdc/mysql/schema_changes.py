@@ -1,4 +1,8 @@
-"""The records of `include.schema.changes`: DDL statements, in the topic that has the prefix as its name."""
+"""With `include.schema.changes`, DDL statements go to the topic whose name is the prefix.
+
+The topic begins with one CREATE TABLE for each table, without Debezium's SET, DROP and USE. A record's `table` is null
+if the table may have changed again before the connector read the statement.
+"""
 
 from __future__ import annotations
 

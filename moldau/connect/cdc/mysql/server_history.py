@@ -1,4 +1,22 @@
-"""Whether an offset belongs to the server's history, so that the binlog after it continues the topics.
+"""Before it reads the binlog, the connector checks that its offset belongs to the server's history.
+
+| what happened | the task |
+|---|---|
+| a restart, a crash, a failover by GTIDs, a purge of files that were read | continues |
+| the server is a replica that has not reached the offset yet | fails and is restarted until it has |
+| a restore, a reset of the binlog, the promotion of a lagging replica | stops, and no restart clears that |
+| a purge of changes that were not read | fails |
+
+In the last two cases, reset the offsets or set `snapshot.mode=when_needed`. Either takes a new snapshot.
+
+- An offset of Debezium or of an older release is checked less until the task has run once. A restore is then noticed
+  only if the server lacks the offset's position or GTIDs.
+- Without GTIDs, the task fails if the offset's own file is purged, even if it had no more changes.
+- A restore of the data directory is not noticed if the newer binlogs stay, as on another volume. Reset the binlog or
+  the offsets after it.
+
+Implementation:
+Whether an offset belongs to the server's history, so that the binlog after it continues the topics.
 
 Each offset has a fingerprint: when its file was created, and the last transaction that was written. A server starts a
 new file whenever it is restored or reset, so an unchanged file proves the history. With GTIDs the file may be gone or

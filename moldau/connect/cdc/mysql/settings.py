@@ -1,4 +1,9 @@
-"""The settings of Debezium's MySQL and MariaDB connectors."""
+"""The MySQL and MariaDB connectors take Debezium's settings, with these exceptions.
+
+- `converters` supports only Debezium's `TinyIntOneToBooleanConverter`, with `selector` and `length.checker`.
+- `schema.history.internal.*` and `database.connectionTimeZone` have no effect.
+- `gtid.source.includes`, `gtid.source.excludes` and `include.schema.comments=true` are rejected.
+"""
 
 from __future__ import annotations
 
@@ -88,7 +93,8 @@ class BinlogSettings(CaptureSource):
         str,
         "minimal",
         allowed=["minimal", "minimal_percona", "minimal_percona_no_table_locks", "extended", "none"],
-        doc="none: MySQL's writers are never blocked, but changes at a snapshot's start may also be in its rows.",
+        doc="none: MySQL's writers are never blocked, but changes at a snapshot's start may also be in its rows. All "
+        "other values act as `minimal`.",
     )
     lock_timeout_ms = Setting("snapshot.lock.timeout.ms", int, 10_000, least=0, doc="How long to wait for that lock.")
     requires_replica_updates = Setting(
@@ -98,7 +104,12 @@ class BinlogSettings(CaptureSource):
         doc="Whether a replica must log the changes that it replicates. false: no captured table is replicated.",
     )
     schema_changes = Setting("include.schema.changes", bool, True, doc="Whether DDL is written to the topic PREFIX.")
-    includes_query = Setting("include.query", bool, False, doc="Whether source.query has the change's statement.")
+    includes_query = Setting(
+        "include.query",
+        bool,
+        False,
+        doc="Whether source.query has the change's statement. MySQL needs `binlog_rows_query_log_events=ON`.",
+    )
     ignores_gtids = Setting("gtid.ignore.on.recovery", bool, False, doc="Whether to resume by file and position.")
     unsigned_mode = Setting(
         "bigint.unsigned.handling.mode", str, "long", allowed=["long", "precise"], doc="The type of BIGINT UNSIGNED."
@@ -121,14 +132,16 @@ class BinlogSettings(CaptureSource):
         str,
         "fail",
         allowed=["fail", "prepared"],
-        doc="Whether an XA transaction on a captured table stops the connector, or is written when it is prepared.",
+        doc="Whether an XA transaction on a captured table stops the connector, or is written when it is prepared. "
+        "Debezium does the latter. Later rollbacks count as `xa_rollbacks`.",
     )
     cascade_mode = Setting(
         "cascade.handling.mode",
         str,
         "reread",
         allowed=["reread", "warn"],
-        doc="Whether a table is read again when a foreign key's action may have changed it without events.",
+        doc="Whether a table is read again when a foreign key's action may have changed it without events. `warn` "
+        "only counts `skipped_cascades`.",
     )
     cascade_interval_ms = Setting(
         "cascade.reread.interval.ms", int, 60_000, least=0, doc="The pause between two such snapshots of a table."

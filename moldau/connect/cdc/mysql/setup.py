@@ -1,4 +1,22 @@
-"""Whether the server logs what capture needs, and what to run or set if it does not, also on managed services."""
+"""The connector checks that the server logs what capture needs, and otherwise stops and says what to run.
+
+It has run with MySQL 8.0, 8.4 and 9.6, and with MariaDB 10.11. It also stops in these cases:
+
+- The user may not read a table that `table.include.list` names, or only some of its captured columns. If only a pattern
+  selects the table, the task stops at its first change. After the GRANT, the connector reads the table.
+- The server is or becomes a replica without `log_replica_updates` (MariaDB: `log_slave_updates`).
+- `binlog_do_db` or `binlog_ignore_db` leaves out a captured database.
+
+Managed services allow the GRANT, but not `SET PERSIST`. This advice has not been tried on them:
+
+- On RDS, set the variables in the DB parameter group, and turn on automated backups. On Aurora, use the cluster's
+  parameter group. On both, run `CALL mysql.rds_set_configuration('binlog retention hours', 168);`.
+- On Cloud SQL, set the database flags, and turn on point-in-time recovery.
+- On Azure, set the server parameters, and raise `binlog_expire_logs_seconds`.
+
+A connector uses up to 8 connections. They turn off the server's limits on statement time, idle time and result size. A
+task that starts ends the sessions that its predecessor has left, for example on a frozen worker.
+"""
 
 from __future__ import annotations
 

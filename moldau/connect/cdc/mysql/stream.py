@@ -1,4 +1,15 @@
-"""Turns the binlog's events into records, and keeps the place after the records that it has released."""
+"""Some events of the binlog cannot become records, and stop the task.
+
+These are a change that was logged as a statement or without all columns, and a rollback of more than `max.batch.size`
+changes. `event.processing.failure.handling.mode` can skip them. The table of a skipped change is then read again, like
+a child table.
+
+Changes that MariaDB, or MySQL without GTIDs, left out of its binlog while the task was stopped are not noticed if the
+server's options were corrected before the task's next start.
+
+Implementation:
+Turns the binlog's events into records, and keeps the place after the records that it has released.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,18 @@
-"""One version of a captured table: its cells become Debezium's values, and its changes records."""
+"""Debezium's types cannot hold the following values, so the header `moldau.texts` takes them to a SQL sink.
+
+- A BIGINT UNSIGNED from 2^63 is null in the record, and stops the task if the column is NOT NULL. The sink stores it,
+  and widens a signed column or stops. With `event.converting.failure.handling.mode=skip`, it is null in the copy too.
+- A zero date is null in the record. In a NOT NULL column it is the default, or else 1970-01-01. The sink stores it in
+  MySQL and in a text column. Elsewhere the sink keeps a null with a warning, and stops for the other substitutes.
+- A date with a zero part, such as `2024-00-00`, is treated like a zero date, but the sink also stops for the null.
+- A year below 100 is a year from 1970 to 2069 in the record. The sink stores the original.
+
+With `moldau.rounding=allow`, the sink stores the record's date instead of stopping. So does a sink that an earlier
+release has run, with a warning. A key keeps the record's value, so two rows may get one key; the connector warns.
+
+Implementation:
+One version of a captured table: its cells become Debezium's values, and its changes records.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,17 @@
-"""What users are told to do. Managed services have no superuser, so a statement also names the way there."""
+"""Managed services have no superuser, so set a parameter of the service instead of running `ALTER SYSTEM`.
+
+| Service | Parameter | Replication right |
+|---|---|---|
+| RDS, Aurora | `rds.logical_replication = 1` | `GRANT rds_replication TO capture` |
+| Cloud SQL | `cloudsql.logical_decoding = on` | `ALTER ROLE capture REPLICATION` |
+| AlloyDB | `alloydb.logical_decoding = on` | `ALTER ROLE capture REPLICATION` |
+| Azure and others | `wal_level = logical` | `ALTER ROLE capture REPLICATION` |
+
+To capture from a standby (PostgreSQL 16 and later), run the statements on the primary.
+
+Implementation:
+What users are told to do. Managed services have no superuser, so a statement also names the way there.
+"""
 
 from __future__ import annotations
 

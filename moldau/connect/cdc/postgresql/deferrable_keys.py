@@ -1,7 +1,7 @@
-"""Keeps the records of a table with a deferrable key right for readers that go by key.
+"""With a deferrable key, two rows may have the same key inside a transaction.
 
-Inside a transaction, two rows may have the same key: `SET id = id + 1` moves row 1 to key 2 before row 2 leaves it. A
-delete of key 2 would then remove the row that has just arrived, so it is left out.
+For example, `SET id = id + 1` moves row 1 to key 2 before row 2 leaves it. A delete of key 2 would then remove the row
+that has just arrived, so the connector leaves that delete out.
 """
 
 from __future__ import annotations

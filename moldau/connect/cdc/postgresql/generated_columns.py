@@ -1,4 +1,14 @@
-"""Gives changes the generated columns that the snapshot had, and that PostgreSQL does not send.
+"""PostgreSQL sends stored generated columns only from version 18 on, and never sends virtual ones.
+
+Once a blocking snapshot has sent such a column, the connector reads its values from the table, with one query for every
+500 changed rows. Debezium does not. A change lacks the column if its row has changed again since.
+
+A generated column that is added or renamed later is fetched too, and its table is read again. A rename is noticed at
+the table's next change, and is reported as a dropped and an added column. Without a key or a blocking snapshot, all
+changes lack the column. The connector then warns, and the gauge `outdated_generated_columns` counts such columns.
+
+Implementation:
+Gives changes the generated columns that the snapshot had, and that PostgreSQL does not send.
 
 The values come from the table as it is now, with one query for many changes. Such a column is a function of others in
 its row, so its value is that of the change if these are the same. If they are not, a later change of the row follows.

@@ -1,4 +1,18 @@
-"""Decides whether the stored offset belongs to the server's history, and keeps the evidence for that in the offset.
+"""At each start, the connector checks that its offset belongs to the server's history.
+
+The task continues after a crash or restart of the server, and after a failover with `slot.failover` that lost no
+captured change. It stops after:
+
+- a restored backup or disk snapshot, the promotion of a lagging standby, `pg_upgrade`, or a dump and restore
+- the slot or the publication was dropped
+- the slot was invalidated, created again, or read by another program
+
+With `snapshot.mode=when_needed`, the task reads all tables again instead. From then on, any new column of those tables
+causes a read, because copies may still have that column from the lost history. After a restore, do not create the slot
+by hand: the connector may mistake it for its own.
+
+Implementation:
+Decides whether the stored offset belongs to the server's history, and keeps the evidence for that in the offset.
 
 Another cluster or timeline is easy to tell. A disk snapshot that was put back has the same timeline, and its slot is
 before the offset, exactly as after a crash. But the slot still has the log from there, so that part is read again:

@@ -1,4 +1,7 @@
-"""The fast path for JsonConverter: generated functions turn a row's text into the bytes that it would write.
+"""Capture is fastest with `JsonConverter` for keys and values, no transforms and no transaction metadata.
+
+Implementation:
+The fast path for JsonConverter: generated functions turn a row's text into the bytes that it would write.
 
 They raise one of `DECLINED` for anything unusual, such as NaN in a decimal; the caller then takes the plain path.
 """

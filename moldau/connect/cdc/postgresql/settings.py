@@ -75,11 +75,17 @@ class PostgresSettings(CaptureSource):
         str,
         "pgoutput",
         allowed=["pgoutput", "decoderbufs", "wal2json"],
-        doc="pgoutput is always used: it is built into PostgreSQL and gives the same records.",
+        doc="pgoutput is always used: it is built into PostgreSQL and gives the same records. A connector that used "
+        "another plugin needs a new slot.",
     )
     slot = Setting("slot.name", str, "debezium", doc="The replication slot. Each connector needs its own.")
     slot_failover = Setting("slot.failover", bool, False, doc="Whether a new slot is synchronized to standbys (17+).")
-    publication = Setting("publication.name", str, "dbz_publication", doc="The publication.")
+    publication = Setting(
+        "publication.name",
+        str,
+        "dbz_publication",
+        doc="The publication. Its row filters and column lists also apply to snapshots.",
+    )
     publication_mode = Setting(
         "publication.autocreate.mode",
         str,
@@ -91,7 +97,10 @@ class PostgresSettings(CaptureSource):
         "publish.via.partition.root", bool, False, doc="Whether a new publication names partitions by their root table."
     )
     identity_values = Setting(
-        "replica.identity.autoset.values", str, None, doc="Replica identities to set: TABLE:FULL,TABLE:INDEX NAME."
+        "replica.identity.autoset.values",
+        str,
+        None,
+        doc="Replica identities to set, as `TABLE:IDENTITY` with `FULL`, `DEFAULT`, `NOTHING` or `INDEX NAME`.",
     )
     sets_full_identity = Setting(
         "moldau.replica.identity.full.enabled",
@@ -101,7 +110,12 @@ class PostgresSettings(CaptureSource):
     )
     schema_include = Setting("schema.include.list", str, None, doc="Regular expressions of the schemas to capture.")
     schema_exclude = Setting("schema.exclude.list", str, None, doc="Regular expressions of the schemas to leave out.")
-    message_include = Setting("message.prefix.include.list", str, None, doc="The logical messages to capture.")
+    message_include = Setting(
+        "message.prefix.include.list",
+        str,
+        None,
+        doc="The logical messages that go to the topic `PREFIX.message`; by default all. They need PostgreSQL 14.",
+    )
     message_exclude = Setting("message.prefix.exclude.list", str, None, doc="The logical messages to leave out.")
     hstore_mode = Setting(
         "hstore.handling.mode", str, "json", allowed=["json", "map"], doc="The type of hstore values."
@@ -120,7 +134,8 @@ class PostgresSettings(CaptureSource):
         "moldau.generated.columns.fetch",
         bool,
         True,
-        doc="Whether the generated columns that a snapshot had are read from the table for each later change.",
+        doc="Whether the generated columns that a snapshot had are read from the table for each later change. With "
+        "`false` they become outdated in a copy, as with Debezium.",
     )
     reread_interval_ms = Setting(
         "moldau.reread.interval.ms",
@@ -130,10 +145,18 @@ class PostgresSettings(CaptureSource):
         doc="The pause between two reads of an updated table whose replica identity lacks its key.",
     )
     includes_unknown = Setting(
-        "include.unknown.datatypes", bool, False, doc="Whether columns of other types are included, as their text."
+        "include.unknown.datatypes",
+        bool,
+        False,
+        doc="Whether composite types, multiranges and other types are included as the bytes of their text. Otherwise "
+        "they are left out with a warning.",
     )
     status_ms = Setting(
-        "status.update.interval.ms", int, 10_000, least=1, doc="How often the slot's lag is measured, at least."
+        "status.update.interval.ms",
+        int,
+        10_000,
+        least=1,
+        doc="How often the slot's lag is measured. It is measured at least every 5 seconds.",
     )
     refresh_ms = Setting(
         "table.poll.interval.ms", int, 5000, least=1, doc="How often the catalog is searched for new or altered tables."
@@ -143,17 +166,24 @@ class PostgresSettings(CaptureSource):
         int,
         50,
         least=1,
-        doc="How long the connector waits for a table lock that writers queue behind.",
+        doc="How long the connector waits for a table lock that writers queue behind. It tries five times at each "
+        "poll of the catalog.",
     )
     former_tables_max = Setting(
-        "moldau.former.tables.max", int, 1000, least=0, doc="How many tables that are gone the offset remembers."
+        "moldau.former.tables.max",
+        int,
+        1000,
+        least=0,
+        doc="How many dropped tables the offset remembers. Beyond it, each new table is read.",
     )
     states_bytes_max = Setting(
         "moldau.table.states.max.bytes",
         int,
         100_000,
         least=0,
-        doc="How much of the offset may describe the tables; beyond it, a checksum stands for each.",
+        doc="How much of the offset may describe the tables; one with 16 columns takes about 180 bytes. Beyond it, "
+        "any migration while the connector is stopped causes a read, and a column renamed meanwhile is reported "
+        "as new.",
     )
     deferrable_keys_max = Setting(
         "moldau.deferrable.keys.max",

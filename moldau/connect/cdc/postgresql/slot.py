@@ -1,4 +1,20 @@
-"""The replication slot: creates it, checks that it still has our changes, and measures its lag."""
+"""The replication slot makes PostgreSQL keep its log until the changes are committed in Kafka.
+
+While the captured tables are quiet, the slot follows the log within a second, so no heartbeats are needed. A task that
+starts ends the database sessions of its predecessor, such as those of a frozen worker.
+
+| Gauge in `moldau_connect_task_gauge` | Meaning |
+|---|---|
+| `slot_lag_bytes` | log that is not confirmed |
+| `slot_retained_bytes` | log that the server keeps for the slot, including open transactions |
+| `captured_tables`, `unpublished_tables` | selected tables that are in the publication, and that are not |
+| `snapshot_tables`, `incremental_snapshot_tables` | tables that wait for a snapshot |
+
+The alert `MoldauReplicationSlotLags` watches `slot_lag_bytes`, also while the connector is paused.
+
+Implementation:
+The replication slot: creates it, checks that it still has our changes, and measures its lag.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,21 @@
-"""The blocking snapshot: reads tables as of one LSN, while the stream waits there.
+"""`snapshot.mode` decides when the existing rows are read.
+
+| Mode | The rows are read |
+|---|---|
+| `initial` | at the first start |
+| `when_needed` | at the first start, and if the offset cannot be resumed |
+| `always` | at each start of the task |
+| `initial_only` | at the first start; nothing is streamed, and no slot is created |
+| `no_data`, `never` | only on a signal |
+
+A snapshot that is interrupted or paused ends its transaction, and resumes after its last committed row. The remaining
+rows are read as they are then, so their changes in between are part of the `r` record. Resuming needs a second
+replication slot for a moment. A table without a key is sorted by a hash of its rows for this, which takes temporary
+disk space in the database. A snapshot also gives way to a migration that waits for its locks, except with
+`initial_only`, and counts `interrupted_snapshots`.
+
+Implementation:
+The blocking snapshot: reads tables as of one LSN, while the stream waits there.
 
 Invariant: the rows that were read, with the changes streamed for them, are current at the stream's place. A snapshot
 dies with its connection, so after a crash the rest is read as of a later LSN:

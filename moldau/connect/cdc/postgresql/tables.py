@@ -1,4 +1,12 @@
-"""A captured table: turns the text of its rows into records."""
+"""PostgreSQL does not send a large (TOAST) value that an update left unchanged.
+
+The record has `unavailable.value.placeholder` instead. Compaction may remove the earlier record with the value before a
+sink reads it. The connector therefore warns unless the table of a compacted topic has `REPLICA IDENTITY FULL`. When a
+key changes, such values are read from the table, because no reader has them under the new key.
+
+Implementation:
+A captured table: turns the text of its rows into records.
+"""
 
 from __future__ import annotations
 

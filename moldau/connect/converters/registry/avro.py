@@ -1,4 +1,8 @@
-"""AvroConverter: its settings, and how Avro's values differ from Connect's."""
+"""`AvroConverter` maps a few values specially, because Avro's types differ from Connect's.
+
+A decimal with a negative scale is written with scale 0. The schema parameter `connect.decimal.precision` defaults
+to 64. Local timestamps are read as UTC, and `timestamp-nanos` is read as an integer.
+"""
 
 from __future__ import annotations
 
@@ -30,11 +34,21 @@ class AvroConverter(RegistryConverter):
     kind = "AVRO"
     follows_latest = False
 
-    meta_data = Setting("connect.meta.data", bool, True, doc="Whether schemas get Connect's names and parameters.")
+    meta_data = Setting(
+        "connect.meta.data",
+        bool,
+        True,
+        doc="Whether schemas get `connect.name`, `connect.version`, `connect.doc` and `connect.parameters`.",
+    )
     enhanced = Setting(
         "enhanced.avro.schema.support", bool, False, doc="Whether enums are written, and unions use full names."
     )
-    scrubs = Setting("scrub.invalid.names", bool, False, doc="Whether invalid characters in field names are replaced.")
+    scrubs = Setting(
+        "scrub.invalid.names",
+        bool,
+        False,
+        doc="Whether a name such as `unit price` becomes `unit_price`, instead of failing the task.",
+    )
 
     def __init__(self, settings: Mapping[str, str]) -> None:
         super().__init__(settings)

@@ -1,4 +1,16 @@
-"""What the three registry converters share: settings, registry access, and the choice of a schema for each value.
+"""`AvroConverter`, `ProtobufConverter` and `JsonSchemaConverter` write Confluent's wire format.
+
+They also take the serializer settings, such as `schema.registry.url` (by default `MOLDAU_REGISTRY`),
+`basic.auth.user.info` and `use.latest.version`. `schemas.enable` only causes a warning.
+
+- If the registry is down, hangs or rejects the login, a task continues with the schemas that it knows, and waits when
+  it needs another. It stays `RUNNING` and in its consumer group, and its `trace` and the log give the reason.
+- If a schema is incompatible, or the format cannot express it, the task fails and is restarted.
+- A record that has no schema id or an unknown one, or does not match its schema, is a bad record. Only bad records are
+  subject to `errors.tolerance` and the dead letter queue.
+
+Implementation:
+What the three registry converters share: settings, registry access, and the choice of a schema for each value.
 
 Besides ConversionFailed, their methods raise RegistryUnavailable, after which the call is repeated, and ConfigError.
 """
@@ -58,7 +70,10 @@ class RegistryConverter(Converter, ABC):
 
     cache_size = Setting("schemas.cache.config", int, 1000, least=1, doc="How many converted schemas are cached.")
     keeps_nulls = Setting(
-        "ignore.default.for.nullables", bool, True, doc="Whether a null stays null if its optional field has a default."
+        "ignore.default.for.nullables",
+        bool,
+        True,
+        doc="Whether a null stays null if its optional field has a default. Confluent's default is `false`.",
     )
     fields_max = Setting(
         "moldau.inferred.fields.max", int, 200, least=1, most=5000, doc="The most fields of an inferred schema."

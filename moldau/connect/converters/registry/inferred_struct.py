@@ -1,8 +1,21 @@
-"""One schema for the objects of a topic that come without a schema, such as parsed log lines.
+"""The objects of a topic that come without a schema, such as parsed log lines, share one inferred schema.
 
-The schema only grows: a new field is optional, and a field keeps its type. So each version can read all records before
-it, and there are at most as many versions as fields. A value that has no place, because its type differs or the schema
-is full, is written as text into the map `other_fields`, under its original name.
+That schema continues from the subject's latest version, and only grows. Each version can therefore read all earlier
+records. Plain text and numbers get the schema of their type instead.
+
+- A new field is added as optional, with the type of its first value. Names are scrubbed: `http.status` becomes
+  `http_status`.
+- An integer fits a floating-point field, and a number or boolean fits a string field as its text.
+- Any other value of the wrong type is written as text into the map `other_fields`, under its original name. So is a
+  field whose name differs from another only in case or underscores, and each new field once the schema has
+  `moldau.inferred.fields.max` fields. That limit also bounds the number of versions.
+
+To choose the schema yourself, register it, and set `auto.register.schemas=false` and `use.latest.version=true`. A field
+that your schema lacks then makes a bad record. Log records are an exception, because they gain fields in new releases.
+There the field is left out with a warning, and counted as `omitted_log_fields`. The same happens to a `level` or `time`
+that is text where the schema has a number.
+
+With `auto.register.schemas=false` alone, an inferred schema stays as it is, and new fields go into `other_fields`.
 """
 
 from __future__ import annotations

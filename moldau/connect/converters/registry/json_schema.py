@@ -1,4 +1,10 @@
-"""JsonSchemaConverter: its settings, and how the JSON of its records differs from Connect's values."""
+"""`JsonSchemaConverter` maps a few values specially, because JSON's types differ from Connect's.
+
+- NaN makes a bad record, except in a nullable column of a captured row.
+- The formats `date-time`, `date` and `decimal` are read as those types. A string with `"contentEncoding": "base64"` is
+  read as bytes.
+- A dropped field stays in a closed schema as an optional property.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +46,8 @@ class JsonSchemaConverter(RegistryConverter):
         "object.additional.properties",
         bool,
         None,
-        doc="Whether objects allow other properties. By default only if the subject's latest version does.",
+        doc="Whether objects allow other properties. By default only if the subject's latest version does. With "
+        "Confluent's default, `true`, a new field is not backward compatible.",
     )
     omits_nulls = Setting(
         "use.optional.for.nonrequired", bool, False, doc="Whether an optional field is left out instead of being null."

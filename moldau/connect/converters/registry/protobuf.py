@@ -1,4 +1,10 @@
-"""ProtobufConverter: its settings, and how Protobuf's values differ from Connect's."""
+"""`ProtobufConverter` maps a few values specially, because Protobuf's types differ from Connect's.
+
+- A null in a list makes a bad record. A null list or map is written as an empty one, for a list with a warning.
+  Captured rows keep these values in a header.
+- `uint64` is read as a decimal, and a `Timestamp` with nanoseconds as ISO 8601 text.
+- A field keeps its number when other fields are added or dropped, and a dropped number is reserved.
+"""
 
 from __future__ import annotations
 
@@ -38,13 +44,29 @@ class ProtobufConverter(RegistryConverter):
     keeps_types = False  # it has no place for the names of scalar types, nor for defaults
     limits = FormatLimit.NULLS_IN_COLLECTIONS
 
-    optionals = Setting("optional.for.nullables", bool, True, doc="Whether optional scalars are `optional` fields.")
-    wrappers = Setting("wrapper.for.nullables", bool, False, doc="Whether they are wrapper messages instead.")
+    optionals = Setting(
+        "optional.for.nullables",
+        bool,
+        True,
+        doc="Whether optional scalars are `optional` fields. Without this or wrappers, a null is read as 0 or empty "
+        "text. Confluent's default is `false`.",
+    )
+    wrappers = Setting(
+        "wrapper.for.nullables",
+        bool,
+        False,
+        doc="Whether optional scalars are wrappers, such as `Int32Value`. A wrapper field is always read as its value.",
+    )
     unwraps = Setting(
         "wrapper.for.raw.primitives", bool, True, doc="Whether a record that is a wrapper is read as a single value."
     )
     enhanced = Setting("enhanced.protobuf.schema.support", bool, False, doc="Whether schema names keep their package.")
-    scrubs = Setting("scrub.invalid.names", bool, False, doc="Whether invalid characters in field names are replaced.")
+    scrubs = Setting(
+        "scrub.invalid.names",
+        bool,
+        False,
+        doc="Whether a name such as `unit price` becomes `unit_price`, instead of failing the task.",
+    )
     enum_numbers = Setting("int.for.enums", bool, False, doc="Whether enums are read as numbers.")
     flattens = Setting("flatten.unions", bool, False, doc="Whether the members of a oneof are read as plain fields.")
     numbers_unions = Setting(

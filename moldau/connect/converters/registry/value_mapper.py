@@ -1,4 +1,22 @@
-"""Checks a value against its Connect schema, and gives it the shape that a format's serializer takes.
+"""A value that does not fit its schema is a bad record. Nothing is rounded.
+
+| Connect | Avro | Protobuf | JSON Schema |
+|---|---|---|---|
+| optional | union with `null`, default null | `optional` | `oneOf` with `null` |
+| `decimal` | `decimal` | `confluent.type.Decimal` | see `decimal.format` |
+| `decimal` with `scale=None` | string | string | string |
+| `date` | `date` | `google.type.Date` | integer |
+| `time`, `timestamp` | `time-millis`, `timestamp-millis` | `TimeOfDay`, `Timestamp` | integer |
+| the times with `micros=True` | `time-micros`, `timestamp-micros` | the same messages | ISO 8601 string |
+| `map` | map; array of entries if the keys are not strings | map | object, or array of entries |
+| `struct` with a field for each branch | union | `oneof` | `oneOf`, `anyOf` |
+
+The strings in this table carry a schema name such as `moldau.connect.VariableScaleDecimal`, from which Moldau's sinks
+restore the type. `JsonConverter` writes the same strings, but without schemas and with `NUMERIC` a decimal stays a
+number. Enums and UUIDs are read as strings.
+
+Implementation:
+Checks a value against its Connect schema, and gives it the shape that a format's serializer takes.
 
 The serializers are more lenient: they would take any number for a timestamp, for example.
 """

@@ -1,4 +1,14 @@
-"""`GET /activity`: the topics, record counts and recent errors of all connectors. Kafka Connect has no such route."""
+"""`GET /activity` gives the console's map these fields for each connector. Kafka Connect has no such route.
+
+- `topics` lists the connector's active topics.
+- `records` and `skipped` count the committed records, and the skipped ones or dead letters, since the tasks were
+  created. They restart from zero when a task moves. Counters of other workers are up to two seconds old.
+- `errors` has each task's failure and its last ten skipped records. A sink gives the `record`'s topic, partition and
+  offset. A source gives an `origin`, such as the file and the position after the batch.
+
+A failure that a record caused stays listed across the task's automatic restarts, until the task has got past it. With
+logins, a message also needs `read` on the topic, because it may quote the record.
+"""
 
 from __future__ import annotations
 

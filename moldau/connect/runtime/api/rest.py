@@ -1,16 +1,30 @@
-"""The REST API of Kafka Connect, for a worker and its cluster. Tools written for it work unchanged.
+"""The worker has the REST API of Kafka Connect, so tools that were written for it work unchanged.
 
-    GET    /  /health  /connectors[?expand=status&expand=info]  /connector-plugins[/{plugin}/config]  /metrics
-    POST   /connectors                                           GET    /activity (our own)
-    GET    /connectors/{name}[/config|/status|/tasks|/tasks/{n}/status|/offsets|/topics]
-    PUT    /connectors/{name}/config|/pause|/resume|/stop|/topics/reset
-    PATCH  /connectors/{name}/config|/offsets                    DELETE /connectors/{name}[/offsets]
-    POST   /connectors/{name}/restart|/tasks/{n}/restart
-    PUT    /connector-plugins/{plugin}/config/validate           POST   /connectors/{name}/config/compare (our own)
-    GET    /admin/loggers[/{logger}]                             PUT    /admin/loggers/{logger}[?scope=cluster]
+| Path | Methods | Notes |
+|---|---|---|
+| `/`, `/health` | GET | |
+| `/metrics` | GET | Prometheus metrics of this worker's tasks |
+| `/activity` | GET | Only in Moldau |
+| `/connectors` | GET, POST | `?expand=status&expand=info` |
+| `/connectors/NAME` | GET, DELETE | |
+| `/connectors/NAME/config` | GET, PUT, PATCH | |
+| `/connectors/NAME/config/compare` | POST | Only in Moldau |
+| `/connectors/NAME/status`, `/tasks/N/status`, `/topics` | GET | |
+| `/connectors/NAME/tasks` | GET | Shows the connector's settings, not each task's share |
+| `/connectors/NAME/pause`, `/resume`, `/stop`, `/topics/reset` | PUT | |
+| `/connectors/NAME/restart`, `/tasks/N/restart` | POST | `?includeTasks=true` |
+| `/connectors/NAME/offsets` | GET, PATCH, DELETE | Stop the connector before a change. |
+| `/connector-plugins` | GET | `?connectorsOnly=false` adds transforms, predicates and converters. |
+| `/connector-plugins/PLUGIN/config` | GET | |
+| `/connector-plugins/PLUGIN/config/validate` | PUT | |
+| `/admin/loggers` | GET | |
+| `/admin/loggers/LOGGER` | GET, PUT | `{"level": "DEBUG"}` lasts until the worker stops; `?scope=cluster` |
 
-Responses have `[hidden]` in place of secrets, and config provider references as they were written. With logins, GET
-shows the caller's own connectors (see `rest_views`), and everything else needs ALTER on the cluster.
+`config/compare` takes settings, and lists those that equal the stored ones. `moldau apply` uses it to notice a changed
+password.
+
+Implementation:
+`rest_views` decides what a caller sees.
 """
 
 from __future__ import annotations

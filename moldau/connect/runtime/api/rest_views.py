@@ -1,4 +1,25 @@
-"""What a caller of the REST API sees of the connectors: only those that the ACLs allow, and no secrets."""
+"""A caller of the REST API sees only the connectors that the ACLs allow, and no secrets.
+
+With logins, a caller needs these rights:
+
+- `alter on cluster` to change, pause, stop, restart, delete or validate a connector, to alter offsets, to load a class
+  `MODULE:CLASS`, and for log levels.
+- `describe-configs on cluster`, or `alter`, for configurations, offsets and error messages.
+- `describe on cluster` for the state and topics of every connector.
+- `write` on all of a connector's topics for the state and topics of that connector. For a sink, `describe` on the
+  topics and on its consumer group is enough.
+
+`moldau apply --connect` and the console send the user's own login, but only over https or to the same machine. They
+trust the cluster's CA, whether that is in a file or inline in a saved login.
+
+Responses show placeholders as they were written, and `[hidden]` for literal secrets, also without logins. Secrets are
+settings of type `Secret`, settings with names such as `password`, `token`, `sasl.jaas.config` or
+`basic.auth.user.info`, and passwords inside URLs and connection strings. Traces and validation errors also hide all
+values of config providers.
+
+A PUT or PATCH that sends `[hidden]` back keeps the stored secret. If it also changes an address, a TLS setting or the
+connector's class, it must contain the secret itself.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Reports a call of a sink that does not return, as when its database is frozen or a table is locked."""
+"""The worker reports a call of a sink that does not return, as when its database is frozen or a table is locked.
+
+The report appears in the log and in the task's `trace` after 10 to 20 seconds. A call that takes longer than
+`max.poll.interval.ms` loses the task's partitions.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,17 @@
-"""Gives captured records the schemas and values in their headers, before the transforms. See `type_headers.py`."""
+"""A SQL sink restores the types and values from these headers before its transforms run.
+
+- Python transforms, log transforms and conditions are an exception. If a sink has any, its transforms get the topic's
+  plain JSON, and the unchanged fields get their types afterwards. With `moldau.types.header=true`, the transforms get
+  typed values such as `Decimal`, and `Cast` writes a time's text instead of its number.
+- A table that stores change events gets the topic's JSON.
+- A sink ignores types that do not match the record, as after a program has changed its fields.
+- A sink gets a text key as its fields. The key stays JSON text if the sink names one key column that is not among them,
+  wraps the key with `HoistField$Key`, or finds such text in that column.
+- A text column in which an earlier release stored decimals as Base64 gets a warning. If it is a key, the sink stops.
+
+Implementation:
+Gives captured records the schemas and values in their headers, before the transforms. See `type_headers.py`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""The source task: writes a source's records and offsets to topics in one transaction.
+"""A source task commits its records and its offsets in one transaction.
+
+Consumers with `read_committed` therefore see each record once, also after a crash. If two workers run a source with the
+same name and `node`, the worker that started last fences the other, which then cannot write.
+
+Implementation:
+The source task: writes a source's records and offsets to topics in one transaction.
 
     load the stored offsets -> poll, produce, poll, produce ... -> write offsets, commit -> poll ...
 

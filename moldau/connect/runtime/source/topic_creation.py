@@ -1,4 +1,14 @@
-"""`topic.creation.*`: a source creates its topics with the settings of the first group that matches (KIP-158)."""
+"""With `topic.creation.*` (KIP-158), a source creates each missing topic before its first record.
+
+Existing topics do not change. Without these settings, the broker creates topics with its defaults, if
+`auto.create.topics.enable` allows it.
+
+- `topic.creation.groups` names the groups. A topic uses the first group that matches, or else the group `default`.
+- `topic.creation.GROUP.include` and `.exclude` are comma-separated regular expressions for the whole topic name.
+- `topic.creation.GROUP.partitions` and `.replication.factor` default to the values of the group `default`, or else to
+  `-1`, which means the broker's default.
+- `topic.creation.GROUP.SETTING` is any topic setting, such as `cleanup.policy`. It is not inherited from `default`.
+"""
 
 from __future__ import annotations
 

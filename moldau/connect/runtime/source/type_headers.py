@@ -1,4 +1,23 @@
-"""Adds to captured records what their format would lose, after the transforms. `restored_types.py` reads it."""
+"""Capture puts what a format would lose into headers, so that a SQL sink writes the same copy with every converter.
+
+Keys and values stay in Debezium's format. The headers are added after the source's transforms.
+
+- `moldau.types` has the schemas of the key and the value. It takes about 150 bytes, and 25 to 100 for each column. Avro
+  and JSON with schemas do not need it.
+- `moldau.values` has what Protobuf cannot hold: a null list or map, or a null inside one. For JSON Schema, it has NaN
+  and the infinities of nullable columns.
+- `moldau.bits` has the length of each `varbit`.
+- `moldau.binary` has `binary.handling.mode`, unless that is `bytes`. A binary column then gets the decoded bytes.
+- `moldau.texts` has the database's text of values that Debezium's types cannot hold. From PostgreSQL, these are
+  intervals with days or months, NaN and infinite decimals, and arrays with several dimensions or other bounds. Only a
+  sink for PostgreSQL uses those. A transform that may change such a field removes its text, and warns.
+
+`moldau.types.header=false` turns off all five in a capture connector, and the first three in a SQL sink. Other sinks
+and readers get the nearest value that the format has, such as null for NaN. The source warns once for each such field.
+
+Implementation:
+Adds to captured records what their format would lose, after the transforms. `restored_types.py` reads it.
+"""
 
 from __future__ import annotations
 

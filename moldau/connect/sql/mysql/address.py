@@ -1,4 +1,18 @@
-"""The URL parameters of MySQL's and MariaDB's JDBC drivers and of PyMySQL. Each is used, harmless, or rejected."""
+"""A URL of MySQL or MariaDB names one host, and takes the parameters of their JDBC drivers and of PyMySQL.
+
+- `sslMode`, `useSSL`, `requireSSL`, `verifyServerCertificate` and `trustServerCertificate` work as in JDBC, but
+  `useSSL=true` never falls back to plain text. By default, TLS is used if the server offers it.
+- `enabledTLSProtocols`, `tlsVersions` and `enabledSslProtocolSuites` allow `TLSv1.2`, `TLSv1.3` or both. Older versions
+  in the list are never used. The list does not make TLS required.
+- `ssl_ca` or `serverSslCert`, `ssl_cert` and `ssl_key` name PEM files. Java key stores are not supported.
+- `zeroDateTimeBehavior` is `CONVERT_TO_NULL`, `ROUND` or `EXCEPTION`. By default, `0000-00-00` is read as a string.
+- `transformedBitIsBoolean=true` reads `TINYINT(1)` and `BIT(1)` as booleans.
+- `yearIsDateType`, `sessionVariables`, `connectTimeout` and `socketTimeout` work as in JDBC.
+- `characterEncoding` must be UTF-8, because sessions use utf8mb4.
+- `serverTimezone` and `connectionTimeZone` have no effect; set `db.timezone`. Sessions use UTC, also for `NOW()`.
+- `allowPublicKeyRetrieval`, `tinyInt1isBit`, `rewriteBatchedStatements`, `autoReconnect`, statement caches and similar
+  parameters have no effect.
+"""
 
 from __future__ import annotations
 

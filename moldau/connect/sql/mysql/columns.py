@@ -1,4 +1,18 @@
-"""The types of MySQL's columns, and the record fields for their values.
+"""The columns of MySQL and MariaDB become these fields.
+
+| Column | Field |
+|---|---|
+| integers | the smallest type that holds them; `TINYINT(1)` is `int8` |
+| `BIGINT UNSIGNED` from 2^63 | decimal |
+| `BIT(n)` | `int8` up to 7 bits, else `int64` |
+| `TIMESTAMP`, `DATETIME` | timestamp; only `DATETIME` depends on `db.timezone` |
+| `YEAR` | date, or `int16` with `yearIsDateType=false` |
+| `TIME` outside a day, zero dates | string; see the URL parameter `zeroDateTimeBehavior` |
+| `JSON`, `ENUM`, `SET`, `UUID`, `INET6` | string |
+| binary and spatial types | bytes |
+
+Implementation:
+The types of MySQL's columns, and the record fields for their values.
 
 Types are SQLAlchemy's, chosen so that `kind_of` is right: every binary type is LargeBinary, TIMESTAMP has a zone.
 """

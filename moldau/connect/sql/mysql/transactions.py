@@ -1,4 +1,11 @@
-"""Finds the running transactions and statements of a MySQL server that may still write a row.
+"""In MySQL and MariaDB, the user needs `GRANT PROCESS ON *.*` to see running transactions.
+
+Without it, the source warns, waits 10 seconds for a missing id (or `incrementing.gap.ms`, if longer), and relies on
+`timestamp.delay.interval.ms`. The server does not say which tables a transaction writes to, so a long write to any
+table delays the timestamp modes.
+
+Implementation:
+Finds the running transactions and statements of a MySQL server that may still write a row.
 
 Transactions come from SHOW ENGINE INNODB STATUS. information_schema.innodb_trx is a cache that the server refreshes
 only after 100 ms in which nobody read it, so it can be arbitrarily old while several tasks poll.

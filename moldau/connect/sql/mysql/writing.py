@@ -1,4 +1,19 @@
-"""The statements that write rows to MySQL and MariaDB: many rows in each, up to max_allowed_packet.
+"""The sink writes to MySQL and MariaDB in a strict `sql_mode`, with these limits.
+
+- A table whose engine has no transactions, such as MyISAM, fails the task, also if it is converted while the sink runs.
+- While the server does not respond, the task stays `RUNNING`, and its `trace` says that it waits. `socketTimeout` in
+  the URL makes it fail and reconnect instead.
+- New tables use InnoDB, `LONGTEXT`, `LONGBLOB`, `DATETIME(6)` and `DECIMAL(65)` with the schema's scale, or else 30.
+  Text keys share 768 characters and are compared exactly. In your own tables, the column's collation decides whether
+  `a`, `A` and `a ` are one key. So before you make a source's key case-sensitive, do that in the target: otherwise `A`
+  overwrites `a`, and a sink with `delete.enabled` warns. A captured delete of `a` keeps a row `A`, because the key may
+  have changed only its case.
+- Tables and columns are created before the batch's transaction, so they stay if the record is then rejected.
+- A record larger than `max_allowed_packet` is rejected. So are NaN and infinite numbers and dates.
+- `insert.mode=update` needs one statement per record. So does an upsert into a table with a second unique index.
+
+Implementation:
+The statements that write rows to MySQL and MariaDB: many rows in each, up to max_allowed_packet.
 
 ON DUPLICATE KEY UPDATE acts on any unique index, and would overwrite another key's row. It is used only where the key
 is the table's one unique index. Other tables get a lookup and a statement for each row.

@@ -1,6 +1,13 @@
-"""What both SQL sinks do with a batch: write its rows and its offsets in one transaction, and find its bad records.
+"""Both SQL sinks write a batch's rows and offsets in one transaction, and find its bad records.
 
-A batch gives the same tables as its records applied one by one, and the same records are rejected.
+- `errors.tolerance` applies to rejected records. A missing table, a missing privilege, an exhausted sequence or a lost
+  connection fails the task and skips no record. Ten rejected records in a row cause a warning with the database's
+  reason, because a missing partition looks like a bad record.
+- A batch has the same effect as its records applied one by one, so deferred constraints are checked after each record.
+  Batching affects only the inferred types of new columns, and the numbers that a sequence skips when a record is
+  rejected.
+- Views, and tables with triggers, row-level security or a foreign key to themselves, need one statement per record.
+  This is slower than the `COPY` used for other tables.
 """
 
 from __future__ import annotations
@@ -73,7 +80,12 @@ class BaseSqlSink(FingerprintingSink):
         allowed=("insert", "upsert", "update"),
         doc="upsert updates the row with the same key, or inserts it; update does only the former.",
     )
-    deletes = Setting("delete.enabled", bool, False, doc="Whether tombstones and delete events delete their key's row.")
+    deletes = Setting(
+        "delete.enabled",
+        bool,
+        False,
+        doc="Whether tombstones and delete events delete their key's row. The primary key must come from `record_key`.",
+    )
     placeholder = Setting(
         "unavailable.value.placeholder", str, PLACEHOLDER, doc="The source's text for a value that did not change."
     )
@@ -85,13 +97,15 @@ class BaseSqlSink(FingerprintingSink):
         str,
         "auto",
         allowed=("auto", "allow", "reject"),
-        doc="What happens to a value that its column would round; auto allows it if the sink always has.",
+        doc="What happens to a value that its column would round. `auto` rejects it, unless the sink was upgraded "
+        "directly from release 0.2, which always rounded.",
     )
     removes_gone_rows = Setting(
         "moldau.reread.deletes",
         bool,
         None,
-        doc="Whether rows are deleted if a snapshot of their source lacks them; by default, if all are the sink's.",
+        doc="Whether rows are deleted if a snapshot of their source lacks them. By default they are, unless the "
+        "table had rows before the sink. Set `false` for an archive.",
     )
     snapshot_wait_records = Setting(
         "moldau.reread.wait.records",

@@ -1,4 +1,21 @@
-"""Writes a batch of records: finds their tables, and turns Debezium's events into flat records and truncates."""
+"""The sink applies the change events of Moldau's capture and of Debezium without a transform.
+
+- A create, read or update writes `after`, as `insert.mode` says.
+- A delete or a tombstone deletes the row. `JdbcSink` rejects it without `delete.enabled`.
+- A truncate deletes all earlier rows. That includes the rows of other source tables in the same target, with a warning.
+  Debezium's truncates are in order with other events only if the topic has one partition.
+- Heartbeats, schema changes, transaction records and logical messages are skipped.
+- With `pk.mode=none`, an update of a table without a key adds a row. The sink warns and counts `appended_updates`. With
+  `truncate.enabled=true` the table is taken for a copy, and the task stops instead: give the source a key.
+- The placeholder for an unchanged large value leaves its column unchanged, also in flattened records. When a key
+  changes, such values move to the new row through the table `moldau_connect_key_changes`, which the sink creates.
+- With `moldau.envelopes=auto`, events are stored as rows instead if the table has the columns `op`, `source` and
+  `after`, if `fields.whitelist` names only the envelope's fields, or if the table is new and its key is not the row's.
+  Heartbeats and the like are stored in a table that has their fields.
+
+Implementation:
+Writes a batch of records: finds their tables, and turns Debezium's events into flat records and truncates.
+"""
 
 from __future__ import annotations
 

@@ -20,22 +20,35 @@ class SqlSink(JdbcSettings, BaseSqlSink):
     """Writes records into tables, and applies Debezium's change events to them."""
 
     table_format = Setting(
-        "table.name.format", str, "${topic}", doc="The table, or SCHEMA.TABLE, with ${topic} or ${source.FIELD}."
+        "table.name.format",
+        str,
+        "${topic}",
+        doc="The table, or SCHEMA.TABLE, with ${topic} or ${source.FIELD}. A dot in the topic's name is not a schema "
+        "separator.",
     )
     pk_mode = Setting(
         "pk.mode",
         str,
         "none",
         allowed=("none", "kafka", "record_key", "record_value"),
-        doc="Where the columns of the primary key come from.",
+        doc="Where the columns of the primary key come from. `kafka` means topic, partition and offset. Unless "
+        "`topics` has only one name, that is the topic before any router.",
     )
     pk_fields = Setting(
-        "pk.fields", list[str], [], doc="The columns of the primary key; by default, all of its fields."
+        "pk.fields",
+        list[str],
+        [],
+        doc="The columns of the primary key; by default, all of its fields. For a record key that is a single value, "
+        "name its column. For a JSON array, as stream programs write it, name a column for each part.",
     )
     whitelist = Setting("fields.whitelist", list[str], [], doc="The fields of the value to write; by default, all.")
     auto_create = Setting("auto.create", bool, False, doc="Whether to create a missing table.")
     auto_evolve = Setting(
-        "auto.evolve", bool, None, doc="Whether to add missing columns; by default for log records with auto.create."
+        "auto.evolve",
+        bool,
+        None,
+        doc="Whether to add missing columns, and to follow the migrations of captured tables. By default, only log "
+        "records get new columns, and only with `auto.create`.",
     )
     truncates = Setting(
         "truncate.enabled", bool, None, doc="Whether a truncate event empties its table; by default as delete.enabled."
@@ -47,26 +60,56 @@ class SqlSink(JdbcSettings, BaseSqlSink):
         allowed=("auto", "apply", "store"),
         doc="Whether Debezium's change events are applied, or stored as rows; auto decides by the table's columns.",
     )
-    batch_size = Setting("batch.size", int, 3000, least=0, doc="The most rows in one INSERT statement.")
-    retries = Setting("max.retries", int, 10, least=0, doc="How often a batch is written again after a deadlock.")
+    batch_size = Setting(
+        "batch.size",
+        int,
+        3000,
+        least=0,
+        doc="The most rows in one MySQL statement. `consumer.override.max.poll.records` limits a transaction.",
+    )
+    retries = Setting(
+        "max.retries",
+        int,
+        10,
+        least=0,
+        doc="How often a batch is written again after a deadlock or a similar conflict. Other errors restart the task.",
+    )
     retry_backoff_ms = Setting("retry.backoff.ms", int, 3000, least=0, doc="The wait before each of these retries.")
-    timestamp_fields = Setting("timestamp.fields.list", list[str], [], doc="Fields to write as timestamps.")
+    timestamp_fields = Setting(
+        "timestamp.fields.list", list[str], [], doc="Fields with text or numbers since 1970 to write as timestamps."
+    )
     timestamp_unit = Setting(
-        "timestamp.precision.mode", str, "microseconds", allowed=tuple(INSTANTS), doc="The unit of their numbers."
+        "timestamp.precision.mode",
+        str,
+        "microseconds",
+        allowed=tuple(INSTANTS),
+        doc="The unit of the numbers in `timestamp.fields.list`.",
     )
     date_zone = Setting(
-        "date.timezone", str, "UTC", allowed=("UTC", "DB_TIMEZONE"), doc="Dates are never moved to another day."
+        "date.timezone",
+        str,
+        "UTC",
+        allowed=("UTC", "DB_TIMEZONE"),
+        doc="Dates and times of day are never moved, so `DB_TIMEZONE` is rejected for zones west of UTC.",
     )
     replaces_nulls = Setting(
-        "replace.null.with.default", bool, False, doc="Whether a null becomes the default of its field's schema."
+        "replace.null.with.default",
+        bool,
+        False,
+        doc="Whether a null becomes the default of its field's schema. Confluent's default is `true`.",
     )
-    hides_values = Setting("trim.sensitive.log", bool, False, doc="Whether to hide why a record was rejected.")
+    hides_values = Setting(
+        "trim.sensitive.log",
+        bool,
+        False,
+        doc="Whether to hide why a record was rejected, because the reason may quote its values.",
+    )
     _table_types = Setting(
         "table.types",
         list[str],
         ["TABLE"],
         allowed=("TABLE", "PARTITIONED TABLE", "VIEW"),
-        doc="No effect: all of them can be written to.",
+        doc="No effect: views and partitioned tables can always be written to.",
     )
     _holdlock = Setting("mssql.use.merge.holdlock", bool, True, doc="No effect: the sink does not use MERGE.")
 

@@ -1,4 +1,8 @@
-"""The DebeziumJdbcSink connector, with the settings and defaults of Debezium's JDBC sink."""
+"""`DebeziumJdbcSink` is the SQL sink with the settings and defaults of `io.debezium.connector.jdbc.JdbcSinkConnector`.
+
+It always applies change events. It skips deletes and truncates that are not enabled, and warns once. Dots in a topic's
+name become underscores in the table's name. `primary.key.mode=record_header` is not supported.
+"""
 
 from __future__ import annotations
 
@@ -55,7 +59,11 @@ class DebeziumSqlSink(BaseSqlSink):
         "truncate.enabled", bool, None, doc="Whether a truncate event empties its table; by default not."
     )
     evolution = Setting(
-        "schema.evolution", str, "none", allowed=("none", "basic"), doc="basic creates missing tables and columns."
+        "schema.evolution",
+        str,
+        "none",
+        allowed=("none", "basic"),
+        doc="`basic` creates missing tables and columns, and follows migrations.",
     )
     _format = Setting(
         "collection.name.format",
@@ -70,7 +78,12 @@ class DebeziumSqlSink(BaseSqlSink):
     _zone = Setting("use.time.zone", str, None, doc="The zone of timestamps without one; by default, UTC.")
     _former_zone = Setting("database.time_zone", str, None, doc="The former name of use.time.zone.")
     included = Setting("field.include.list", list[str], [], doc="The fields to write, as FIELD or TOPIC:FIELD.")
-    excluded = Setting("field.exclude.list", list[str], [], doc="The fields not to write, as FIELD or TOPIC:FIELD.")
+    excluded = Setting(
+        "field.exclude.list",
+        list[str],
+        [],
+        doc="The fields not to write, as FIELD or TOPIC:FIELD. The key is always written.",
+    )
     batch_size = Setting("batch.size", int, 500, least=0, doc="The most rows in one INSERT statement.")
     retries = Setting("flush.max.retries", int, 5, least=0, doc="How often a batch is written again after a deadlock.")
     retry_backoff_ms = Setting("flush.retry.delay.ms", int, 1000, least=0, doc="The wait before each of these retries.")

@@ -1,6 +1,21 @@
-"""Debezium's semantic types: the columns that they get, and their values in the form that a column reads.
+"""The sink creates these columns for Debezium's types, and converts the values for them.
 
-A column of the type that carries the value, such as bigint for microseconds, gets the value as it is.
+| Debezium's type | new column in PostgreSQL | elsewhere |
+|---|---|---|
+| dates, times and timestamps | `date`, `time`, `timestamp`, `timestamptz` | the same, without a zone |
+| `ZonedTime`, `Interval`, `Uuid` | `timetz`, `interval`, `uuid` | text |
+| `MicroDuration` | `interval` | `bigint` |
+| `Json` | `json`; `jsonb` if the source's type is propagated | `json`, or text |
+| decimals | `numeric` | `decimal`; in SQLite, text for more than 15 digits |
+| `Bits` | `varbit` | MySQL's `bit`, or text |
+| arrays | arrays | JSON |
+| `Point`, `Line`, `Circle` | `point`, `line`, `circle` | JSON |
+| other geometries | `jsonb` | JSON |
+| enums, `Xml`, `Ltree` | `text` | text |
+
+Your own columns may have the source's types, such as `hstore` or `polygon`. A column for numbers gets a time's number,
+and a text column gets bytes as Base64. MySQL's `TIME` can be negative or longer than a day, so create its column as
+`interval` in PostgreSQL.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Leaves a target's generated columns to the target, and notices when its expression is no longer the source's."""
+"""The target computes its generated columns, so change their expressions there too.
+
+The sink warns if an integer, decimal, boolean, text or date differs from the source's. Identity columns get the
+source's values, and their sequences do not advance. Outside of the key, `GENERATED ALWAYS` is altered to `BY DEFAULT`,
+as in a migration.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,28 @@
-"""Fits log records to their table, so that no field that a parser writes can stop the sink.
+"""Log records are fitted to their table, so that no field that a parser writes can stop the sink.
 
-Any other record is rejected for what is tolerated here. What is left out is counted, by table and field.
+A log record has the fields `timestamp`, `severity` and `message`, or `timestamp_missing`, or the header
+`moldau.parsed`. A source that parses logs and has transforms adds that header, so transforms may rename or drop any
+field. Files that are read as plain data do not get it. If a field has no column:
+
+- With `auto.evolve=true`, it gets a column of its type. If the database denies that, the task fails.
+- With only `auto.create=true`, it gets a text column, which takes every later value. `timestamp_missing` is boolean.
+- Otherwise, or if the database denies the text column, the field is left out until you add its column. The sink warns
+  once for each field, and counts `omitted_log_fields`. `moldau.log.columns.required=true` rejects the record instead.
+
+These fields are left out too:
+
+- A field from which `severity`, `timestamp` or `message` was read, such as `level` or `time`, if its column is denied
+  or cannot store the value.
+- A field whose name no column can have, or whose column is generated. A column that is `GENERATED ALWAYS AS IDENTITY`
+  gets the field only if `pk.fields` or `fields.whitelist` names it.
+- Fields beyond 1,600 columns in PostgreSQL, 1,017 in MySQL or 2,000 in SQLite. Names with ids, such as `roles.u17`,
+  fill a table quickly: remove them with `DropFields`.
+
+Any other record is rejected in these cases. If two names differ only in case, one gets an underscore, as in `Message_`.
+
+Parsers keep a `time` that is finer than milliseconds. If it has no zone, a column with a zone gets it in the zone that
+the source read `timestamp` in. Other times without a zone, and that of a record without `timestamp`, are in
+`db.timezone`.
 """
 
 from __future__ import annotations

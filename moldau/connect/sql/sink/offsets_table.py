@@ -1,4 +1,16 @@
-"""The offsets of SQL sinks, stored in the target database and updated in the same transaction as the rows.
+"""The sink stores its offsets in the table `moldau_connect_offsets`, under the connector's name and the topic's id.
+
+- A topic that was recreated, or is in another cluster, is read from the beginning, with a warning. With `pk.mode=kafka`
+  and upserts or updates, the task fails instead while the table has the old rows. It cannot check a table that a router
+  chooses.
+- If a topic has lost records that the sink has written, the sink fails until you set its offsets.
+- After a restore of the target, restart the sink. Otherwise it writes the missing records only with its next record.
+- A task that froze and lost its partitions writes nothing when it wakes. If it froze inside a transaction, its
+  successor ends that transaction after 3 seconds in PostgreSQL, and MySQL ends it after 30 seconds. In other databases
+  the successor waits for the lock.
+
+Implementation:
+The offsets of SQL sinks, stored in the target database and updated in the same transaction as the rows.
 
     moldau_connect_offsets   connector | topic | partition | next_offset | topic_id | last_record
 

@@ -1,7 +1,12 @@
-"""Keeps the `level` or `time` of a log record out of a column that has that name for another purpose.
+"""An upgraded sink keeps a log record's `level` or `time` out of a column that has that name for another purpose.
 
-Earlier releases removed the fields that `severity`, `timestamp` and `message` were read from. A table of that time may
-have such a column with a default or a constraint, which the sink has never written. Its rows show whether it has.
+The parsers of releases 0.2 and 0.3 removed these fields. A sink that had offsets before its upgrade therefore leaves
+them out of a column with a default, a `CHECK`, a unique or foreign key, or an enum. It does write them if the table's
+first 10,000 rows already have such values, if `fields.whitelist` names them, or with
+`moldau.log.columns.required=true`.
+
+With `pk.mode=record_value` and no `pk.fields`, such a `level` or `time` is in the key only if the table's primary key
+has it.
 """
 
 from __future__ import annotations

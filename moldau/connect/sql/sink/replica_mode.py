@@ -1,4 +1,22 @@
-"""Writes captured changes as a replica does: without the target's foreign keys, which the source has checked.
+"""Change events are written without foreign key checks or cascades. Other records are checked as usual.
+
+In PostgreSQL, this needs a superuser or the right to set `session_replication_role`. Without it, the sink warns, a
+violation names the statement that drops the foreign key, and a key change that would cascade stops the task.
+
+- `ON DELETE` actions do run for tables that have rows and are not copies, together with all foreign keys of that
+  delete. For a key change they run only if they reach no copy.
+- With a MySQL source, `ON DELETE` actions also run unless capture reads the child tables again, so with Debezium or
+  `cascade.handling.mode=warn`. They do not run for a key change. They can delete newer rows of a parent that was
+  deleted and inserted again.
+- Triggers in PostgreSQL fire, with a warning, and their table's foreign keys are checked and cascade.
+  `moldau.replica.mode=always` turns off both, except `ENABLE ALWAYS` triggers.
+- Triggers in MySQL and SQLite fire. Drop those that the source has too.
+- Unique constraints are checked. With several partitions or during a snapshot, a value can arrive while its former row
+  still has it. Either row may be outdated, so the error names the statement that drops the constraint.
+- A deferrable primary key needs one statement per record.
+
+Implementation:
+Writes captured changes as a replica does: without the target's foreign keys, which the source has checked.
 
 Each table has its own topic, so a row may arrive before the row that it refers to. And a changed key arrives as a
 delete, which must not cascade. Only MySQL's real deletes do cascade, because its log lacks the rows that they reach,

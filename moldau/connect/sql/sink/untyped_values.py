@@ -1,4 +1,20 @@
-"""Rejects the values of captured rows that cannot be understood without their types.
+"""A SQL sink rejects captured values that it cannot understand without their types, and names the table and column.
+
+This concerns plain JSON and Protobuf from Debezium, or from Moldau before 0.4. To fix it, capture the table again into
+a new topic, with types.
+
+- A time, timestamp or interval column rejects any number but 0. In a flattened record, the number is read as
+  milliseconds if that gives a year from 1900 to 2199, or if the column is a `DATETIME`, or PostgreSQL's with at most
+  three fractional digits.
+- A decimal or bit column rejects Base64.
+- The sink creates no column for Base64 that ends in `=`, or for a decimal with its own scale. Create it yourself.
+
+Other values of new columns are stored as they are, with a warning: a date or time becomes a number. A date column reads
+a number as days, and a binary column reads Base64. A flattened record is recognized if the sink flattens it, or by the
+header `__debezium.context.connectorName`.
+
+Implementation:
+Rejects the values of captured rows that cannot be understood without their types.
 
 Plain JSON and Protobuf have a number for a date, time or timestamp, whose unit depends on the source's column. Plain
 JSON also has Base64 for bytes, and maybe for decimals. Moldau's capture sends the types in a header, but Debezium and

@@ -1,4 +1,18 @@
-"""The pollers of the SQL source, one per mode: bulk, incrementing and timestamp.
+"""The source waits for transactions that may still commit a row before its offset, also across restarts.
+
+**Incrementing columns.** Transactions do not commit in id order. The source tracks each gap in the ids until all
+transactions that could fill it have ended. This needs a connection to the primary server.
+
+Ids need not be unique. A new row with the highest id already read is found; if the source was stopped meanwhile, all
+rows with that id are delivered again. A row inserted later with a lower id is not found.
+
+**Timestamp columns.** All rows with the same time are read together. In PostgreSQL, a row is read once the transactions
+that were then writing to its table have ended. That includes partitions, child tables and a view's base tables. Other
+transactions delay rows by at most 2 seconds. Because `now()` is a transaction's start time, the source also remembers
+when older transactions started, and reads the rows with those times when they end.
+
+Implementation:
+The pollers of the SQL source, one per mode: bulk, incrementing and timestamp.
 
 Each batch carries the poller's position, from which a new poller can resume.
 """

@@ -1,4 +1,7 @@
-"""A read-ahead buffer for polling by a column without an index.
+"""Without an index on the polled columns, the source fetches up to 32 MB of rows at a time.
+
+Implementation:
+A read-ahead buffer for polling by a column without an index.
 
 Each such query scans and sorts the whole table, however few rows it requests. So each next query requests several times
 as many, up to a memory limit.

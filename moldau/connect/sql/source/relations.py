@@ -1,4 +1,11 @@
-"""What a poller reads from: a table, or the result of the user's query, which it treats as a table without a key."""
+"""A `query` runs as a subquery in one task, in any mode.
+
+Its column names must be distinct, and must include the incrementing and timestamp columns. Rows that commit late are
+found if those columns come unchanged from a table.
+
+Implementation:
+What a poller reads from: a table, or the result of the user's query, which it treats as a table without a key.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,15 @@
-"""Which tables the source reads, and by which columns: Confluent's lists, patterns and mappings."""
+"""By default, the source reads all tables of the default schema, or in MySQL of the URL's database.
+
+- A table that does not fit the settings, such as one without a key, is skipped with a warning until it is altered. The
+  task fails if no table fits.
+- A partition is left out if its partitioned table is read.
+- Tables with the same name in different schemas share a topic.
+- Columns added while the source runs appear in the next records.
+- Naming a column that the mode does not use causes a warning.
+
+Implementation:
+Which tables the source reads, and by which columns: Confluent's lists, patterns and mappings.
+"""
 
 from __future__ import annotations
 

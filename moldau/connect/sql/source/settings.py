@@ -44,28 +44,79 @@ class SqlSourceSettings(JdbcSettings):
         [],
         doc="The modification time column; of several, the first that is not NULL.",
     )
-    counting_by_table = Setting("incrementing.column.mapping", list[str], [], doc="The same by table: REGEX:COLUMN.")
-    timestamps_by_table = Setting(
-        "timestamp.columns.mapping", list[str], [], doc="The same by table: REGEX:[COLUMN|COLUMN]."
+    counting_by_table = Setting(
+        "incrementing.column.mapping",
+        list[str],
+        [],
+        doc="The incrementing column of each table, such as `.*orders:id`. Each table must match exactly one entry.",
     )
-    validates = Setting("validate.non.null", bool, False, doc="Whether to skip a table if these columns can be NULL.")
+    timestamps_by_table = Setting(
+        "timestamp.columns.mapping",
+        list[str],
+        [],
+        doc="The time columns of each table, as REGEX:[COLUMN|COLUMN]. Each table must match exactly one entry.",
+    )
+    validates = Setting(
+        "validate.non.null",
+        bool,
+        False,
+        doc="Whether to skip a table whose incrementing or time columns can be NULL. Confluent's default is `true`.",
+    )
     initial_ms = Setting(
-        "timestamp.initial", int, None, least=-1, doc="The time to begin after, in ms since 1970; -1 is the present."
+        "timestamp.initial",
+        int,
+        None,
+        least=-1,
+        doc="Without a stored offset, the time to begin after, in ms since 1970. -1 is the time of the first start.",
     )
 
-    tables = Setting("table.whitelist", list[str], [], doc="The tables, as TABLE or SCHEMA.TABLE; by default, all.")
+    tables = Setting(
+        "table.whitelist",
+        list[str],
+        [],
+        doc="The tables and views, as TABLE, SCHEMA.TABLE or CATALOG.SCHEMA.TABLE. Case is ignored with "
+        "`quote.sql.identifiers=never`.",
+    )
     blacklist = Setting("table.blacklist", list[str], [], doc="The tables not to read, as TABLE or SCHEMA.TABLE.")
-    include = Setting("table.include.list", list[str], [], doc="Regular expressions for the SCHEMA.TABLE to read.")
+    include = Setting(
+        "table.include.list",
+        list[str],
+        [],
+        doc="Regular expressions for the SCHEMA.TABLE to read. They search all schemas.",
+    )
     exclude = Setting("table.exclude.list", list[str], [], doc="Regular expressions for the SCHEMA.TABLE not to read.")
-    schema_pattern = Setting("schema.pattern", str, None, doc="The schemas, as a pattern of LIKE.")
+    schema_pattern = Setting(
+        "schema.pattern", str, None, doc="The schemas, as a pattern of LIKE. It has no effect in MySQL."
+    )
     catalog_pattern = Setting("catalog.pattern", str, None, doc="MySQL's databases, as a pattern of LIKE.")
-    types = Setting("table.types", list[str], ["TABLE"], allowed=ALL_TYPES, doc="What is read without being named.")
+    types = Setting(
+        "table.types",
+        list[str],
+        ["TABLE"],
+        allowed=ALL_TYPES,
+        doc="What is read without a whitelist. `TABLE` includes partitioned tables.",
+    )
     tables_interval_ms = Setting(
-        "table.poll.interval.ms", int, None, least=0, doc="How often to look for new tables, in milliseconds."
+        "table.poll.interval.ms",
+        int,
+        None,
+        least=0,
+        doc="How often to look for new tables. By default, one task looks at every poll, and several tasks every 60 "
+        "seconds.",
     )
     query_text = Setting("query", str, "", doc="A SELECT to read instead of tables. topic.prefix is its topic.")
-    masked_query = Setting("query.masked", Secret, None, doc="The same, hidden like a password.")
-    suffix = Setting("query.suffix", str, "", doc="Text to append to each SELECT.")
+    masked_query = Setting(
+        "query.masked",
+        Secret,
+        None,
+        doc="Like `query`, but the statement and the database's errors for it are hidden like a password.",
+    )
+    suffix = Setting(
+        "query.suffix",
+        str,
+        "",
+        doc="Text to append to each SELECT. Except in `bulk` mode, `LIMIT n` only limits the batch.",
+    )
 
     prefix = Setting("topic.prefix", str, "", doc="Prepended to a table's name to form its topic's name.")
     interval_ms = Setting(
@@ -76,7 +127,13 @@ class SqlSourceSettings(JdbcSettings):
         "timestamp.delay.interval.ms", int, 0, least=0, doc="How old a row must be to be read by its time, in ms."
     )
     gap_ms = Setting("incrementing.gap.ms", int, 0, least=0, doc="The minimum wait for a skipped number, in ms.")
-    gaps = Setting("incrementing.gaps.max", int, 2000, least=1, doc="The maximum number of gaps to wait for.")
+    gaps = Setting(
+        "incrementing.gaps.max",
+        int,
+        2000,
+        least=1,
+        doc="The maximum number of gaps to wait for. Beyond it, new rows wait too.",
+    )
     retries = Setting(
         "query.retry.attempts", int, -1, least=-1, doc="Retries of a failed query before the task fails and restarts."
     )
@@ -93,7 +150,9 @@ class SqlSourceSettings(JdbcSettings):
         str,
         None,
         allowed=(NONE, PRECISION_ONLY, BEST_FIT, EAGER_DOUBLE),
-        doc="Whether decimal columns become integers or doubles.",
+        doc="`precision_only` reads `numeric(p,0)` as an integer if p is at most 18. `best_fit` also reads "
+        "`numeric(p,s)` as a double if p is at most 15, which loses no digit. `best_fit_eager_double` reads all "
+        "with a fraction as doubles, and rounds.",
     )
     maps_precision = Setting("numeric.precision.mapping", bool, False, doc="Means numeric.mapping=precision_only.")
     _isolation = Setting(

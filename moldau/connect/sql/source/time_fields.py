@@ -1,4 +1,18 @@
-"""`timestamp.granularity` and `db.timezone`: the form of times in records, and the zone of columns without one."""
+"""`timestamp.granularity` sets the form of times in records, and `db.timezone` the zone of columns without one.
+
+| Granularity | Form |
+|---|---|
+| `connect_logical` | Milliseconds. Dropped microseconds cause a warning and count as `truncated_times`. |
+| `micros_logical` | Microseconds, in the converter's types |
+| `micros_iso_datetime_string` | ISO 8601 text in UTC |
+| `nanos_iso_datetime_string` | Timestamps as text in `db.timezone` |
+| `micros_long`, `nanos_long`, `micros_string`, `nanos_string` | Timestamps as numbers since 1970 |
+
+A column without a zone is in `db.timezone`. With the default of UTC, it may also hold the local time of a PostgreSQL,
+MySQL or MariaDB server. When daylight saving time ends, rows of the repeated hour are delayed until its second pass.
+Their times do not show the pass, so with `db.timezone` they are read as the first, with a warning and the counter
+`ambiguous_times`. Prefer a column with a zone, or UTC.
+"""
 
 from __future__ import annotations
 

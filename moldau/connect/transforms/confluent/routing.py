@@ -1,4 +1,7 @@
-"""Confluent's transforms that drop or route records."""
+"""These transforms of `io.confluent.connect.transforms` drop or route records.
+
+They follow Confluent's documentation, and have not been compared with its classes.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,10 @@ logger = logging.getLogger("moldau.connect")
 
 
 class TombstoneHandler(Transform):
-    """Drops or rejects the records whose value is null."""
+    """Drops or rejects the records whose value is null.
+
+    Dropped records count as `tombstones`, and `warn` logs the first one.
+    """
 
     keeps_values = True
     filters = True
@@ -37,7 +43,10 @@ class TombstoneHandler(Transform):
 
 
 class ExtractTopic(Transform):
-    """Takes the topic's name from the key or the value, or from one of its fields."""
+    """Takes the topic's name from the key or the value, or from one of its fields.
+
+    With `ExtractTopic$Header`, `field` names a header.
+    """
 
     filters = True
     field = Setting("field", str, "", doc="The field with the name; by default, the whole key or value.")

@@ -1,1 +1,4 @@
-"""Debezium's transforms of change events."""
+"""The transforms of `io.debezium.transforms` give the results of Debezium 3.7, except as noted.
+
+They also recognize change events without a schema, which Debezium passes on unchanged.
+"""

@@ -13,7 +13,11 @@ from moldau.connect.transforms.debezium.envelope import envelope_of
 
 
 class ExtractChangedRecordState(Transform):
-    """Lists in headers which columns an update has changed, and which not."""
+    """Lists in headers which columns an update has changed, and which not.
+
+    Each header is a JSON list. The transform needs the old row, which PostgreSQL sends with `REPLICA IDENTITY FULL`.
+    Unlike in Debezium, bytes are compared by their content, and a null differs from the column's default.
+    """
 
     changed_header = Setting("header.changed.name", str, "", doc="The header for the names of the changed columns.")
     unchanged_header = Setting("header.unchanged.name", str, "", doc="The header for the names of the others.")

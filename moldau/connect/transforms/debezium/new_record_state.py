@@ -57,7 +57,19 @@ class _Metadata(NamedTuple):
 
 
 class ExtractNewRecordState(ReadsStructs):
-    """Replaces a change event by the row after the change."""
+    """Replaces a change event by the row after the change.
+
+    | `delete.tombstone.handling.mode` | A delete event becomes | The tombstone after it |
+    |---|---|---|
+    | `tombstone` | a null with the row's schema, which is `null` in JSON | is dropped |
+    | `delete-to-tombstone` | a tombstone, which compaction removes | is dropped |
+    | `drop` | nothing | is dropped |
+    | `rewrite` | the old row, with `__deleted` set to `"true"` | is dropped |
+    | `rewrite-with-tombstone` | the same as with `rewrite` | is kept |
+
+    If only the former settings are given, they work as in Debezium 2, which drops both records by default. Truncate
+    events are dropped with a warning.
+    """
 
     mode = Setting(
         "delete.tombstone.handling.mode",

@@ -55,7 +55,11 @@ class _Row(NamedTuple):
 
 
 class EventRouter(Transform):
-    """Sends the payload of each new outbox row to the topic that one of its columns names."""
+    """Sends the payload of each new outbox row to the topic that one of its columns names.
+
+    Updates are dropped and counted. A null becomes the schema's default without a warning. Unlike Debezium's, it also
+    works in sinks, and a payload that cannot be expanded stays text and is counted.
+    """
 
     takes_repeated_rows = False
     id_column = Setting("table.field.event.id", str, "id", doc="The column for the header id.")

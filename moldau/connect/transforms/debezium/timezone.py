@@ -26,7 +26,10 @@ _Conversions = Mapping[str, Mapping[str, Callable[[Any], Any]]]  # by the envelo
 
 
 class TimezoneConverter(Transform):
-    """Gives times with a zone the offset of another, and reads timestamps without a zone as times in it."""
+    """Gives times with a zone the offset of another, and reads timestamps without a zone as times in it.
+
+    A time with a zone keeps its instant, and a timestamp without one becomes UTC. Keys stay as they are.
+    """
 
     zone_name = Setting("converted.timezone", str, doc="The zone, such as Europe/Prague or +02:00.")
     included = Setting("include.list", list[str], [], doc=f"What to convert: {_RULES}.")

@@ -1,8 +1,14 @@
-"""Java's SimpleDateFormat, in UTC and the US locale.
+"""Date patterns are those of Java's SimpleDateFormat, in UTC and with English names.
 
-As in Java, dates before 15 October 1582 are Julian, and parsing is lenient: 30 February is in March, `S` counts
-milliseconds however many digits it has, and text after the pattern is ignored. Unlike in Java, the other
-fields decide whether the year is that of the calendar or that of the week.
+As in Java, dates before 15 October 1582 are Julian, and parsing is lenient. 30 February is in March, and text after the
+pattern is ignored. `S` always counts milliseconds, so `SSSSSS` reads `123456` as 123 seconds and 456 ms. These rules
+differ from Java's:
+
+- `W` and `F` cannot be parsed, and `z` reads offsets and common abbreviations such as `CET` and `PST`.
+- Text is always written in UTC. Java switches to the last zone name that it parsed.
+- Dates and timestamps must be in the years 1 to 9999.
+- `YYYY` and `yyyy` both mean the week year in a pattern with `w`, and the calendar year in one without. Java writes
+  2025-12-30 as `2026-12-30` with `YYYY-MM-dd`. Only beside both a week and a month or day do the letters differ.
 """
 
 from __future__ import annotations

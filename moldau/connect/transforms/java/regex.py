@@ -1,4 +1,7 @@
-"""Java's regular expressions and replacement strings, as a `Pattern`."""
+"""Regular expressions and replacement strings have Java's syntax.
+
+Unicode properties, nested character classes, and flags after the beginning are rejected.
+"""
 
 from __future__ import annotations
 

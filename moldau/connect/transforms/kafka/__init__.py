@@ -1,1 +1,5 @@
-"""The transforms and predicates of Kafka Connect. Their results are Java's, also where those lose data."""
+"""The transforms of `org.apache.kafka.connect.transforms` give the results of Kafka Connect 4.3.1, except as noted.
+
+Where Java's result loses data, a step warns once and counts `transforms.NAME.lossy_results`. It does not warn when it
+replaces a null by the schema's default.
+"""

@@ -45,7 +45,15 @@ _CONTROLS = "".join(map(chr, range(33)))
 
 
 class Cast(ReadsStructs, DataTransform):
-    """Changes the type of fields, or of the whole key or value."""
+    """Changes the type of fields, or of the whole key or value.
+
+    As in Java, a number that does not fit wraps around or is clamped: 300 as `int8` is 44. Any text but `true` is
+    false, and so is 0.5. A date or timestamp before 1970-01-02 as `string` is only its time of day.
+
+    Unlike in Java, `string` keeps the digits of a JSON number that a source has read, such as `19.90`. The whole value
+    may be a time, and a source's times and decimals need no schema. In a log record, a `level` or `time` that cannot be
+    converted becomes null with a warning, and counts as `omitted_log_fields`.
+    """
 
     spec = Setting("spec", list[str], doc=f"FIELD:TYPE pairs, or one type for the whole: {', '.join(_TARGETS)}.")
     skips_null = True

@@ -58,7 +58,10 @@ def _are_dicts(values: Sequence[Any]) -> bool:
 
 
 class InsertField(ReadsStructs):
-    """Adds fields with the record's topic, partition, offset or timestamp, or with a fixed text."""
+    """Adds fields with the record's topic, partition, offset or timestamp, or with a fixed text.
+
+    An existing field of the same name is replaced without a warning.
+    """
 
     keeps_values = True
     topic_field = Setting("topic.field", str, None, doc=f"The field for the topic. {_SUFFIX}")
@@ -195,7 +198,11 @@ class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
 
 
 class MaskField(_RemovesFields):
-    """Replaces fields by the empty value of their type, or by a fixed one."""
+    """Replaces fields by the empty value of their type, or by a fixed one.
+
+    It fails on a tombstone. In a log record, it also removes the field's flattened parts and masks its copies.
+    `copies=keep` gives Java's result.
+    """
 
     fields = Setting("fields", list[str], doc="The fields to mask.")
     replacement = Setting("replacement", str, None, doc="The value for masked text and numbers; by default '' and 0.")
@@ -274,7 +281,11 @@ class MaskField(_RemovesFields):
 
 
 class ReplaceField(_RemovesFields):
-    """Removes and renames fields."""
+    """Removes and renames fields.
+
+    Without a schema, one of two fields with the same resulting name is lost, with a warning but no counter. In a log
+    record, the renamed field wins, and a removed field's parts and copies are treated as by `MaskField`.
+    """
 
     exclude = Setting("exclude", list[str], None, doc="The fields to remove.")
     include = Setting("include", list[str], None, doc="The only fields to keep.")

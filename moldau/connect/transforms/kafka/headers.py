@@ -20,7 +20,11 @@ _TIME_FORMATS = {10: values.ISO_DATE, 13: values.ISO_TIME, 24: values.ISO_TIMEST
 
 
 class InsertHeader(Transform):
-    """Adds a header with a fixed value."""
+    """Adds a header with a fixed value.
+
+    A literal that begins like a number is written as that number: `007` is `7`, and `10:30` is `10`. A literal array or
+    map is written as it is, whereas Java reformats it.
+    """
 
     name = Setting("header", str, doc="The header's name.")
     literal = Setting("value.literal", str, doc="Its value.")
@@ -52,7 +56,10 @@ class DropHeaders(Transform):
 
 
 class HeaderFrom(ReadsStructs):
-    """Copies or moves fields into headers."""
+    """Copies or moves fields into headers.
+
+    It fails on a tombstone. A date before 1970-01-02 is written as its time of day, without a warning.
+    """
 
     fields = Setting("fields", list[str], doc="The fields.")
     headers = Setting("headers", list[str], doc="The header for each of them.")

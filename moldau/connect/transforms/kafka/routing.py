@@ -51,7 +51,10 @@ class RegexRouter(Transform):
 
 
 class TimestampRouter(Transform):
-    """Puts the record's timestamp into its topic name."""
+    """Puts the record's timestamp into its topic name.
+
+    Most sources set no timestamp, so use it in sinks.
+    """
 
     filters = True
     takes_repeated_rows = False  # today's topic would get the rows of all days

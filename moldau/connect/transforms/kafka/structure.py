@@ -101,7 +101,11 @@ class HoistField(DataTransform):
 
 
 class Flatten(DataTransform):
-    """Replaces nested structs by their fields. Arrays stay as they are."""
+    """Replaces nested structs by their fields. Arrays stay as they are.
+
+    A null becomes the schema's default, except in a captured row. Without a schema, one of two fields with the same
+    resulting name is lost. Unlike in Java, a source's times and decimals need no schema.
+    """
 
     delimiter = Setting("delimiter", str, ".", doc="What joins the names of nested fields.")
     skips_null = True
@@ -157,7 +161,10 @@ class Flatten(DataTransform):
 
 
 class SetSchemaMetadata(ReadsStructs):
-    """Sets the name or version of the schema."""
+    """Sets the name or version of the schema.
+
+    Unlike in Java, a missing schema is inferred in a source.
+    """
 
     name = Setting("schema.name", str, None, doc="The schema's name.")
     version = Setting("schema.version", int, None, least=-(2**31), most=2**31 - 1, doc="The schema's version.")
@@ -190,7 +197,10 @@ class SetSchemaMetadata(ReadsStructs):
 
 
 class ValueToKey(ReadsStructs):
-    """Replaces the key by fields of the value."""
+    """Replaces the key by fields of the value.
+
+    It fails on a tombstone.
+    """
 
     fields = Setting("fields", list[str], doc="The fields of the new key.")
 

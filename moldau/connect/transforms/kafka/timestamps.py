@@ -29,7 +29,10 @@ _CAPTURED_UNITS: dict[str | None, str] = {
 
 
 class TimestampConverter(ReadsStructs, DataTransform):
-    """Converts a time between text, a number since 1970, and the types date, time and timestamp."""
+    """Converts a time between text, a number since 1970, and the types date, time and timestamp.
+
+    Digits below a millisecond are lost. Unlike in Java, a captured timestamp is read in the unit of its schema.
+    """
 
     field = Setting("field", str, "", doc="The field with the time; by default the whole key or value.")
     target = Setting("target.type", str, allowed=list(_TARGETS), doc="The type to convert to.")

@@ -1,4 +1,24 @@
-"""The initial snapshot: all tables in one consistent view, each in the order of its key.
+"""`snapshot.mode` decides when the existing rows are read.
+
+| Mode | The rows are read |
+|---|---|
+| `initial` | at the first start |
+| `when_needed` | at the first start, and if the offset cannot be resumed |
+| `always` | at each start of the task; the binlog since its stop is skipped |
+| `initial_only` | at the first start; nothing is streamed |
+| `no_data` | only on a signal; the stream begins at the binlog's end |
+| `never` | only on a signal; the stream begins at the oldest binlog |
+| `recovery` | only on a signal; the stream needs a stored offset |
+
+An interrupted snapshot resumes after its last committed row. A table without a primary key is read again from its
+start, after a truncate record unless `skipped.operations` names `t` or `d`, and is counted as `repeated_snapshots`.
+
+A table that you add to the include lists is read in chunks while the stream continues. That needs a primary key, but no
+signal table and no right to write. A new table needs no snapshot. A `blocking` signal is carried out as an incremental
+snapshot.
+
+Implementation:
+The initial snapshot: all tables in one consistent view, each in the order of its key.
 
 Every offset says that the topics have the rows before a cursor as they were at the offset's place. After a crash a new
 view is opened. The binlog is read up to the view's place, without the changes of rows after the cursor, and then the

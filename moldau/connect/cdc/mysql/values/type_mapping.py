@@ -1,4 +1,31 @@
-"""Debezium's schema for each column type, and the function that gives its value for a cell."""
+r"""Each column type becomes a field with Debezium's schema.
+
+| Column | Field |
+|---|---|
+| TINYINT and BOOLEAN; SMALLINT | int8; int16. UNSIGNED: int16; int32 |
+| MEDIUMINT; INT; BIGINT | int32; int32; int64. UNSIGNED: int32; int64; int64 |
+| FLOAT | float |
+| FLOAT(M,D), DOUBLE, REAL | double |
+| DECIMAL | by `decimal.handling.mode` |
+| BIT(1); BIT(N) | boolean; `Bits`, little-endian |
+| CHAR, VARCHAR, TEXT, INET4, INET6 | string, from any character set |
+| BINARY, VARBINARY, BLOB | by `binary.handling.mode` |
+| ENUM; SET; UUID; YEAR; VECTOR | `Enum`; `EnumSet`; `Uuid`; `Year`; `FloatVector` |
+| JSON | `Json`, or a plain string on MariaDB |
+| DATE; TIME | `Date`; `MicroTime` from -838 to 838 hours |
+| DATETIME(0-3); DATETIME(4-6); TIMESTAMP | `Timestamp`; `MicroTimestamp`; `ZonedTimestamp` in UTC |
+| POINT; other spatial types | `Point`; `Geometry` |
+
+An ENUM or SET in the character set `binary` is UTF-8 text, with `\xNN` for each other byte. MySQL's generated invisible
+primary keys are captured, also if the catalog hides them.
+
+- JSON is captured as text, so a DECIMAL inside a JSON value becomes a double in a MySQL copy. `moldau connect verify`
+  reports lost digits.
+- Defaults, `FLOAT(M,D)` and `TINYINT(1)` come from the current catalog. A connector that lags behind a change of these
+  uses the newer definition; a column that was dropped since is mapped without them.
+- Unlike in Debezium, BOOLEAN and REAL have the same types after live DDL as after a snapshot. Snapshots have all digits
+  of a FLOAT, the YEAR 0000 is 0, and a large BIGINT UNSIGNED never wraps around.
+"""
 
 from __future__ import annotations
 

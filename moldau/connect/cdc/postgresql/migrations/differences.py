@@ -1,4 +1,25 @@
-"""Decides from two states of a table whether its rows may have changed without change events. Pure."""
+"""A table is read again if a migration may have changed its rows without change events.
+
+The connector checks the catalog at each start and every `table.poll.interval.ms`. It reads the table again after:
+
+- a new column with a default, a column that was dropped and added again, or a new key
+- `ALTER COLUMN TYPE`, `SET EXPRESSION`, or a renamed enum label
+- attaching, detaching, dropping or truncating a partition
+- another table took the name, or the table was unlogged for a time
+- the table left the publication or the include lists and returned, or the publication's options or owner changed
+- a rename that the log cannot tell from a dropped and an added column
+
+It does not read the table again after:
+
+- a new column without a default, or a renamed or dropped column
+- a longer `varchar` or `numeric`, a change from `varchar` to `text`, or a new enum label
+- `CREATE INDEX`, `REINDEX`, `ANALYZE`, or `TRUNCATE` of the table itself
+- creating a partition, or attaching an empty one
+- `VACUUM FULL` or `CLUSTER`, if one of the table's first 1,000 rows is older than the last check
+
+Implementation:
+Decides from two states of a table whether its rows may have changed without change events. Pure.
+"""
 
 from __future__ import annotations
 

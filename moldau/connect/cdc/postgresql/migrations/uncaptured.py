@@ -1,4 +1,10 @@
-"""Tells the user about selected tables whose changes cannot be captured."""
+"""The connector warns of selected tables whose changes cannot be captured.
+
+- A table that loses its key, as during `pg_restore`, gets a warning, and is read again once it has a key.
+- A captured table that is dropped or renamed gets a warning and counts as `lost_tables`. Its copies keep their rows. So
+  do those of a dropped partition, unless `publish.via.partition.root=true`.
+- An unlogged table gets a warning and counts in the gauge `unlogged_tables`. It is read once it is logged.
+"""
 
 from __future__ import annotations
 

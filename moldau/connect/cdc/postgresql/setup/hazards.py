@@ -1,4 +1,8 @@
-"""Set-ups in which the connector's sessions can harm the application."""
+"""The connector warns of two set-ups in which its sessions can harm the application.
+
+- Do not connect through a pooler in transaction mode. The sessions turn off timeouts and change other settings.
+- Name the standbys in `synchronous_standby_names`. `*` also matches the connector, so commits would wait for it.
+"""
 
 from __future__ import annotations
 

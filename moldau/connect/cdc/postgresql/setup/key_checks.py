@@ -1,4 +1,16 @@
-"""Finds the tables whose changes would have only a part of the key, and the statements that fix that."""
+"""PostgreSQL's log has a row's old key only if the table's replica identity includes the key columns.
+
+- If a replica identity index lacks the key, the table is read again after updates, with pauses of
+  `moldau.reread.interval.ms`. A delete stops the connector. `REPLICA IDENTITY DEFAULT` or `FULL` ends both.
+- A delete that lacks the columns of `message.key.columns` stops the connector until the table has
+  `REPLICA IDENTITY FULL`. Debezium writes a wrong key. Until then, an update of those columns leaves the old key in a
+  copy; each start logs this as an error.
+- Without a primary key, a unique index is the key, as in Debezium. A row with NULL in it stops the connector, unless
+  `event.processing.failure.handling.mode` is `warn`.
+
+Implementation:
+Finds the tables whose changes would have only a part of the key, and the statements that fix that.
+"""
 
 from __future__ import annotations
 

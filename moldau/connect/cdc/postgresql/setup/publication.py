@@ -1,4 +1,14 @@
-"""Prepares the database for capture, or says which statements an administrator has to run.
+"""`publication.autocreate.mode` decides for which tables a missing publication is created.
+
+- `all_tables` includes later tables, which need no snapshot unless their owner has changed. It acts as `filtered` if a
+  table would reject writes, or if the user is not a superuser.
+- `filtered` lists the captured tables. A table that matches later is added within `table.poll.interval.ms`, and its
+  earlier changes arrive only as a snapshot.
+- `no_tables` creates an empty publication, to which you add the tables.
+- `disabled` leaves it to you to create the publication.
+
+Implementation:
+Prepares the database for capture, or says which statements an administrator has to run.
 
 PostgreSQL rejects UPDATE and DELETE on a published table without a usable replica identity. So a table is published
 only after a check. If it fails the check later, in a publication that a connector has created, a captured table gets

@@ -1,4 +1,22 @@
-"""The statements that take tables out of a publication, once it makes them reject UPDATE and DELETE."""
+"""A published table rejects UPDATE and DELETE if it is created without a key, or loses its key.
+
+On PostgreSQL 18, so does a table with `REPLICA IDENTITY FULL` and a virtual generated column. A running connector that
+has created the publication repairs this within `table.poll.interval.ms`. Otherwise it logs the statements.
+
+- A captured table gets `REPLICA IDENTITY FULL`, which counts as `identity_repairs`. If that is impossible or turned
+  off, the table leaves the publication, and the task stops with the statement to run.
+- Any other table leaves the publication, which counts as `publication_repairs`.
+
+To take a table out, the connector replaces `FOR ALL TABLES` by a list, as `filtered` has; no change is lost. The list
+keeps the tables that are not captured if the database has other slots. PostgreSQL rejects `SET UNLOGGED`, and
+`SET EXPRESSION` of a virtual column, on a listed table.
+
+The connector cannot see a table that a migration creates and updates in one transaction. Use `filtered` or temporary
+tables for such migrations.
+
+Implementation:
+The statements that take tables out of a publication, once it makes them reject UPDATE and DELETE.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""What keeps a table from being captured whole and without harm, and the statements that fix it."""
+"""The task stops, with the statements to run, for a table that it cannot capture whole and without harm.
+
+- The table has no primary key or replica identity. PostgreSQL would reject UPDATE and DELETE once it is published.
+- A missing right or row-level security would hide rows from a snapshot.
+- Changes would lack a key column, because that is generated, or is missing from the publication's column list or from
+  the replica identity index.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""Gives a new column's default to the rows of events that are older than the column.
+"""**An added column** is `NULL` in older rows until capture has read the table again.
+
+A `NOT NULL` column gets its constant default at once, unless several sources share the table. Debezium sends no events
+for older rows, so send it an `execute-snapshot` signal.
+
+Implementation:
+Gives a new column's default to the rows of events that are older than the column.
 
 The source gave it to those rows without any event. That is certain only for a required field: an optional one may have
 got its default after it was added, and then its old rows are NULL. The sink fills the rows that the target has when it

@@ -1,4 +1,13 @@
-"""Gives a table the key that its captured records have now, or stops the sink with the statements for that.
+"""**A new primary key** is applied when capture begins to read the table again.
+
+If the rows lack the new key, the table is emptied first, with a warning. Changes with the new key and the header
+`moldau.reread` are skipped, because the snapshot has their rows. The task stops with the statements instead if foreign
+keys refer to the key, if the source is Debezium, or if the sink may not delete the rows.
+
+While the source has no key, the rows stay as they are. The sink warns, and counts `skipped_keyless_records`.
+
+Implementation:
+Gives a table the key that its captured records have now, or stops the sink with the statements for that.
 
     changes that await a snapshot -> its first record changes the key -> it sends all rows -> `gone_rows` sweeps
 

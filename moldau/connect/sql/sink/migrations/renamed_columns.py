@@ -1,4 +1,18 @@
-"""Renames a target table's columns as its source did, and clears a dropped column when its name is used again.
+"""**A renamed column** is renamed in the target once, unless you have already done so.
+
+Older records of other partitions get the new name. The table `moldau_connect_migrations` records the renames.
+
+- With Debezium as the source, a renamed column is a new one. Send an `execute-snapshot` signal.
+- If you exchange two columns or replace one by another ahead of the sink, older records reach the wrong column. The
+  sink stops or warns if the columns' order, types or `NULL`s show that; send a snapshot signal then.
+- A rename is skipped if the records lack the new name, as when a transform restores the old one.
+- A transform that names only the old name warns. If it masks or removes fields, it rejects the record.
+
+**A dropped column** stays with its values, and loses its `NOT NULL`. If the name is used again, capture's snapshot
+replaces the values. Without a snapshot they are removed, unless the table is shared or appends.
+
+Implementation:
+Renames a target table's columns as its source did, and clears a dropped column when its name is used again.
 
 A dropped column stays, with its values. Steps are applied in a transaction of their own, between the batches of all
 tasks. That needs no order among partitions, because `renames` maps older records forward.

@@ -1,4 +1,17 @@
-"""Decides what a column needs when its source has got a type that is not a wider one. `widening` has the wider ones.
+"""**Another kind of type**, such as a date for a number or bytes for text, replaces the target's column.
+
+The column is dropped and added again, without its indexes, and capture sends all values again. The same happens when a
+restore takes such a change back.
+
+- The task stops with the statements instead for a key column, an archive, or a table that is shared or appends. A
+  column that is not replaced stays in use if it or the new type is text, and neither is binary.
+- The column stays after a change between `timestamp` and `timestamptz`, or from an integer to `boolean`. In PostgreSQL,
+  a warning has the statement that alters it.
+- With Debezium the sink cannot tell a changed type from a column of your choice: replace the column yourself. The error
+  for a value that it rejects has the statements.
+
+Implementation:
+Decides what a column needs when its source has got a type that is not a wider one. `widening` has the wider ones.
 
 Types are compared by their groups, because a target's own columns may differ from those that the sink would create.
 """

@@ -1,4 +1,9 @@
-"""Notices that a target's default has filled a column in captured rows that are older than the column.
+"""A target's default fills the rows of records that are older than the column.
+
+The sink warns if the same run later gets the field. When you create a copy from an old topic, send a snapshot signal.
+
+Implementation:
+Notices that a target's default has filled a column in captured rows that are older than the column.
 
 Until a record has the field, such a column cannot be told from one that only the target has, whose default is wanted.
 """

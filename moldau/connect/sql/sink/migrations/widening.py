@@ -1,4 +1,11 @@
-"""Alters a column that cannot take a captured row, although the source's column could.
+"""**A wider type**, or a dropped `NOT NULL`, alters the target's column when a value does not fit.
+
+This covers integers, decimals, `real`, lengths of text and bytes, dates, fractions of seconds, members of MySQL's
+`ENUM` and `SET`, and a number, `CHAR` or `ENUM` that becomes text. PostgreSQL's enums, arrays and other types are not
+widened; the error names the table.
+
+Implementation:
+Alters a column that cannot take a captured row, although the source's column could.
 
 A column that stores all values is left as its owner made it, even if the source's type is wider.
 """

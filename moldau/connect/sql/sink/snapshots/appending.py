@@ -1,4 +1,8 @@
-"""Tells a table that keeps one row for each key of its source from one that gets a row for each record."""
+"""A table *appends* if it gets a row for each record, instead of keeping one row for each key of its source.
+
+It does so with `insert.mode=insert`, or if its key has the record's offset, time or other metadata. The sink then skips
+the rows that capture sends again by itself, warns, and counts `skipped_repeated_rows`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,18 @@
-"""Deletes the rows of a copy that a snapshot of its source table did not find. See `snapshot_marks` for the header.
+"""When capture has read a table again, the sink deletes the rows of the copy that the snapshot did not have.
+
+It waits for the records of all partitions and tasks, deletes in one statement, and logs and counts `removed_rows`. This
+needs upserts, `delete.enabled` and the right to create tables. A table without a key needs `truncate.enabled`, and is
+emptied first. Rows that you have added are deleted too, and so are the rows of detached partitions.
+
+Older records that arrive after the snapshot are skipped as `superseded_records`. So are those that arrive during it, if
+their rows have moved to other partitions.
+
+The sink keeps all rows, warns and counts `unfinished_removals` if the snapshot was stopped, if the key changed
+meanwhile, or if records were lost to retention, compaction, a filter or the dead letter queue. Fix the cause, and send
+a snapshot signal.
+
+Implementation:
+Deletes the rows of a copy that a snapshot of its source table did not find. See `snapshot_marks` for the header.
 
     first record of a snapshot -> note the keys that are written -> all of its records have come -> delete the others
 

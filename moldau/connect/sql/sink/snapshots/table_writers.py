@@ -1,4 +1,19 @@
-"""Which topics and source tables are written to each target table. They are rows of `moldau_connect_offsets`:
+"""The sink also keeps all rows, with the same warning, if the table may be more than a copy.
+
+It never deletes them if several topics or source tables are written to the table, or if the topic is not the one that
+capture wrote to. A mirror's prefix is allowed. In the following cases, set `moldau.reread.deletes=true` and send a
+snapshot signal if the table is only a copy:
+
+- The table had rows before the sink first wrote to it.
+- `insert.mode` is `update`, or you have set `truncate.enabled=false`.
+- An earlier release wrote the table, and either capture routes its topic, or the database has offsets of another
+  connector whose tables are unknown.
+
+The sink does not notice a later writer of records that are not captured, nor rows that were in the table before an
+earlier release first wrote to it.
+
+Implementation:
+Which topics and source tables are written to each target table. They are rows of `moldau_connect_offsets`:
 
     topic                 partition                 next_offset
     moldau:topic NAME     CRC-32 of the table       a `Tracking`
