@@ -31,7 +31,7 @@ def secured():
 
     from tests.manual.secured_platform import secured_platform
 
-    os.environ["MOLDAU_COMMAND_CONFIG"] = "operator.properties"
+    os.environ["MOLDAU_COMMAND_CONFIG"] = "operator.properties"  # as commands would find in the folder of `moldau up`
     return secured_platform(Path.cwd())
 
 
@@ -45,3 +45,15 @@ def s3():
     from tests.support.apps.fake_s3 import FakeS3
 
     return FakeS3(port=9000)
+
+
+@contextmanager
+def mariadb():
+    from tests.support.apps.mariadb import MariaDB
+
+    server = MariaDB(port=3306)
+    try:
+        server.execute("DROP DATABASE shop")  # the page creates it
+        yield
+    finally:
+        server.stop()

@@ -54,11 +54,11 @@ class MariaDB:
     database = "shop"
     _own_settings = "innodb_log_file_size = 16M\naria_pagecache_buffer_size = 4M\n"
 
-    def __init__(self, *, settings: str = "") -> None:
+    def __init__(self, *, settings: str = "", port: int = 0) -> None:
         self._server = self._find_server()
         self._directory = Path(tempfile.mkdtemp(prefix="moldau-mysql-"))
         self.data = self._directory / "data"
-        self.port = free_port()
+        self.port = port or free_port()
         self.address = f"mysql://{self.user}@127.0.0.1:{self.port}/{self.database}"
         self._defaults = f"--defaults-file={self._directory}/my.cnf"
         (self._directory / "my.cnf").write_text(

@@ -128,7 +128,7 @@ def flattened(value: Any, path: str) -> Iterator[tuple[str, Any]]:
 
 
 def is_wrong_in_debezium(name: str, record: dict[str, Any]) -> bool:
-    """The differences that docs/connect/capture.md lists."""
+    """The differences that docs/reference/connectors/capture-postgresql.md lists."""
     column, op = name.replace("_u005f", "_"), record.get(".value.payload.op")
     return (
         "c_numeric_5__2_" in column  # it reads the scale -2 as 2046
