@@ -1,4 +1,22 @@
-"""The registry as a whole: starts and stops the topic reader, the leader election and the REST API."""
+"""The registry's server limits its requests and connections.
+
+| Item | Limit |
+|---|---|
+| request body | 1 MiB |
+| request headers | 64 KiB |
+| JSON nesting in a request | 100 levels; `--max-json-depth` allows up to 250 |
+| concurrent requests | 32 |
+| connections | 1000; above 500, each is closed after its next response |
+| client inactivity | 30 s |
+| direct and indirect references of a schema | 1000 |
+
+Without SASL, a request must be addressed to an IP address, the machine's name, or a name given with `--name`. This
+keeps web pages from reaching the registry through a browser. With HTTPS, new connections use a renewed certificate
+without a restart.
+
+Implementation:
+The registry as a whole: starts and stops the topic reader, the leader election and the REST API.
+"""
 
 from __future__ import annotations
 

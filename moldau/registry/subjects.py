@@ -1,6 +1,11 @@
-"""Names of subjects: a context and a name, written `:.context:name`. The default context `.` is left out.
+"""A context is a group of subjects with its own schema ids. A subject in a context is written `:.CONTEXT:NAME`.
 
-Each context has its own schema ids. `:.context:` alone names the context, for setting its level and mode.
+The default context `.` is left out. `:.CONTEXT:` alone names the context, for setting its level and mode.
+`subjectPrefix` searches the default context, unless it starts with `:.CONTEXT:`, or with `:*:` for all contexts.
+
+The path `/contexts/abc` means `/contexts/.abc`. An older Moldau stored subjects and settings for that path as
+`:abc:NAME`, in the default context. If the registry has such names, the path still finds them, and new subjects are
+named in the same way. References to them need the full name, `:abc:NAME`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Explains why a registry rejects a schema as incompatible.
+"""Moldau's commands, console and serializers explain why a registry rejects a schema as incompatible.
 
-Registries word their reasons differently, and some give none. So the schemas are fetched and compared here, and the
-registry's own messages are the fallback.
+Registries word their reasons differently, and some give none. Moldau therefore fetches the old version and compares the
+schemas itself. If it finds no difference, or may not read the subject's compatibility level, it shows the registry's
+messages. With `--output json`, `explanations` has Moldau's sentences and `reasons` has the registry's messages.
 """
 
 from __future__ import annotations

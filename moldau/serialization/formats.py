@@ -1,6 +1,20 @@
-"""The table of formats of keys and values. Those without a schema are implemented here.
+"""Keys and values can have these formats. A null key or value is null in every format.
 
-Numbers, booleans and UUIDs have the bytes that Kafka's serializers write.
+| Name | Bytes in the record | As text |
+|---|---|---|
+| `json` | JSON without a schema | JSON, with all its digits |
+| `text` (or `string`) | UTF-8 | the text |
+| `bytes` | anything | unchanged; Base64 inside JSON |
+| `hex`, `base64` | anything | `00ff`, `AP8=` |
+| `short`, `int`, `long` | 2, 4 or 8 bytes, big-endian, as Kafka's serializers write them | `-7` |
+| `float`, `double` | 4 or 8 bytes, IEEE 754, big-endian | `0.1`, `NaN`, `-Infinity` |
+| `boolean` | one byte, 0 or 1 | `true` |
+| `uuid` | its text, as Kafka's `UUIDSerializer` writes it | `123e4567-e89b-12d3-a456-426614174000` |
+| `msgpack` | MessagePack | JSON; binary data is shown as Base64 and timestamps as text |
+| `avro`, `protobuf`, `json-schema` | a zero byte, the schema id in 4 bytes, the data | JSON |
+
+Implementation:
+Formats without a schema are implemented here. Numbers, booleans and UUIDs have the bytes of Kafka's serializers.
 """
 
 from __future__ import annotations

@@ -1,4 +1,15 @@
-"""The schemas of a registry as serializers need them: by id to read, and by subject to write."""
+"""Schemas are cached, so records with known schemas keep flowing while the registry is unavailable.
+
+An expired latest version also stays in use during an outage. Requests run in the background, and a caller waits about
+two seconds at most. It therefore stays in its consumer group, and can shut down at any time.
+
+An unknown id is checked again after `missing.schema.recheck.ms`, because a follower of the registry may lag. The record
+is bad only when every address confirms that the id is unknown. An empty or different registry at the same address is
+not an outage: its unknown ids make records bad, and writers keep using their cached ids until they restart.
+
+Implementation:
+The schemas of a registry as serializers need them: by id to read, and by subject to write.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,22 @@
-"""Decodes record keys and values written by Confluent's serializers.
+r"""The command line and the console show keys and values with a schema as JSON.
 
+| Type | JSON |
+|---|---|
+| Avro `bytes`, `fixed` | a string with one character from `\u0000` to `\u00ff` for each byte |
+| Avro `decimal` | `"12.50"` |
+| Avro `date`, `time-*`, `timestamp-*` | `"2024-01-31"`, `"12:30:00.000"`, `"2024-01-31T12:30:00.000Z"` |
+| Avro unions | the value; `{"long": 5}` if the branch would be ambiguous |
+| Protobuf | Protobuf's JSON mapping with the field names of the schema; 64-bit numbers are numbers |
+| Protobuf messages other than the first in the file | `{"shop.Refund": {...}}` |
+| NaN and infinities | `"NaN"`, `"Infinity"`, `"-Infinity"` |
+| Protobuf `Any` of a type that the schema does not have | `{"@type": "...", "@bytes": "<Base64>"}` |
+| Protobuf fields that the schema does not have | `"@unknown_fields": {"7": [42]}`, by field number; bytes as Base64 |
+| JSON numbers | all digits are kept, even beyond the range of a double (`1e999`) |
+
+`@bytes` and `@unknown_fields` cannot be encoded again. If decoding would lose data, the record is shown undecoded, with
+the reason. This applies to Avro with trailing bytes or invalid UTF-8, and to JSON objects with duplicate keys.
+
+Implementation:
 The schema id precedes the data, or is in a record header.
 """
 

@@ -1,4 +1,27 @@
-"""The settings of Confluent's serializers, with their names and defaults, and the registry clients they describe."""
+"""Connectors and stream programs take the settings of Confluent's serializers.
+
+A setting is an error if it is unknown or unsupported, or if another setting leaves it without effect.
+
+The Kafka client's SASL login is also used for the registry in two cases:
+
+- The registry's address comes from `MOLDAU_REGISTRY`, as it does under `moldau up`. The login is then sent only over
+  HTTPS or to a loopback address.
+- You choose `SASL_INHERIT` or `SASL_OAUTHBEARER_INHERIT` as the credentials source. The login is then sent to any
+  address, even without HTTPS.
+
+If you set `schema.registry.url` without one of these two sources, the Kafka login is not sent. You can put a login in
+the address, as in `https://USER:PASSWORD@HOST`. An `OAUTHBEARER` token is refreshed before it expires.
+
+The Kafka client's CAs are trusted for any registry, unless you set `schema.registry.ssl.ca.location`. Java's
+`schema.registry.ssl.truststore.location` and `schema.registry.ssl.keystore.location` work with PEM files.
+
+There are two differences from Confluent's serializers:
+
+- With `use.latest.version` or `use.schema.id`, values are encoded and validated with that schema, and not only labelled
+  with its id. Neither setting affects reading.
+- These are not supported: rules and migrations of data contracts, field encryption, `use.latest.with.metadata`, context
+  name strategies, writing the schema id to a header, proxies, and JKS or PKCS12 stores.
+"""
 
 from __future__ import annotations
 
@@ -62,11 +85,11 @@ class SerializerSettings:
     token: str = option("bearer.auth.token", "", secret=True, doc="A bearer token, in place of a password.")
     issuer_url: str = option("bearer.auth.issuer.endpoint.url", "", doc="The token endpoint, for `OAUTHBEARER`.")
     client_id: str = option("bearer.auth.client.id", "", doc="The client id at the token endpoint.")
-    client_secret: str = option("bearer.auth.client.secret", "", secret=True, doc="Its secret.")
+    client_secret: str = option("bearer.auth.client.secret", "", secret=True, doc="The secret of that client.")
     scope: str = option("bearer.auth.scope", "", doc="The scope of the token.")
     ca_file: str = option(f"{_SSL}ca.location", "", doc="A PEM file of CAs to trust in addition to the system's.")
     certificate_file: str = option(f"{_SSL}certificate.location", "", doc="A PEM file with the client certificate.")
-    key_file: str = option(f"{_SSL}key.location", "", doc="Its private key, unless that is in the same file.")
+    key_file: str = option(f"{_SSL}key.location", "", doc="The private key, unless it is in the certificate's file.")
     key_password: str = option(f"{_SSL}key.password", "", secret=True, doc="The password of the private key.")
     connect_timeout_ms: int = option(
         "http.connect.timeout.ms", 60_000, at_least=1, at_most=INT_MAX, doc="The longest wait for a connection."
@@ -87,7 +110,9 @@ class SerializerSettings:
         at_most=INT_MAX,
         doc="How long a schema must stay unknown to the registry before that is an error. Moldau's own setting.",
     )
-    auto_register: bool = option("auto.register.schemas", True, doc="Register the schema that is written with.")
+    auto_register: bool = option(
+        "auto.register.schemas", True, doc="Register the writer's schema. If false, it must be registered already."
+    )
     normalize: bool = option("normalize.schemas", False, doc="Normalize schemas to register or look up.")
     use_latest: bool = option(
         "use.latest.version", False, doc="Write with the subject's latest version. Needs `auto.register.schemas=false`."
@@ -102,9 +127,15 @@ class SerializerSettings:
     latest_strict: bool = option(
         "latest.compatibility.strict", True, doc="The latest version must be able to read the writer's own schema."
     )
-    id_strict: bool = option("id.compatibility.strict", True, doc="The same for the schema of `use.schema.id`.")
+    id_strict: bool = option(
+        "id.compatibility.strict", True, doc="The schema of `use.schema.id` must be able to read the writer's own."
+    )
     latest_ttl_s: int = option(
-        "latest.cache.ttl.sec", -1, at_least=-1, at_most=INT_MAX, doc="How long a latest version is cached; -1: always."
+        "latest.cache.ttl.sec",
+        -1,
+        at_least=-1,
+        at_most=INT_MAX,
+        doc="How long a latest version is cached. With -1, it is cached until the restart.",
     )
     key_strategy: str = option(
         "key.subject.name.strategy",
@@ -113,7 +144,7 @@ class SerializerSettings:
         doc=f"The subject of keys: `{TOPIC}`, `{RECORD}` or `{TOPIC_RECORD}`, or the full name of the Java class.",
     )
     value_strategy: str = option(
-        "value.subject.name.strategy", TOPIC, check=_strategy_problem, doc="The same for values."
+        "value.subject.name.strategy", TOPIC, check=_strategy_problem, doc="The subject of values, as for keys."
     )
     cache_size: int = option(
         "max.schemas.per.subject", 1000, at_least=1, at_most=INT_MAX, doc="The number of schemas that are cached."
@@ -285,7 +316,7 @@ def _renamed(key: str, text: str) -> tuple[str, str]:
     if key.startswith((f"{_SSL}truststore.", f"{_SSL}keystore.")):
         raise ConfigError(f"{key}: {_PEM_ONLY}")
     close = difflib.get_close_matches(key, rows, 1, 0.85)
-    hint = f"did you mean {close[0]}?" if close else "docs/schemas/index.md lists the settings"
+    hint = f"did you mean {close[0]}?" if close else "see docs/reference/schemas/serialization.md"
     raise ConfigError(f"{key} is not a supported serializer setting; {hint}")
 
 

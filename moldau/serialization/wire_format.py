@@ -1,4 +1,11 @@
-"""Confluent's wire format: how a record names its schema.
+"""Avro, Protobuf and JSON Schema use Confluent's wire format.
+
+Writers always put the schema id before the data. Readers also accept a schema GUID in place of the id, and either of
+them in the header `__key_schema_id` or `__value_schema_id`. If a whole Avro schema is `bytes`, the data has no length
+before it, as with Confluent's serializers.
+
+Implementation:
+Confluent's wire format: how a record names its schema.
 
     | 0 | schema id, 4 bytes, big-endian | payload |        | 1 | GUID, 16 bytes | payload |
 

@@ -1,4 +1,4 @@
-"""A real broker for tests: pytest fixtures (`plugin.py`), a broker in a thread, and faults on the real protocol.
+"""A real broker for tests: pytest fixtures, a broker in a thread, and faults on the real protocol.
 
     def test_orders(moldau_topic, moldau_producer, moldau_consumer):
         producer = moldau_producer()
@@ -6,7 +6,10 @@
         producer.flush()
         assert moldau_consumer(moldau_topic).poll(5.0).value() == b"one"
 
-See docs/develop/testing.md. Imports nothing until something is used: pytest loads the plugin in every run.
+Tests that use no fixture do not import the broker.
+
+Implementation:
+Imports nothing until something is used, because pytest loads `plugin.py` in every run.
 """
 
 __all__ = ["Fault", "Faults", "Frozen", "FullDisk", "MovedClock", "ThreadedBroker"]

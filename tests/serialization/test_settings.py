@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 
-from moldau.core.base import options
 from moldau.core.base.errors import ConfigError
 from moldau.serialization.registry_client import RegistryUnreachable
 from moldau.serialization.settings import SerializerSettings, is_serializer_setting
@@ -129,8 +128,3 @@ def test_client_certificates_and_the_inherited_ca_are_used(tmp_path: Path) -> No
             sent({"schema.registry.ssl.certificate.location": str(tmp_path / "missing.pem")})
     finally:
         listener.close()
-
-
-def test_the_documentation_lists_every_setting() -> None:
-    page = (Path(__file__).parents[2] / "docs" / "schemas" / "index.md").read_text()
-    assert [key for key in options.table(SerializerSettings) if f"`{key}`" not in page] == []

@@ -1,4 +1,23 @@
-"""Browser sessions and their logins to clusters, kept in memory only.
+"""The console makes every request as the logged-in user. It has no database or permissions of its own.
+
+| The cluster's listener | Login |
+|---|---|
+| SASL with SCRAM or PLAIN | the name and password of a cluster user; SCRAM is tried first |
+| SASL with OAUTHBEARER | an access token from the identity provider |
+| no SASL | none; the cluster is shown only if the console listens on a loopback address |
+
+- The broker's ACLs apply, also to a URL that someone else has shared. The audit log records changes under the user's
+  name. Credentials in a profile are not used.
+- The password stays in the console's memory until the user logs out or the session expires.
+- Pages offer only what the broker allows. A user without cluster permissions cannot list users. Such a user sees a
+  connector only if they may write to its topics, or may see both its topics and its consumer group.
+- The console contacts only the services that it was started with. It sends the user's login to them only over HTTPS or
+  on the same machine. A profile may name its own schema registry.
+- Cross-site requests and unknown host names are rejected. `--url` adds a host name.
+- A console that the broker starts for `moldau.console.listener` uses the broker's SASL listener, if there is one.
+
+Implementation:
+Browser sessions and their logins to clusters, kept in memory only.
 
 Data read for one user never reaches another: connections, caches and stores belong to one login. For a cluster without
 authentication, all sessions share one anonymous login.

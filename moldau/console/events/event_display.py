@@ -1,4 +1,14 @@
-"""Turns stored events into what pages show. Masking rules apply to them as to the records that they are."""
+"""Masking rules apply to an event's JSON, and to the headers `moldau.type`, `moldau.id` and `moldau.metadata`.
+
+Any rule for the topic hides the errors of parked events. A rule for its keys disables the Streams tab, because the keys
+are the names of streams.
+
+The console has no encryption keys, so personal fields read `(encrypted)`. The Messages tab still shows each subject in
+`moldau.personal`. Mask it with `**.subject`.
+
+Implementation:
+Turns stored events into what pages show.
+"""
 
 from __future__ import annotations
 

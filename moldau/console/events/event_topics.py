@@ -1,4 +1,13 @@
-"""Recognizes event topics, and opens their logs with a login's permissions."""
+"""The console recognizes event topics, and protects them from mistakes.
+
+To delete records from an event topic, you must type its name. Deleting several topics at once skips event topics. Both
+rules also apply to topics whose settings you may not read. Partitions cannot be added to an event topic.
+
+On Apache Kafka, an event topic is recognized by `retention.ms=-1` and its records, so only after its first event.
+
+Implementation:
+Recognizes event topics, and opens their logs with a login's permissions.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Which topics the console calls internal. Its lists, totals and map all ask here."""
+"""The overview's totals leave out internal topics. The list of topics and the map show them on request.
+
+Internal topics are those that start with `_`, the changelog and repartition topics of programs, Connect's topics, and
+the additional topics of an event store with subscriptions.
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,13 @@
-"""Queries a table of a stream program, and masks and formats its rows.
+"""A program's table is masked by the rules for its changelog and for the program's input and output topics.
 
-The masking rules of the table's changelog and of the program's input and output topics apply to a column by its name,
-and by the fields that it is computed from. A masked column can be neither sorted nor looked up, because either would
-reveal its values.
+A column is masked if a rule matches its name, a field that it is computed from, or a part of that field. A field needs
+its own rule if an earlier step renames it, or takes it from the key or a header. A masked column can be neither sorted
+nor looked up, because either would reveal its values.
+
+With masking rules, reading a table needs DESCRIBE on all topics that the program reads and writes.
+
+Implementation:
+Queries a table of a stream program, and masks and formats its rows.
 """
 
 from __future__ import annotations

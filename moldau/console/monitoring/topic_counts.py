@@ -1,4 +1,18 @@
-"""Counts the records of the topics that a page shows, for one login."""
+"""The console counts records as a `read_committed` consumer gets them. So do `moldau up` and `moldau group`.
+
+Transaction markers, aborted records and records that compaction has removed do not count. Brokers know only offsets, so
+the console fetches record batches to count them. Offsets that were not fetched count as records, and the number then
+reads `≤ 1 200` or "at most". A rate is extrapolated from the fetched batches.
+
+Batches are not fetched without READ on the topic, or after the start of an open transaction. The environment variable
+`MOLDAU_COUNT_BYTES_MAX` limits the bytes from one broker for one set of counts. The default is 2 MiB, of which one
+partition gets an eighth. With 0, nothing is fetched.
+
+A count reflects compaction within a minute. Topics are sorted by their offsets, and not by these counts.
+
+Implementation:
+Counts the records of the topics that a page shows, for one login.
+"""
 
 from __future__ import annotations
 

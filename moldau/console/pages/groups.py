@@ -1,4 +1,8 @@
-"""The list of consumer groups with their lag."""
+"""The list of consumer groups shows the lag of each group.
+
+A committed offset after the end of the log counts as no lag. The console warns of it, because the group may skip
+records. The lag of a sink connector without committed offsets is counted from the oldest record.
+"""
 
 from __future__ import annotations
 

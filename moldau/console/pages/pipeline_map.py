@@ -1,4 +1,19 @@
-"""The first page: the pipeline as a map or a table, with its errors and the cluster's findings."""
+"""The pipeline map refreshes every two seconds. Its nodes move only when the graph itself changes.
+
+On any cluster, the map finds topics and consumer groups. It recognizes sink connectors, stream programs (also those of
+Kafka Streams), subscriptions and process managers by their groups. Source connectors, projections, the outputs of
+programs and all errors need `--connect`, `--program` or `--projection`, which `moldau up` sets for you. A connector
+keeps its topics across restarts, until `PUT /connectors/NAME/topics/reset`.
+
+- The filter (key `/`) and a node's focus button show a node with everything upstream and downstream of it. Pointing at
+  a node highlights the same nodes.
+- To zoom, use the buttons, or Ctrl with the mouse wheel. To move, drag the map or use the arrow keys.
+- **Table** shows the same data for a screen reader.
+- The line above the map has the overview's most severe finding, and the nodes with a problem.
+- Recent errors are listed below the map, followed by topics without a known reader or writer. An error message may
+  quote a record, so it is shown only if you may read the topic and no masking rule applies to it.
+- The map has at most `--max-map-nodes` nodes, and ten times as many edges. It says how many are left out.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,16 @@
-"""Stream programs and projections: their list, a program's overview, and a projection's page."""
+"""Stream programs are found by their consumer groups, and shown with their input topics, instances and lag.
+
+Give `--program [NAME=]URL` for the `--http` address of each instance, unless `moldau up` starts the console. `NAME`
+defaults to the program's own name. The page of a Moldau program then also shows:
+
+- The topology, with each step's watermark and the records that the step has read and written.
+- The error that stopped the program, and its dropped records by reason, with links to the most recent ones.
+- The tables that can be queried: aggregates, sessions, topics read as tables, joins of tables, and the state of
+  processors. You can choose a window, sort by a column, or look up a key. Separate the fields of a key with commas.
+
+A user sees a program if they may describe its consumer group, and a projection if they may describe its topic. A table
+needs READ on its changelog topic, even if the program has no logins. A topic that is joined as a table has no lag.
+"""
 
 from __future__ import annotations
 

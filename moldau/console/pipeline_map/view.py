@@ -1,4 +1,18 @@
-"""Turns the pipeline graph into what the map's template shows: cards, wires between them, and errors."""
+"""Lines and labels on the map have these meanings:
+
+- A rate counts written records for a topic or a source, and consumed records for other nodes. It needs two samples
+  within 15 seconds, so it appears a moment after you open the map.
+- Dots on a line mean that records are moving. They stand still if there are more than 40 such lines, or if your system
+  asks for reduced motion.
+- A dashed line leads to a dead letter topic.
+- `failed`, `unreachable` and `3 errors` link to the record that caused the error, or else to the node's page. A
+  listener's dropped datagrams and rejected events count as errors.
+- `2 parked` links to a subscription's parked events. They are counted for the first 10 event stores by name.
+- A frame holds seven or more nodes with the same neighbours, such as the consumer groups of one topic.
+
+Implementation:
+Turns the pipeline graph into what the map's template shows: cards, wires between them, and errors.
+"""
 
 from __future__ import annotations
 

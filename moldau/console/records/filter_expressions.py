@@ -1,7 +1,23 @@
-"""The expressions of record filters, such as `value.status == "failed" and "eu" in headers["region"]`.
+"""A record filter is an expression in Python syntax, of at most 2,000 characters.
 
-Names are the parts of a record. Values keep their types, and numbers all their digits, so that a filter from a click
-on a value finds exactly that value. A missing field is None, and is neither larger nor smaller than anything.
+    value["status"] == "failed" and "eu" in headers["region"]
+    key in ["a", "b"] or value["total"] * 2 > 100
+    value.user.id is None
+    lower(value["name"]) == "ann" and partition != 3
+
+| Name | Meaning |
+|---|---|
+| `key`, `value` | parsed as JSON or decoded with the registry; otherwise a string |
+| `headers` | strings, by header name; those that are JSON are also parsed. A repeated name has its last value |
+| `partition`, `offset`, `timestamp` | numbers; the timestamp is in milliseconds since 1970 |
+| `len` `lower` `upper` `int` `float` | functions of one argument; `key.lower()` is `lower(key)` |
+
+- A missing field is `None`. Comparing it with `<` or `>` is always false.
+- `value.user.id` finds a flattened field `user.id`, or else `value["user"]["id"]`.
+- Unlike in log transforms, a field needs the prefix `value.` and keeps its type, so `"404"` is not `404`. Numbers keep
+  all their digits. A filter from a click on a value therefore finds exactly that value.
+- A header has no type. Neither has a whole key or value without a schema or format. There, `3` equals both `3` and
+  `"3"`, and `"q"` matches with and without its quotes. `!=` and `not in` exclude both readings.
 """
 
 from __future__ import annotations

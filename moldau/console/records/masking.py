@@ -1,14 +1,27 @@
-"""Masking rules, which hide parts of records in the console. They apply before any search, filter or export.
+"""Masking rules hide parts of records in the console. They apply before any search, filter, column, export or download.
 
     [[mask]]
-    topics = ["customers", "payments.*"]        # glob patterns
+    topics = ["customers", "payments.*"]  # with the wildcards * and ?
     value = ["email", "address.street", "cards.*.number", "**.iban"]
-    key = true                                  # or a list of fields
+    key = true                            # or a list of fields
     headers = ["token"]
-    text = "hidden"                             # the replacement
+    text = "hidden"                       # the replacement; ••• by default
 
-A field is a dotted path. `*` matches any name or item, and `**` any depth; list items need no path element. `true`
+A field is a dotted path. `*` matches any name or item, and `**` any depth. List items need no path element. `true`
 hides the whole key or value. Masking is not access control: any other client with READ on the topic sees everything.
+
+- Fields that match no rule are shown. Names are case-sensitive, and JSON inside a string is not inspected.
+- A flattened field such as `bank.iban` is masked like a nested one.
+- A record with masked fields cannot be resent.
+- In a topic with masked fields, data that cannot be decoded is hidden completely. That includes MessagePack, because
+  you cannot choose the format of a key or value with a rule.
+- Connectors that use such a topic show only the type of an error.
+- Write rules for the names in the topic. A connector that infers a schema can rename `user.email` to `user_email`, or
+  move it into `other_fields`.
+- Copies in other topics, such as dead letter and changelog topics, need their own rules.
+- `orders` covers that topic in every tenant, and `red.orders` only in the tenant red. Both apply to operators too. A
+  shared topic also needs a rule for its reader's name, such as `blue.red-orders`, because the cluster does not tell the
+  reader where the topic comes from.
 """
 
 from __future__ import annotations

@@ -1,7 +1,11 @@
-"""Searches and live tails of a topic, as blocking generators of events that run in a thread.
+"""A search starts with the newest records, or goes forward in timestamp order from the beginning, an offset or a time.
 
-A search ends at the requested number of records, at the end of the topic, or at its time or record limit. A live tail
-runs until it is closed. It shows a limited number of records per second, and counts the rest without decoding them.
+It ends at the requested number of records, at the end of the topic, after a million records, or after 60 seconds. A
+live view shows up to 50 records per second, and counts the rest without decoding them. It pauses while its browser tab
+is hidden. Each login can run four searches or live views at a time.
+
+Implementation:
+Searches and live tails are blocking generators of events that run in a thread. A live tail runs until it is closed.
 """
 
 from __future__ import annotations

@@ -1,4 +1,15 @@
-"""How a URL asks records to be shown: the formats of key and value, and the fields that are columns."""
+"""Formats and columns are part of the URL. They apply to searches, filters, live views, exports and links to records.
+
+By default, a key or value with a schema id is decoded with its schema. Other data is shown as JSON, text or hex. The
+parameters `key_format` and `value_format` choose a format, such as `msgpack` or `long`. A record that does not fit the
+format is marked "not decoded" and shown as bytes, with the reason.
+
+Up to 20 `column` parameters each name a field, such as `user.id`, `lines[0].sku`, `key.id`, `headers.region` or
+`value["unit price"]`. **Columns** offers up to 300 fields of the records shown, and you can type others.
+
+Click a key, a cell or a value of at most 500 characters to filter by it, exclude it, or make its field a column. The
+arrow keys move along a row and through JSON, and Enter opens the same menu.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,23 @@
-"""Decides requests that change the compatibility level or mode of a subject, a context or the whole registry."""
+"""`PUT /config` and `PUT /config/SUBJECT` set the compatibility level and the following settings.
+
+A subject inherits each setting from its context, and then from the global configuration. `null` removes a setting.
+
+- `normalize` treats schemas as equal if they differ only in form, such as the order of Protobuf fields.
+- `compatibilityGroup` names a metadata property. Only versions with the same value of it are compared.
+- `compatibilityPolicy` with the value `LENIENT` allows adding and removing optional JSON Schema properties.
+- `validateNewSchemas` rejects new Avro schemas with invalid namespaces or defaults. It is `true` by default. The
+  namespaces of the subject's latest version are always accepted.
+- `validateFields` rejects fields that the metadata property `confluent:reserved` names. The names must stay reserved.
+- `defaultMetadata`, `overrideMetadata`, `defaultRuleSet` and `overrideRuleSet` are merged into the metadata and the
+  rule set of each new version.
+- `alias` makes the subject an alias of another subject. It is not inherited.
+
+The modes are `READWRITE`, `READONLY`, `READONLY_OVERRIDE` and `IMPORT`. `READONLY_OVERRIDE` overrides the modes of
+subjects. `IMPORT` lets you register schemas with the ids and versions that they have in another registry.
+
+Implementation:
+Decides requests that change the compatibility level or mode of a subject, a context or the whole registry.
+"""
 
 from __future__ import annotations
 

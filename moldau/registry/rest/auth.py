@@ -1,5 +1,27 @@
-"""Authorization of REST callers: the subjects `T-key` and `T-value` have the ACLs of topic T.
+"""The subjects `T-key` and `T-value` use the ACLs of the topic T.
 
+Any other subject uses the ACLs of the topic with the same name, which does not have to exist.
+
+| Operation | Required ACL |
+|---|---|
+| read schemas, check compatibility | READ on the topic |
+| register | WRITE on the topic |
+| delete; set a subject's level or mode | ALTER on the topic |
+| set a context's or the global level or mode | ALTER on the cluster |
+| set mode `IMPORT`; register with a chosen id | also ALTER on the cluster, because subjects share ids |
+| reference a subject; read a schema with `format=resolved` | also READ for all direct and indirect references |
+
+- A registration with `migration=true` is checked for compatibility only if a level was set. The parameter is ignored
+  unless the caller has ALTER on the topic.
+- Lists of subjects, aliases, contexts and referencing schemas contain only what the caller may read.
+- The reasons for an incompatibility are omitted if an earlier version references a subject that the caller may not
+  read.
+- The broker verifies each login, and its decisions are cached for 15 seconds. A password is tried with the registry's
+  own SASL mechanism first, and then with the listener's other mechanisms.
+- `moldau schema` takes its login from the registry's URL, or from `sasl.username` and `sasl.password` in the profile,
+  `--command-config` or `-X`.
+
+Implementation:
 `moldau.worker.authentication` checks their logins at the broker.
 """
 

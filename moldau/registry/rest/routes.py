@@ -1,12 +1,32 @@
-"""The REST API of Confluent's schema registry, as serializers, Kafka Connect and consoles use it.
+"""The registry has the REST API of Confluent's schema registry, with the same error codes and media types.
 
-    /subjects[/{subject}[/versions[/{version}[/schema|/referencedby]]]]      /subjects/{subject}/metadata
-    /schemas[/types|/ids/{id}[/schema|/subjects|/versions]|/guids/{guid}[/ids]]
-    /compatibility/subjects/{subject}/versions[/{version}]
-    /config[/{subject}]   /mode[/{subject}]   /contexts   /v1/metadata/id|version
-    /contexts/{context}/...      the same for the subjects of a context
-    /tenants[/{tenant}[/...]]    what tenants store, and the same for the subjects of one
+`S` is a subject, and `V` is a version. Query parameters are in parentheses.
 
+- `/subjects`: GET (`subjectPrefix`, `deleted`, `deletedOnly`, `offset`, `limit`) lists all contexts by default.
+- `/subjects/S`: POST (`normalize`, `deleted`, `format`) looks up a schema. DELETE (`permanent`).
+- `/subjects/S/versions`: GET. POST (`normalize`, `migration`) registers a schema.
+- `/subjects/S/versions/V`: GET (`deleted`, `format`, `referenceFormat`). DELETE (`permanent`). `V` may be `latest`.
+- `/subjects/S/versions/V/schema`: GET returns only the schema's text.
+- `/subjects/S/versions/V/referencedby`: GET.
+- `/subjects/S/metadata`: GET (`key`, `value`, both repeatable) returns the latest version with these properties.
+- `/schemas`: GET (`subjectPrefix`, `latestOnly`, `deleted`, `aliases`, `ruleType`, `offset`, `limit`).
+- `/schemas/ids/ID[/schema|/subjects|/versions]`: GET (`subject`, `format`, `fetchMaxId`, `deleted`).
+- `/schemas/guids/GUID[/ids]`, `/schemas/types`, `/v1/metadata/id`, `/v1/metadata/version`: GET.
+- `/compatibility/subjects/S/versions[/V]`: POST (`verbose`, `normalize`).
+- `/config[/S]`, `/mode[/S]`: GET (`defaultToGlobal`). PUT (`force` for modes). DELETE (`recursive` for modes).
+- `/contexts`: GET (`contextPrefix`).
+- `/contexts/CONTEXT`: DELETE removes an empty context. The paths below it apply to the subjects of that context.
+- `/tenants[/TENANT]` shows what tenants store. The paths below it apply to the subjects of that tenant.
+- `/health`: GET needs no login. The status is 503 while there is no leader.
+- `/metrics`: GET needs no login, and returns metrics for Prometheus.
+
+A request body without a JSON media type, as `curl -d` sends it, is accepted too. Incompatibilities are reported in
+Confluent's form, `{errorType:'...', description:'...'}`.
+
+Associations, exporters, schema linking, the mode `FORWARD` and changing tags are not supported. Metadata and rule sets
+are stored and returned, but executing the rules is left to the serializers.
+
+Implementation:
 This module has the route table, authentication, `/health` and `/metrics`.
 """
 

@@ -1,4 +1,13 @@
-"""Avro, JSON Schema and Protobuf behind one interface. Pure logic that knows nothing of subjects, versions or ids.
+"""A schema is written in Avro, JSON Schema or Protobuf.
+
+It references other schemas by name: with a type name in Avro, `$ref` in JSON Schema, or `import` in Protobuf. Nothing
+is fetched from the network.
+
+A compatibility check compares the *writer's schema*, with which the data was written, to the *reader's schema*, which
+the consumer uses. At the level `BACKWARD`, the new schema is the reader's. At `FORWARD`, the old schema is.
+
+Implementation:
+Avro, JSON Schema and Protobuf behind one interface. Pure logic that knows nothing of subjects, versions or ids.
 
 Each format is imported on first use. JSON Schema and Protobuf need the `schema` extra.
 """

@@ -1,4 +1,18 @@
-"""What the three formats' examples share: plausible values, and the limit on their size."""
+"""The console's produce form starts with an example that is generated from the topic's schema.
+
+| Format | The example has |
+|---|---|
+| Avro | all fields; defaults unless they are null or empty; the first branch of a union that is not null |
+| Protobuf | the first message with all fields; one field of each `oneof`; `proto2` defaults |
+| JSON Schema | all properties; `examples`, `default`, `enum`, formats, patterns, bounds and sizes |
+
+Dates and times are the current time. Recursion ends with null, an empty list or an omitted field. An example of a JSON
+Schema is validated, and the form tells you if no valid example was found. That can happen with `not`, overlapping
+`oneOf` branches, or lookahead in patterns.
+
+Implementation:
+What the three formats' examples share: plausible values, and the limit on their size.
+"""
 
 from __future__ import annotations
 

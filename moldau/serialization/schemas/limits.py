@@ -1,4 +1,14 @@
-"""Limits on the work that one schema or one payload may cause."""
+"""The work that one schema or one record may cause is limited.
+
+| Item | Limit |
+|---|---|
+| schema text | 1 MiB |
+| nesting | 200 levels of JSON, 32 messages in Protobuf |
+| comparison of two schemas | 50,000 pairs of types |
+| an example | 10,000 values; optional ones are left out after 500 |
+| a regular expression on one string | 200,000 steps; backreferences and lookbehind are not checked |
+| direct and indirect references of a schema | 1,000 |
+"""
 
 # Characters of one schema's text. A record of Kafka's default size holds no more.
 MAX_TEXT = 1 << 20

@@ -1,20 +1,30 @@
-"""The Python values that typed readers return and typed writers accept. Nothing is rounded or truncated.
+"""Readers return these Python types, and writers accept them.
 
-    Python               Avro                       Protobuf
-    dict                 record, map                message (a field with presence that is not set is None), map
-    list                 array                      repeated field
-    str                  string, enum               string, enum (an unknown number stays an int)
-    bytes                bytes, fixed               bytes
-    Decimal              decimal, big-decimal       confluent.type.Decimal
-    datetime in UTC      timestamp-*                google.protobuf.Timestamp
-    naive datetime       local-timestamp-*
-    date, time           date, time-*               google.type.Date, google.type.TimeOfDay
-    timedelta                                       google.protobuf.Duration
-    UUID                 uuid
-    the inner value      union                      google.protobuf wrappers, Struct, Value, ListValue
+| Python | Avro | Protobuf |
+|---|---|---|
+| `dict` | record, map | message, map; a field with presence that is not set is `None` |
+| `str` | string, enum | string, enum; an unknown enum number stays an `int` |
+| `Decimal` | `decimal`, `big-decimal` | `confluent.type.Decimal` |
+| `datetime` in UTC | `timestamp-*` | `google.protobuf.Timestamp` |
+| naive `datetime` | `local-timestamp-*` | |
+| `date`, `time` | `date`, `time-*` | `google.type.Date`, `google.type.TimeOfDay` |
+| `timedelta` | | `google.protobuf.Duration` |
+| `UUID` | `uuid` | |
+| the inner value | union | wrappers such as `Int32Value`; `Struct`, `Value`, `ListValue` |
+| `list` | array | repeated field |
+| `bytes` | bytes, fixed | bytes |
 
-JSON Schema has JSON's values; a number that a double cannot hold is a Decimal. Its writer also accepts the types above
-and writes their usual text, except that a Decimal is a number.
+JSON Schema has JSON's values. A number that a double cannot hold is a `Decimal`. The JSON Schema writer also accepts
+the types above and writes their usual text, except that a `Decimal` is a number.
+
+- Nothing is rounded or truncated. It is an error to write microseconds to `timestamp-millis`, a third decimal place to
+  a scale of 2, or a field that the schema lacks. Only a Python float in a 32-bit `float` is rounded.
+- Nanoseconds are kept in the `nanosecond` attribute of a `datetime` or `timedelta` subclass, and are written back.
+- A record is bad if Python cannot hold its value: a year outside 1 to 9999, a partial `google.type.Date`, or a
+  `TimeOfDay` with nanoseconds. The command line and the console still show such a record.
+- An Avro reader applies defaults, aliases, promotions and enum defaults. Type names matter only for choosing the branch
+  of a union. A changed time unit or decimal scale keeps the value.
+- Protobuf fields that the writer's registered schema lacks are skipped.
 """
 
 from __future__ import annotations

@@ -1,4 +1,14 @@
-"""An event topic's streams: the recently written ones, one stream's timeline, and the events of one correlation id."""
+"""The Streams tab of an event topic needs READ and DESCRIBE_CONFIGS on the topic.
+
+- The list has the 100 most recently written streams, optionally with a prefix. It is built from the newest 20,000
+  records, but you can open any stream by its full name.
+- A stream's timeline has 50 events per page, newest first. "Caused by" assumes that the cause is in the same store.
+- A correlation id leads to up to 200 events that follow from the same command, in all streams. The console searches
+  50,000 records around the event that you came from.
+
+Apache Kafka has no index of streams. There, each page of a timeline searches up to 50,000 records of the partition
+backwards, and links to the next search.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""An event topic's subscriptions and projections with their lag, and a subscription's parked events."""
+"""The Subscriptions tab shows the lag of subscriptions, process managers and projections, and parked events.
+
+It needs READ and DESCRIBE_CONFIGS on the event topic and on `TOPIC-parked`. Lag needs DESCRIBE on the consumer groups,
+and projections need `--projection`. **Replay** and **Discard** need WRITE on `TOPIC-parked`. The subscription carries
+them out when it runs.
+"""
 
 from __future__ import annotations
 

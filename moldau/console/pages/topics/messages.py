@@ -1,4 +1,20 @@
-"""A topic's messages tab: search, live tail and exports."""
+"""An export contains at most 100,000 records.
+
+The download fails if its search takes more than five minutes, or has to read more than a million records.
+
+- **NDJSON** is input for `moldau produce --input ndjson`. Keys and values with a schema or a chosen binary format are
+  decoded to JSON. All others keep their bytes.
+- **Undecoded** (`format=raw`) is NDJSON in which every key and value keeps its bytes.
+- **CSV** is for spreadsheets, and includes your chosen columns. `headers` is a JSON object, with a list of values for a
+  repeated name.
+
+In CSV, text that looks like a formula gets a leading apostrophe. Control characters other than tabs and newlines are
+replaced by symbols. If a cell differs from the record's bytes, the column `key_base64` or `value_base64` holds the
+original. Null and empty values are both an empty cell, whereas NDJSON distinguishes them.
+
+Implementation:
+A topic's messages tab: search, live tail and exports.
+"""
 
 from __future__ import annotations
 

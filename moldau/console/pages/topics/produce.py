@@ -1,4 +1,8 @@
-"""A topic's produce tab: produce a new or edited record, or resend one unchanged."""
+"""A topic's Produce tab writes a record in any format. You can also resend a record to any topic, unchanged or edited.
+
+With a schema registry, you type JSON, and the console encodes it with a subject's latest schema or with a schema id.
+Unless you choose a partition, the key determines it, as with the Java producer (murmur2).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,14 @@
-"""One record: its page, and downloads of its key and value."""
+"""Each record has a page, at `/c/CLUSTER/topics/TOPIC/record?partition=0&offset=42`.
+
+- JSON keeps its digits, escapes and key order. It can be folded, up to about 10,000 fields and 64 levels.
+- A key or value longer than `--max-characters` is truncated, with a notice. **Download** saves all its bytes. **Copy**
+  takes the original text, without added indentation.
+- A record with a schema id links to its subject and version.
+- A dead letter of a connector or stream program shows its error, and links to the original record. A connector needs
+  `errors.deadletterqueue.context.headers.enable=true` for that.
+- A record of an aborted or open transaction is shown with a notice. Lists have only committed records.
+- If the record was deleted or compacted, the page links to the nearest offsets.
+"""
 
 from __future__ import annotations
 

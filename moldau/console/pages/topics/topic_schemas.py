@@ -1,4 +1,4 @@
-"""A topic's schemas tab: the subjects that are named after it, and those that its newest records were written with."""
+"""A topic's Schemas tab lists the subjects that are named after the topic, and those of its newest 50 records."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Avro schemas: parsing, their texts, compatibility, and the binary encoding of their values."""
+"""Avro 1.12 is supported, with references, aliases, defaults and logical types.
+
+A name must be defined before its first use. A schema is stored as the text that Java's Avro prints.
+"""
 
 from __future__ import annotations
 

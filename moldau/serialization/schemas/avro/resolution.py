@@ -1,7 +1,20 @@
-"""Whether data written with one Avro schema can be read with another: the specification's schema resolution.
+"""Avro compatibility follows `SchemaCompatibility` of Apache Avro, which Confluent's registry also uses.
 
-The decisions are those of `SchemaCompatibility` in Apache Avro, which Confluent's registry uses; each message starts
-with its name for the kind of difference. Logical types play no part in it.
+| Writer's schema | Reader's schema | Compatible |
+|---|---|---|
+| no field `f` | `f` with a default | yes |
+| no field `f` | `f` without a default | no |
+| a field `f` | no field `f` | yes |
+| `int` | `long`, `float`, `double` | yes |
+| `string` or `bytes` | the other one | yes |
+| an enum with more symbols | an enum with a `default` | yes |
+| a record, enum or fixed with another name | the old name in its `aliases` | yes |
+
+Logical types are not compared. Unlike in Confluent's registry, a field whose alias is its own name is compatible with
+itself.
+
+Implementation:
+This is the specification's schema resolution. Each message starts with Apache Avro's name for the kind of difference.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""JSON Schemas of drafts 4 to 2020-12: parsing, their texts, compatibility, and their values."""
+"""JSON Schema drafts 4, 6, 7, 2019-09 and 2020-12 are supported.
+
+A schema without `$schema` is read as draft 7. A schema is stored as its text without whitespace.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,26 @@
-"""Whether every value that one JSON Schema allows is allowed by another.
+"""The reader's JSON Schema must allow every value that the writer's schema allows.
 
+A schema is *open* if `additionalProperties` is `true`, which is the default, and *closed* if it is `false`.
+
+| Change in the reader's schema | Writer's schema is open (`true`) | Writer's schema is closed (`false`) |
+|---|---|---|
+| optional property added | no: the data may have that property with any type | yes |
+| property removed | yes, if the reader's schema is open | yes, if the reader's schema is open |
+| required property added | no | yes, if it has a `default` |
+| `additionalProperties` from `true` to `false` | no | |
+
+Start with a closed schema for `BACKWARD`, and with an open schema for `FORWARD`. With `FULL`, properties can be neither
+added nor removed. These rules also apply to the reader's schema:
+
+- Branches may be added to `oneOf` and `anyOf`. Unlike in Confluent's registry, a change is incompatible if the writer's
+  data provably matches two branches of `oneOf`.
+- `contains` may match more values, `minContains` may decrease, and `maxContains` may increase.
+- `unevaluatedItems` is compared like `items`, unless its schema also has `contains`, a reference, or subschemas such as
+  `allOf`.
+- `not`, `propertyNames`, `dependencies` and their successors are compatible only with the same keyword. A list of names
+  in `dependencies` or `dependentRequired` may become shorter.
+
+Implementation:
 The writer's schema is flattened into a set of schemas that all apply, with one set per alternative; every constraint of
 the reader must follow from each set. What cannot be proved counts as incompatible. The names of the differences are
 those of Confluent's registry where it has one, and so are two exceptions: a new required property may have a default,

@@ -1,4 +1,10 @@
-"""Protobuf schemas: source texts and serialized descriptors, their texts, compatibility, and their messages."""
+"""Protobuf's `proto2`, `proto3` and editions 2023 and 2024 are supported, except `export`, `local` and `import option`.
+
+Register a schema as source text, or as a serialized descriptor in Base64. It is stored as source text without comments.
+Custom options in source text are kept. Unlike in Confluent's registry, those in a descriptor are not.
+
+Google's files (`google/protobuf`, `google/type`, `google/api`) and `confluent/meta.proto` need no reference.
+"""
 
 from __future__ import annotations
 

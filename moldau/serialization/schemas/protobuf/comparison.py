@@ -1,7 +1,21 @@
-"""Whether messages of one Protobuf schema can be read with another.
+"""Protobuf fields are matched by number, so they can be renamed. Changing the package is incompatible.
 
-Fields count by number, as on the wire, where changes of some types and all changes of names are harmless. The words for
-the kinds of difference are those of Confluent's registry.
+| Writer's schema | Reader's schema | Compatible |
+|---|---|---|
+| a field | no field | yes, unless it is `required` or a member of a `oneof` |
+| no field | a field | yes, unless it is `required` |
+| `int32`, `int64`, `uint32`, `uint64`, `bool`, an enum | another one of these | yes; large numbers are truncated |
+| `sint32` and `sint64`; `fixed32` and `sfixed32`; `fixed64` and `sfixed64` | the other one of the pair | yes |
+| `string` | `bytes` | yes |
+| `bytes` | `string` | no |
+| a number | the same number `repeated`, or the reverse | no |
+| two fields | both in one `oneof` | no |
+| a message | no message of this name | no |
+
+Confluent's registry allows reading `bytes` as `string`. Moldau does not, because not all bytes are text.
+
+Implementation:
+The words for the kinds of difference are those of Confluent's registry.
 """
 
 from __future__ import annotations

@@ -1,16 +1,27 @@
-"""Which message of a file a record's indexes name. Writers disagree about that where a map precedes a nested message.
+"""A record names its Protobuf message by indexes, and serializers disagree on whether a `map<>` field has an index.
 
-A map field is a nested message in a descriptor, but not in a text with `map<>`:
+This matters only if the record's own type is a nested message that is declared after a map field:
 
     message Order { map<string, string> labels = 1; message Paid {} message Refunded {} }
 
-                  Paid     Refunded   who counts this way
-    descriptor    [0, 1]   [0, 2]     Confluent's Python serializer; Java's when it registers a generated class
-    text          [0, 0]   [0, 1]     Java's with a schema from the registry, or with `normalize.schemas`
+| Counting | `Paid` | `Refunded` | Confluent's serializers that count this way |
+|---|---|---|---|
+| `descriptor` | [0, 1] | [0, 2] | Python; Java if it registers a generated class |
+| `text` | [0, 0] | [0, 1] | Java with `use.latest.version`, `use.schema.id` or `normalize.schemas` |
 
-So [0, 1] alone names no message. The record's fields decide if they fit only one of the two. Otherwise the stored text
-does: it has `TEXT_MARK` if it was registered as source text, and spells out the entries if it was a descriptor. Any
-other text counts as a descriptor, because Moldau has written records with such schemas that way.
+Moldau chooses the counting by the stored text of the schema:
+
+- A schema that was registered as source text starts with `// Message indexes do not count map fields.` It uses `text`.
+- A schema that was registered as a descriptor, or by Java from a class, has entry messages with
+  `option map_entry = true`. It uses `descriptor`.
+- A schema with `map<>` but without the comment was stored by another registry or an older Moldau. It uses `descriptor`,
+  because Moldau has written records with such schemas that way.
+
+With `map<>`, indexes such as [0, 1] can name two messages. A reader takes the message that has all fields of the
+record. If both have them, the reader follows the list above, and logs a warning with both names.
+
+To decide yourself, set the environment variable `MOLDAU_PROTOBUF_INDEXES` to `text` or `descriptor`. It applies to all
+schemas with `map<>` that the process reads or writes.
 """
 
 from __future__ import annotations
