@@ -1,6 +1,6 @@
 """Event sourcing on a Kafka topic: versioned event streams, aggregate state, and SQL views.
 
-Start with `Store`, or with `SyncStore` in synchronous code. See also `docs/eventstore/index.md`.
+Start with `Store`, or with `SyncStore` in synchronous code.
 
 Example:
     The examples of this package assume that its names, and those of `moldau.eventstore.testing`, are imported. They

@@ -453,6 +453,16 @@ class Store:
             StreamDeleted: The stream was deleted.
             StoreError: The stream's first events were deleted, or it has not reached the version `as_of`.
             ValueError: `as_of` is negative, or has no time zone.
+
+        Example:
+            >>> async def main():
+            ...     async with Store("accounts", events=[Deposited], log=MemoryLog()) as store:
+            ...         await store.append("acc-1", [Deposited(10), Deposited(5)])
+            ...         print(await store.load(accounts, "acc-1"))
+            ...         print(await store.load(accounts, "acc-1", as_of=1))
+            >>> asyncio.run(main())
+            (15, 2)
+            (10, 1)
         """
         stream = text_of(stream, "stream")
         self.parts.require_open()

@@ -1,4 +1,12 @@
-"""The event store for synchronous code, such as Flask and Django."""
+"""`SyncStore` runs a store on an event loop in its own thread, for synchronous code such as Flask and Django.
+
+- Context variables, such as `event_context` and the current OpenTelemetry span, apply as they do in the caller.
+- You can leave an iterator at any point. It holds its resources until it is closed or garbage collected.
+- Ctrl-C cancels a call, and leaves the store usable. Repeat an interrupted write with the same id.
+- After `close`, calls from running handlers raise `RuntimeError` too, and their events are delivered again. To let
+  handlers finish, call the job's `stop` first.
+- At exit, open stores are closed within 10 seconds.
+"""
 
 from __future__ import annotations
 

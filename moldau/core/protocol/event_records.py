@@ -1,13 +1,22 @@
-"""The record format of event topics, as far as brokers and clients must agree on it.
+"""In an event topic, each record's key is the name of its stream, and its value is JSON.
 
-    moldau.version   the key's version after this record, in ASCII digits; 1 for its first record
-    moldau.id        optional id of the append, which makes retries safe
-    moldau.expect    `VERSION:KEY`, any number of times: accept the batch only while that key is at that version
+| Header | Value |
+|---|---|
+| `moldau.version` | The stream's version after this record, in ASCII digits; 1 for its first record |
+| `moldau.id` | Optional: the id of the append, of up to 36 bytes, which makes retries safe |
+| `moldau.expect` | Optional, any number: `VERSION:KEY`, a version that a key must have before the batch |
+| `moldau.type` | The event's type; the broker does not read it |
+| `moldau.metadata` | Optional: a JSON object; the broker does not read it |
 
-A receipt is a stream with one record. It remembers an id without changing the version of any other stream. Its name
-contains its partition, so that it can be written in one batch with the streams that it is about.
+A key without records has the version 0.
 
-A deletion marker is a record with the version `DELETED_VERSION`. It may follow any other version, and none follows it.
+A key that starts with `moldau.receipt.PARTITION:` is a receipt, which consumers should skip. A receipt remembers an id
+without changing the version of any other stream. Its name contains its partition, so that it can be written in one
+batch with the streams that it is about. Receipts are kept as long as the events.
+
+A record with the version 999999999999999999 is a deletion marker. It may follow any version, unless a `moldau.expect`
+for its own key restricts that. Every later append is a conflict, and a load gets that version without events. Write
+markers with `Store.delete`, which also hides the events from the store's other readers.
 """
 
 from __future__ import annotations

@@ -1,4 +1,12 @@
-"""Starts a store's thread when it is needed, and ends it: on closing, at exit and around a fork.
+"""A forked child, such as a worker of `gunicorn --preload`, opens its own connections at its first call.
+
+- An idle store is closed before `os.fork()`. The parent's next call opens it again, with empty caches. `subprocess` has
+  no such effect.
+- Running calls, iterators and jobs continue only in the parent.
+- If `keys`, `index` or a view is a SQLite file, fork only while the store is idle.
+
+Implementation:
+Starts a store's thread when it is needed, and ends it: on closing, at exit and around a fork.
 
 An idle store is closed before a fork and opened again by the next call, so the child inherits nothing of it. That is
 the only safe way with SQLite, which keeps its locks per process. A busy store goes on in the parent. Its copy in the

@@ -1,4 +1,15 @@
-"""Operating system threads, and waiting for them, with and without gevent's monkey patches.
+"""Under gevent, a call blocks only its own greenlet, and `gevent.Timeout` cancels it.
+
+- You can apply the patches before or after the import. If a process is patched while it runs a job or an iterator,
+  calls raise `RuntimeError` until that has ended.
+- With `gunicorn --preload`, start jobs in `post_worker_init`, never at import. In a patched master process, plain
+  handlers stall, and their events are parked with `StillRunning`.
+- The function of `atomically` and a subscription's plain handlers run in greenlets of the application's thread.
+  Deciders, projection handlers and async functions run in operating system threads, so they must not use the
+  application's gevent sockets.
+
+Implementation:
+Operating system threads, and waiting for them, with and without gevent's monkey patches.
 
 gevent turns `threading.Thread` into a greenlet. An event loop cannot run in one: it would be the running loop of all
 other greenlets too, which breaks a second store and Django's ORM. The patches may be applied after this module is

@@ -1,4 +1,15 @@
-"""Where uWSGI lets a store's thread run between calls.
+"""Under uWSGI, create the store at import, and start jobs in a function with `@uwsgidecorators.postfork`.
+
+- In the process that forks, each call opens and closes the store, and `start` raises `RuntimeError`. Finish or close
+  iterators before the import ends. None of this applies with `--lazy-apps` or `--py-call-uwsgi-fork-hooks`.
+- Calls work without `--enable-threads`. But `start` then raises `RuntimeError`, because the job would pause between
+  requests.
+- With `--gevent`, call `gevent.monkey.patch_all()` at the top of your module, because `--gevent-monkey-patch` patches
+  only after the jobs have started. In this mode SIGTERM does not close the store, so a subscription's partitions move
+  only after `session.timeout.ms`.
+
+Implementation:
+Where uWSGI lets a store's thread run between calls.
 
 uWSGI forks in C, by default without telling Python. If another thread holds or awaits the GIL at that moment, the
 worker deadlocks before any of our code runs. So no thread may outlive a call in the process that forks.

@@ -1,4 +1,13 @@
-"""Finds the fields that a stored event lacks, and that a default factory would fill differently at each read."""
+"""A stored event raises `UnknownEvent` if it lacks a field, at any depth, whose default factory varies.
+
+Examples are `uuid4` and `date.today`. Use a constant default, or set the field in an upcaster. A factory varies if two
+calls differ, or if its code refers to a clock, randomness, the environment or a context variable. Factories such as
+`list` work, and so does any factory of a field that the event has.
+
+The store does not detect values that validators or `__post_init__` generate, or a default that is computed at import.
+It also misses a slowly changing value, such as today's date, that an upcaster computes or leaves to the factory of a
+struct or dataclass. Return a dict from the upcaster to have those factories checked.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,15 @@
-"""Checks the `events` argument, and stores the types that do not write their own name.
+"""Each class in the `events` argument is stored as a JSON object whose `type` is its stored name.
 
-{"type": "opened", "owner": "Ann"}                        the stored name, then the fields
-{"type": "paid", "moldau.fields": {"type": "card"}}       if a field has the tag's name, or the JSON is no object
+If the class has a field called `type`, or its JSON is not an object, its fields are nested:
+
+    {"type": "opened", "owner": "Ann"}
+    {"type": "paid", "moldau.fields": {"type": "card", "amount": 5}}
+
+Names that start with `moldau.` are reserved. A subclass of an event type needs its own entry in `events`.
+
+A store can mix structs, dataclasses and pydantic models. You can replace a class with one of another kind that has the
+same stored fields. But pydantic encodes `bytes` and long durations differently, and a field called `type` changes the
+stored form. Those cases need a new name and an upcaster.
 """
 
 from __future__ import annotations

@@ -1,4 +1,13 @@
-"""Finds the `Personal` markers of event types, checks them, and locates the marked values in an event's JSON."""
+"""`Personal` markers are found and checked in structs, dataclasses and pydantic models.
+
+- Markers work in nested objects, in optional fields, on items of lists and on values of mappings. To hide the keys of a
+  mapping or the length of a list, mark the whole field.
+- A mask is checked against its field's type when the store is created. An event whose validators reject its masks is
+  not appended.
+- A subject is a `str`, `UUID` or `int` of up to 1,000 bytes.
+- Markers in a subclass, or in an object in an `Any` field, are never ignored. Either the values are encrypted, or the
+  append raises `InvalidEvent`. Then name the class in the field's type.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,14 @@
-"""Compares a value with what its JSON decodes to. The results name classes and fields, but never values."""
+"""Every event is decoded again before it is appended. Errors name classes and fields, but never values.
+
+- A struct that is stored under its own tag is read back with its declared types. For example, a `UUID` in a `str` field
+  comes back as a string. NaN and a float in an `int` field are rejected.
+- Any other event must be equal after decoding. For example, a tuple in an `Any` field is rejected.
+- To keep the class of a nested object, declare all its possible classes, as in `method: Card | CreditCard`. In a struct
+  or dataclass, these classes must be tagged structs.
+- An object with more fields or attributes than its declared class is rejected at any depth, also in snapshots and the
+  states of processes. In a tagged struct, a subclass that adds nothing is read back as the declared class, and a
+  warning is logged once.
+"""
 
 from __future__ import annotations
 

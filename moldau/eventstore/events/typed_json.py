@@ -1,4 +1,13 @@
-"""Converts values of a declared type to JSON and back: events, snapshots and the state of processes."""
+"""Events, snapshots and the states of processes are converted to JSON and back by their declared types.
+
+Structs and dataclasses can contain pydantic models. Moldau imports pydantic only if you use it. For models:
+
+- Defaults are stored too, so all fields read back as set. For a partial update, use a dict instead of `exclude_unset`.
+- Fields are stored under their names. Aliases are accepted when reading. Computed fields are not stored.
+- An event is rejected if a validator changes an already validated value, or if an excluded field differs from its
+  default.
+- `SecretStr` and `SecretBytes` are stored in plain text, unless they are marked as `Personal`.
+"""
 
 from __future__ import annotations
 

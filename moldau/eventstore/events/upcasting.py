@@ -1,4 +1,16 @@
-"""Calls the upcasters of retired event types, and checks what they return."""
+"""An upcaster is a pure, synchronous function that gets the fields of a retired event, without `type`.
+
+It returns one of these:
+
+- An event whose class is in `events`. JSON values in the event are converted to their declared types.
+- A dict with an event's stored form. Its `type`, or your structs' `tag_field`, is a name in `events` or in `upcast`. So
+  one upcaster can pass an event to the next.
+- A list of events or dicts, which share the stored version. Their `event_id`s are `STREAM@V`, `STREAM@V.1` and so on.
+  An empty list drops the event.
+
+Any other result, including `None`, raises `UnknownEvent`. An upcaster is called twice for each event, and different
+results raise that error too. Derive new values from the old fields, for example with `uuid5`.
+"""
 
 from __future__ import annotations
 

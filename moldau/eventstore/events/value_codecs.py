@@ -1,4 +1,9 @@
-"""The codecs that users register for their own value classes, and how pydantic is told about them."""
+"""The codecs that `register_codec` adds for your own value classes apply to the whole program.
+
+They work in all kinds of events, in personal fields, and in the program's other pydantic models. Values of a class
+without `__eq__` are compared by their attributes. Structs, dataclasses, models and collections cannot have a codec. In
+a pydantic model, a codec does not apply to a class that pydantic supports itself, or that is written in C.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,21 @@
-"""Reads single streams from the leader of their partition.
+"""On Moldau, the time of a load depends on the length of the stream, not on the size of the topic.
+
+- A read never returns uncommitted or aborted events. It waits for events that are still being synced or replicated.
+- An open transaction delays only the reads of streams that it has written. `read_all` and `subscribe` return a
+  partition's later events when its open transactions have ended.
+- A read that is still blocked after 10 seconds raises an error that names the stream and the cause. The error is both a
+  `StoreError` and `Unreachable`, and you can repeat the read.
+- A read has every event that was acknowledged before the call, with one exception. A replaced leader responds until it
+  learns of the change or its lease expires, by default within 2.8 seconds. A `load` or the rejection of a command can
+  then rest on an earlier committed state. An append cannot. A store that has used the new leader never returns to the
+  old one. Brokers before 0.4 have no lease.
+- Reads need READ on the topic, and count against the consumer byte rate quota.
+- A store keeps one connection per leader for reads, and up to 16 more for reads that wait for transactions. Further
+  waiting reads poll every 20 ms.
+- While a broker older than 0.3 leads a partition, the store copies that partition into its local index.
+
+Implementation:
+Reads single streams from the leader of their partition.
 
 A read must see what was acknowledged before it, so it needs a request that starts after the call. Callers that arrive
 while a request is in flight share the next one. That request never waits for a transaction: a caller whose stream is

@@ -1,4 +1,15 @@
-"""Writes to a topic with conditional append: the broker checks stream versions.
+"""On Moldau, a commit is one record batch in one partition, and a Kafka transaction across partitions.
+
+- A transaction's id decides the partition of its receipt. With several partitions, a transaction with an id therefore
+  usually needs several synced writes in a row. One partition is the fastest.
+- The events for each partition must fit into `max.message.bytes`.
+- Commits across partitions need the ACL `write on transactional-id prefixed TOPIC`.
+- The coordinator aborts such a commit after `transaction.timeout.ms` in the store's `settings` (default 4000). A killed
+  or frozen client therefore delays others by less than 5 seconds. The function's own time does not count.
+- A reader of all events may see a transaction's events in one partition before those in another.
+
+Implementation:
+Writes to a topic with conditional append: the broker checks stream versions.
 
 A write to one partition is one Produce request with one batch, retried until its outcome is known. Retries are safe
 because the broker recognizes a stream's latest append by its `moldau.id`.

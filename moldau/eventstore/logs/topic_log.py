@@ -1,4 +1,20 @@
-"""An event log on a topic: creates it, fetches from it, and chooses how streams are read and written.
+"""A store keeps its events in one topic, which it creates with unlimited retention.
+
+On Apache Kafka, a store rejects a topic that is compacted, or whose first record is not an event. A store warns if
+retention is limited. While a request is in flight, the store refreshes its metadata twice a second, so it finds a new
+leader without waiting for a timeout.
+
+If the topic is deleted and created again, its id changes:
+
+- An open store raises `TopicIdChanged`. Open the store again.
+- Reading after an old position raises `ForeignPosition`. Projections stop until you rebuild them, and subscriptions
+  stop until you pass `skip_deleted`.
+- The `index` file is rebuilt. Old snapshots and parked events are ignored.
+- Encryption keys belong to the topic's name, so forgotten subjects stay forgotten. To start afresh, also delete the
+  topic `TOPIC-keys` and the key database.
+
+Implementation:
+An event log on a topic: creates it, fetches from it, and chooses how streams are read and written.
 
 Where brokers check versions (Moldau), they also serve single streams. Elsewhere (Apache Kafka), `logs.kafka` does both
 in the client. Each writer refuses a leader of the other kind, and the write then goes to the other writer.

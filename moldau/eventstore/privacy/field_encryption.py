@@ -1,4 +1,14 @@
-"""Encrypts the personal fields of new events, and decrypts or masks those of stored ones."""
+"""The personal fields of new events are encrypted with AES-256-GCM, and those of stored events decrypted or masked.
+
+- Each record lists its own encrypted fields and masks, so fields can be renamed. Other Kafka clients, and Moldau before
+  0.3, see `(encrypted)`.
+- An upcaster gets the plain values or the masks. If it splits an event, the markers of all parts apply. Return the same
+  number of parts for masks, so that their ids stay the same.
+- A field that becomes personal later is masked in old events too, but their records keep the plain value.
+- For a forgotten subject, only the mask or `None` can be appended. Even the retry of an earlier append raises
+  `SubjectForgotten`.
+- Errors name the field but never its value, and omit the messages of validators and upcasters.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,19 @@
-"""The SQL side of the keys. Every method blocks, and is safe to call from several threads and processes.
+"""The keys are in the tables `moldau_keys` and `moldau_key_topics`, which are created if they are missing.
+
+Whoever can read these tables can decrypt the events. A new SQLite file is readable only by its owner. Stores can share
+a database. The in-memory URL `sqlite://` is accepted with a `MemoryLog`.
+
+- On SQLite, `forget` uses `secure_delete`, `VACUUM` and a truncating checkpoint. Nothing of the key remains in the
+  file, its journal or its WAL. If a reader blocks the checkpoint, `forget` raises. Give the keys their own file.
+- On PostgreSQL, it runs `VACUUM FULL moldau_keys`. The key stays in the WAL until that is recycled, in WAL archives,
+  and in the old table file until the next checkpoint. It stays in the table until a later `forget` if an older
+  transaction is open, the user does not own the table, or the table cannot be locked within 2 seconds (this is logged).
+
+Freed disk blocks, file system snapshots, swap and process memory are not overwritten. Both vacuums rewrite all keys and
+block other users, so `forget` takes longer as keys accumulate.
+
+Implementation:
+The SQL side of the keys. Every method blocks, and is safe to call from several threads and processes.
 
 moldau_keys         topic | subject | key_id | secret          `secret` is NULL once the subject is forgotten
 moldau_key_topics   topic | id | changes | ledger | applied    see `Status`

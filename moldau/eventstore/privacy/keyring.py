@@ -1,4 +1,17 @@
-"""The keys of one store: created, cached and destroyed, with the database and the ledger kept in agreement.
+"""`forget` records the subject in `TOPIC-keys`, destroys its key, appends `Forgotten`, and vacuums the database.
+
+`Forgotten` has its own stream, in the partition of the subject's stream. The calling store sees masks at once. Other
+processes see them within 5 seconds, or as soon as they read `Forgotten`. Events that they have already fetched stay as
+they are. The subject's snapshots and process states become unreadable, and a rebuilt view sees only masks.
+
+A store caches keys, and asks the database for changes once a second while it is in use.
+
+- `KeysUnavailable` means that the database failed, or did not respond within `keys_timeout`. A vacuum gets 40 times as
+  long. Cached keys are not used meanwhile.
+- `KeyMissing` points to a wrong path, an old backup, or a store without `keys`. No new key is created instead.
+
+Implementation:
+The keys of one store: created, cached and destroyed, with the database and the ledger kept in agreement.
 
 A key is stored in the database, then recorded in the ledger, then used. A subject is recorded as forgotten in the
 ledger, then its key is destroyed, then the event is appended. Whoever finds the database behind the ledger destroys the

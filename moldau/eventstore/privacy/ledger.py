@@ -1,4 +1,15 @@
-"""What the broker records about keys, in the log `TOPIC-keys`: ids and subjects, never a key.
+"""The topic `TOPIC-keys` holds subjects and key ids, but no keys. Every store with `keys` needs access to it.
+
+After a restore of the key database, the first store that opens destroys the keys of forgotten subjects again. Subjects
+whose keys are newer than the backup raise `KeyMissing`. If such a key is lost for good,
+`moldau eventstore forget --key-lost` makes the stream readable with masks. That option also makes the given database
+the topic's key database, so check the URL.
+
+Restore or mirror `TOPIC-keys` together with `TOPIC`. If the topic gets a new name, update the column `topic` in both
+tables of the key database.
+
+Implementation:
+What the broker records about keys, in the log `TOPIC-keys`: ids and subjects, never a key.
 
 The key database may be the wrong one, or an old backup. The ledger is what reveals that.
 

@@ -1,4 +1,15 @@
-"""Runs a view's blocking database code for an event loop, and coroutines for that code.
+"""Plain and async handlers both work with blocking and asyncio drivers.
+
+| Driver | An async handler gets | A plain handler runs |
+|---|---|---|
+| Blocking, such as `sqlite://` | `AsyncViewConnection` | In the projection's thread |
+| Asyncio, such as `sqlite+aiosqlite://` | SQLAlchemy's `AsyncConnection` | On the event loop |
+
+Async handlers run one at a time on the caller's event loop. The database transaction stays open while they wait.
+Cancelling the run cancels the handler and rolls back.
+
+Implementation:
+Runs a view's blocking database code for an event loop, and coroutines for that code.
 
 A blocking driver gets a thread. An asyncio driver runs on the loop, in SQLAlchemy's greenlets.
 """

@@ -1,4 +1,16 @@
-"""The tables in which projections keep their checkpoints.
+"""A projection creates its own tables for checkpoints in the view's database.
+
+Checkpoints are in `moldau_projections` and `moldau_projection_versions`. The checks for restores, skipped types and
+deletions use `moldau_projection_lineage`, and parking uses `moldau_projection_parked`. A projection needs `SELECT`,
+`INSERT`, `UPDATE` and `DELETE` on these tables. Without rights on the last two, it warns, checks only within one run,
+and rejects parking and several stores. With those two features, `wait_for` needs `SELECT` on both tables.
+
+Moldau before 0.4 can advance the same checkpoint. The deletions that it passes are found later, but the types that it
+skips are not. It reports "another topic", also in `wait_for`, while a view has several stores, parked events or lost
+events. Upgrade it instead of rebuilding with it.
+
+Implementation:
+The tables in which projections keep their checkpoints.
 
     moldau_projections           name | topic | position                      the live version of each view
     moldau_projection_versions   name | version | tables | topic | position   every version that has run

@@ -1,4 +1,7 @@
-"""A projection's handlers by event type, and how events are passed to them."""
+"""An event goes to the handler of its type, or else of its nearest base class.
+
+`Deleted` and `Forgotten` need their own handlers. Register one batch handler for several types to get longer lists.
+"""
 
 from __future__ import annotations
 

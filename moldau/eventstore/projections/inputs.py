@@ -1,4 +1,12 @@
-"""The stores that a projection reads, as its handlers see them."""
+"""A projection can read several stores, each with its own checkpoint.
+
+Pass a list to `run`, or several `MODULE:STORE` arguments to `moldau eventstore project`. There is no order between
+stores. In a handler, `recorded.position.topic_id` equals the `identity` of the event's store. `wait_for` accepts a
+write to any of the stores.
+
+A store that you add is read from its first event, and the others keep their checkpoints. From then on, a run that lacks
+one of the stores stops. Removing a store needs a rebuild or a new version.
+"""
 
 from __future__ import annotations
 

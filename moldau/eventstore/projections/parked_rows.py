@@ -1,4 +1,14 @@
-"""A version's rows in `moldau_projection_parked`: a queue for each stream, whose first event is the one that failed.
+"""A projection stores its parked events in the view's database, in the checkpoint's transaction.
+
+- To find the event, a failed transaction is repeated in halves, so handlers may be called again for other events.
+- Only the exception's class is stored. The traceback is logged, unless a store has `keys`.
+- After a replay or discard, each held event takes one transaction. Other streams wait meanwhile.
+- `once=True` returns, and a new version goes live, even with parked events. `--once` then exits with code 1.
+- A failure on `Deleted` or `Forgotten`, or an event that does not decode, still ends the run.
+- A rebuild, a new version or the deletion of the stream removes parked events.
+
+Implementation:
+A version's rows in `moldau_projection_parked`: a queue for each stream, whose first event is the one that failed.
 
 A row only points to its event. A replay reads that from the store, so it sees deletions and forgotten subjects.
 """

@@ -1,4 +1,16 @@
-"""Staged tables in PostgreSQL: under their own names, in a schema that comes first in the build's `search_path`.
+"""PostgreSQL builds a version in the schema `moldau_HASH_vN`, which needs `CREATE` on the database.
+
+- Raw SQL with a schema name fails during a build, and is rolled back.
+- The switch copies no rows, and readers wait for it. If a long reader blocks the switch, it gives way after 300 ms per
+  table and tries again.
+- SQL views on the tables, grants on whole tables, and enums with unchanged labels are kept.
+- These stop the switch with an error: foreign keys from outside, materialized views, SQL views that no longer fit, and
+  row-level security that the new table lacks.
+- A `REPEATABLE READ` transaction that begins before the switch, and first reads the view after it, sees the build as of
+  its snapshot. A prepared `SELECT *` fails if the columns have changed.
+
+Implementation:
+Staged tables in PostgreSQL: under their own names, in a schema that comes first in the build's `search_path`.
 
 The switch moves them to the live schema with their indexes, constraints, sequences and types. It copies no rows.
 """

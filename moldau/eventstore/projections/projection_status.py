@@ -1,4 +1,23 @@
-"""What a running projection reports about itself: `GET /status`, `/health` and `/metrics`."""
+"""A running projection reports about itself over HTTP.
+
+The address is `listener` in `platform.toml`, or `--http HOST:PORT`. `--certificate` and `--login` enable TLS and
+logins, and `moldau console --projection URL` shows the report.
+
+- `GET /status` has `state`, `topic`, the checkpoint as `position`, `lag`, `rate`, `events`, `parked`, and `errors` with
+  each event's partition and offset. With logins, it needs DESCRIBE on the topic, and READ for error messages.
+- `GET /metrics` has `moldau_projection_events`, `moldau_projection_lag`, `moldau_projection_parked` and
+  `moldau_projection_running`. Users without DESCRIBE on the cluster get totals.
+- `GET /health` needs no login. It returns 503 while the projection starts or waits for the database, and after about 5
+  seconds without the cluster.
+
+`events`, `rate` and `lag` count events, and `parked` includes held events. The lag is counted once a second. It is an
+upper bound, with `is_lag_exact` false, if the checkpoint has moved since, or if the backlog has more than 5,000 offsets
+or many megabytes. With several stores, `topic` is the first and `other_topics` has the rest. `position` then lists
+their partitions in that order, and the counts are totals.
+
+An error that ends the process is kept in `MOLDAU_STATUS_DIR`. For a store with `keys`, only the type and place of a
+handler's error are reported.
+"""
 
 from __future__ import annotations
 

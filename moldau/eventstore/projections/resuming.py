@@ -1,4 +1,18 @@
-"""Before a view reads on: checks its lineage against the stores and this release's handlers, and catches up."""
+"""Before a view continues, it checks what it was built from against the stores and the current handlers.
+
+A view records the types that it skips, even those that the store does not know. A later release may handle such a type,
+directly or through an upcaster. It goes back and applies the skipped events if no event of that partition was applied
+or parked since the first of them. Otherwise it stops, and asks for a rebuild or a higher `version`. This also holds
+while both releases run. To avoid the rebuild, deploy the projection before the writers. Other changes to handlers or
+upcasters are not detected.
+
+A view without a `Deleted` handler stops at a deletion if it may have applied events of that stream. Add the handler, or
+rebuild the view. Streams with only other types, and streams that were deleted before the build began, do not stop it. A
+handler that you add later first gets the deletions that the view has passed.
+
+If the store no longer has the last record that the view read, the view raises `EventsLost`, even if new events have the
+same offsets. Every later run and `wait_for` raise it too, until you rebuild the view or raise its version.
+"""
 
 from __future__ import annotations
 

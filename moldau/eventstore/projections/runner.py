@@ -1,4 +1,11 @@
-"""One run of a projection: reads batches, commits them, switches versions, and retries after outages."""
+"""A run of a projection reads batches, commits them, switches versions, and retries after outages.
+
+- A database transaction holds about 1,000 events at most. Transactions are used even with `AUTOCOMMIT`.
+- The parts of a split event are applied in one database transaction. The events of `atomically` may be applied in
+  several, even within one partition. Events of aborted or open transactions are never applied.
+- A second process may start, run or rebuild the same projection at any time.
+- A new or rebuilt projection starts at the oldest remaining event, and warns if earlier events were deleted.
+"""
 
 from __future__ import annotations
 

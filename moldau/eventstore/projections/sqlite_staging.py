@@ -1,4 +1,11 @@
-"""Staged tables in SQLite: in the same file, with a prefix before their names and those of their indexes.
+"""SQLite builds a version in the same file, in the tables `moldau_HASH_vN_TABLE`.
+
+The switch renames the tables, and recreates their named indexes. Readers wait for it, except in WAL mode. SQL views on
+the tables and triggers of other tables are kept. Foreign keys from outside, and SQL views that no longer fit, stop the
+switch with an error.
+
+Implementation:
+Staged tables in SQLite: in the same file, with a prefix before their names and those of their indexes.
 
 Each transaction of a build renames the live tables away and the staged ones into their place, and undoes that before
 it commits. No other connection sees it, and every statement, also in raw SQL, reaches the staged tables.

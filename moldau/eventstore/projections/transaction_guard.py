@@ -1,4 +1,9 @@
-"""Keeps handlers from ending the transaction that also holds the checkpoint and the earlier events."""
+"""A handler must not end the transaction, which also holds the checkpoint and the earlier events.
+
+A commit or rollback, as by a plain `Session(database).rollback()`, raises `StoreError`, and nothing of that transaction
+is stored. A commit on the driver's own connection cannot be prevented. Put statements that may fail in
+`with database.begin_nested():`.
+"""
 
 from __future__ import annotations
 

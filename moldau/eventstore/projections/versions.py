@@ -1,4 +1,20 @@
-"""The life of a view's version: it is built beside the live one, replaces it, and is superseded in turn.
+"""A new version of a view is built beside the live version, and then replaces it.
+
+- An interrupted build resumes. `discard_build` drops an abandoned build, and so does the switch to a higher version.
+- During a build, `Table` objects and plain table names in raw SQL reach the new tables. Writes to tables outside the
+  view are not redirected, so a build repeats them. All tables of the view must be in one schema.
+- The switch locks the old version, and applies the events that the new version still lacks. Readers never see an empty,
+  missing or older view.
+- The old version's processes raise `Superseded` within about a second, and again after a restart.
+- Indexes, triggers and policies that were added by hand are dropped with the old tables.
+- `revert` builds the old version again. Old tables are not kept, because they would keep the data of forgotten
+  subjects.
+- Moldau before 0.3 does not record a view's tables, so run the live version once with a newer Moldau before you change
+  the set of tables. Otherwise every table that the new version names counts as the view's, and the others stay. After a
+  switch, such an old Moldau stops at its next event and reports another topic. Do not rebuild with it.
+
+Implementation:
+The life of a view's version: it is built beside the live one, replaces it, and is superseded in turn.
 
 Except for `move_checkpoint` and `redirected`, callers hold the lock on the view's row in `moldau_projections`.
 """

@@ -1,4 +1,13 @@
-"""Waits until a view contains a write, by polling the checkpoint of its live version."""
+"""`wait_for` polls the checkpoint of the view's live version, at most 50 ms apart.
+
+- For a transaction, it returns when all events are in the view.
+- It keeps waiting for a write that is parked, or held by a parked event. Pass the result of `atomically` itself,
+  because a position identifies only the last event in each partition.
+- While an older release of your projection runs, it can return for a write that this release has skipped. It keeps
+  waiting only for a tagged struct with its own handler, and only if the new release can still go back and apply the
+  event.
+- It reads only the database. After a restore, start projections before the programs that wait for them.
+"""
 
 from __future__ import annotations
 

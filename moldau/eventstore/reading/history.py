@@ -1,4 +1,20 @@
-"""Finds out whether a partition still has the history that a reader has seen.
+"""Whenever a reader connects again, it checks that the last record that it used still exists.
+
+If the record is gone, `read_all`, `subscribe` and `batches` raise `EventsLost`. Discard what you have built, and read
+from the start. An open store loads its states again, and decides running commands and transactions again. Restart it
+only if the backup is older than the topic `TOPIC-keys` or `TOPIC-snapshots`.
+
+These cannot be checked:
+
+- A version that you have kept, as in a web form, may now belong to another event. `append(expected=...)` raises
+  `Conflict` for a loss only if the store notices the loss during that call.
+- The position of a write has no checksums. Neither has a position that was built from offsets or stored before 0.4.
+  Reading after it fails only if the log is shorter. Later positions of that reader are checked.
+- Retention or `moldau topic trim` may have deleted the record. If the record was removed with a deleted stream, it can
+  be checked only if it was among that stream's last 10,000 events.
+
+Implementation:
+Finds out whether a partition still has the history that a reader has seen.
 
 Topic ids survive a restore, and offsets and leader epochs repeat after one. Only a record identifies a history.
 """

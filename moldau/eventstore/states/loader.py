@@ -1,4 +1,12 @@
-"""Loads the state of a stream: from a cached state, a snapshot or cached events, and the events after them."""
+"""A load starts from a cached state, a snapshot or cached events, and applies the events after them.
+
+Small immutable states are cached: tuples, and frozen structs, dataclasses or pydantic models. Any other state is
+rebuilt twice for each command. Long streams are read page by page. Only a transaction holds in memory all the events
+that it needs to rebuild such a state.
+
+With a `datetime`, `as_of` gives the state before the first event that is later. Times come from the writers' clocks.
+Such a load starts from the newest snapshot that is not after the requested version or time.
+"""
 
 from __future__ import annotations
 

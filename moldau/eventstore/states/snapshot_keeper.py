@@ -1,4 +1,20 @@
-"""Finds snapshots for loads, and writes new ones in the background. No failure here reaches a caller.
+"""Snapshots are written in the background, and their failures never reach a caller.
+
+A failure is logged as a warning of `moldau.eventstore`, at most every 30 seconds. After a failed read, loads do without
+snapshots for 30 seconds. A failed write is tried again after `every` more events. Closing a store waits up to 5 seconds
+for pending snapshots.
+
+After each of these changes, the next load reads all events and writes a new snapshot. Two releases of your program can
+run side by side, each with its own snapshots.
+
+- The snapshots' `name` or `version` has changed.
+- An event type has other fields, other personal fields or other masks.
+- The state's type has changed at any depth: a class name, a tag, an enum member, or a field's name, type or default.
+- The topic was recreated, or the stream's first events were deleted.
+- A subject of the stream's events was forgotten. A snapshot is encrypted under the keys of all its subjects.
+
+Implementation:
+Finds snapshots for loads, and writes new ones in the background. No failure here reaches a caller.
 
 A new snapshot is folded from the previous one and the log, never taken from a state that a caller has seen and may
 have changed.

@@ -1,4 +1,10 @@
-"""Keeps snapshots in the log `TOPIC-snapshots`, as one stream for each stream and kind of state.
+"""Snapshots are kept in the topic `TOPIC-snapshots`.
+
+The topic is created at its first use with a retention of 14 days, which you can change. It needs the same permissions
+as the store's topic. A snapshot is one record, so it must fit into `max.message.bytes` after compression and Base64.
+
+Implementation:
+Keeps snapshots in the log `TOPIC-snapshots`, as one stream for each stream and kind of state.
 
 The key starts with a digest of the decider's name and version, the state's type, the events' personal fields and the
 topic's id. After a change of any of them the old snapshots are never read again, and retention deletes them.

@@ -1,4 +1,9 @@
-"""Converts states to JSON and back, and rejects a state that would not come back exactly as it is."""
+"""A state is stored as a snapshot only if it comes back from JSON exactly as it is.
+
+The check is stricter than `==`. It rejects an `int` in a `float` field, a `defaultdict` declared as `dict`, a time with
+a `ZoneInfo`, an undeclared attribute, and a list that is referenced twice. A warning names the field. The order of sets
+is not compared.
+"""
 
 from __future__ import annotations
 

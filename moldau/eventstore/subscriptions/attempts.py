@@ -1,4 +1,9 @@
-"""Calls a handler with a timeout, retries it, and parks its event when the retries are used up."""
+"""A handler is called with a timeout and retried, and its event is parked when the retries are used up.
+
+If the store has `keys`, only an error's type, file and line are stored and logged, because its message may quote
+personal values. The logger `moldau.eventstore` adds the stack at the level DEBUG. A missing key stops the subscription
+and parks nothing.
+"""
 
 from __future__ import annotations
 

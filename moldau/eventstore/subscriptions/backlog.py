@@ -1,4 +1,12 @@
-"""Events that the committed offset has passed, and that are still to be delivered.
+"""A subscription remembers the unknown event types that it has skipped, and delivers their events later.
+
+A type is unknown if it is in neither `events` nor `upcast`. The subscription logs a warning, and records the type's
+first offset. A release with a handler or an upcaster for the type first catches up on those events, even while both
+releases run. They arrive after later events of their streams. If that matters, compare `recorded.version`, or deploy
+the handler before the writer. Moldau 0.3 records nothing, so upgrade all hosts before you add or rename a type.
+
+Implementation:
+Events that the committed offset has passed, and that are still to be delivered.
 
 They are described in the table `NAME/TOPIC_ID/PARTITION/backlog` of `TOPIC-parked`. It is apart from the ledger, where
 earlier releases reject entries and drop fields that they do not know. An entry is stored before the offset passes it.

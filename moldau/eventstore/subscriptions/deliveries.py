@@ -1,4 +1,11 @@
-"""Turns a partition's records into deliveries, and finds those that waited for a parked event."""
+"""Each part of a split event is delivered, retried, parked and discarded on its own.
+
+Parts are identified by their index, so keep their number and order. If the number has changed, a replay leaves the part
+parked. A changed order is not detected.
+
+Implementation:
+Turns a partition's records into deliveries, and finds those that waited for a parked event.
+"""
 
 from __future__ import annotations
 

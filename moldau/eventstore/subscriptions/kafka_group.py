@@ -1,4 +1,14 @@
-"""Membership of a Kafka consumer group. The consumer holds partitions and offsets; the store's log does the reading.
+"""Processes share a store's partitions through the consumer group `TOPIC.subscription.NAME`.
+
+A subscription needs READ on this group. It commits the offset of its oldest unfinished event, once a second and at a
+stop. Later events are delivered again after a crash, stop or rebalance, even if they had finished.
+
+A slow handler never causes a rebalance. The partitions of a killed process move after 10 seconds, or
+`session.timeout.ms` in the store's `settings`. A process that was frozen for longer may still finish some handlers
+beside the new owner.
+
+Implementation:
+Membership of a Kafka consumer group. The consumer holds partitions and offsets; the store's log does the reading.
 
 It has a thread of its own, which keeps polling however long handlers take, so they never cause a rebalance.
 """

@@ -1,4 +1,17 @@
-"""The parking topic `TOPIC-parked`. It holds positions and errors, never events. Besides the streams of
+"""Parked events are listed in the topic `TOPIC-parked`, with their offsets and errors but without their data.
+
+- A subscription needs CREATE, DESCRIBE_CONFIGS, READ and WRITE on this topic.
+- An event that does not decode is parked at once, if it may be of a handled type.
+- A replay delivers the event and then the held events in order, and parks the first that fails. If the running release
+  has no handler for the event, the event stays parked.
+- With `--once`, the exit code is 1 if the run has parked an event.
+- When a stream is deleted, its unread and held events are not delivered. Its parked events are dropped, each with an
+  error in the log, in `/status` and in `moldau_subscription_failures`. Then `Deleted` is delivered.
+- Tools without the application's code can use `subscriptions_of`, `parked_events` and `request_parked` from
+  `moldau.eventstore.subscriptions.overview`.
+
+Implementation:
+The parking topic `TOPIC-parked`. It holds positions and errors, never events. Besides the streams of
 `backlog` and `checkpoints`, it has these tables:
 
     subscriptions              name -> Registration

@@ -1,4 +1,12 @@
-"""Works on one partition for as long as this process owns it.
+"""The owner of a partition handles each stream's events in order, and several streams at once.
+
+The handler of `Forgotten` starts after the running handlers of this process have returned, and later calls get masks.
+So a slow handler cannot copy a value after you have deleted it. That does not cover a thread that has timed out. It
+does not cover other processes either, which may use the subject's values from other partitions for up to `timeout` plus
+5 seconds.
+
+Implementation:
+Works on one partition for as long as this process owns it.
 
 Each lane has a queue, so its events are handled in order, beside those of other lanes. The committed offset is that
 of the oldest unfinished event. An event is finished when it is handled, parked, or held by a parked one. Held events

@@ -1,4 +1,11 @@
-"""The tracing span of one call of a handler."""
+"""Each call of a subscription's or process manager's event handler runs in a child span of the event's append.
+
+Set up OpenTelemetry before you open the store. Each append is then a child of the current span, and stores its
+`traceparent` in the record headers. The transactions of projections link to that span. A replay has no such parent. If
+the store has `keys`, the span of a failed handler has only the error's type.
+
+`moldau eventstore project` and `subscribe` export traces with the extra `otel` and `OTEL_EXPORTER_OTLP_ENDPOINT`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,23 @@
-"""Decides where a partition's new owner starts, from the group's offset, the ledger and the checkpoints."""
+"""A partition's new owner decides where to start from the group's offset and the checkpoints in `TOPIC-parked`.
+
+In these cases, every run raises until you start the subscription once with `skip_deleted`:
+
+- A restore has removed records that it read or wrote (`EventsLost`). It then continues from its last checkpoint before
+  the loss, and drops parked events that no longer exist. If there is no such checkpoint, the error names the
+  `moldau group reset` command to run.
+- Unhandled or parked events were deleted (`EventsDeleted`). It then warns and continues.
+- The topic was recreated (`StoreError`). It then drops its offsets and parked events, and starts at the beginning. If
+  the events were restored into the new topic, all are handled again, and a process manager sends all its commands
+  again.
+- `TOPIC-parked` or `TOPIC-processes` was deleted (`StoreError`). It then continues at its offsets, without the parked
+  and held events, or without the processes and their timeouts.
+
+A running subscription also raises if its topic is deleted. It continues by itself if events, `TOPIC-parked` and offsets
+were restored to the same moment while it was stopped. It resumes from its last checkpoint if its offsets have expired
+or its group was deleted, and with a warning if `TOPIC-parked` is older than the offsets.
+
+Each commit adds a checkpoint of a few hundred bytes, which is never pruned. An idle subscription adds none.
+"""
 
 from __future__ import annotations
 

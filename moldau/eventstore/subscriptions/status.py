@@ -1,4 +1,13 @@
-"""What a running subscription reports about itself: `GET /status`, `/health` and `/metrics`."""
+"""A running subscription reports about its own process over HTTP.
+
+The address is `listener` in `platform.toml`, or `--http HOST:PORT`.
+
+- `GET /status` has `name`, `topic`, `state`, `partitions`, `lag`, `parked`, `events`, `failures` and `errors`.
+- `GET /metrics` has `moldau_subscription_events`, `moldau_subscription_failures`, `moldau_subscription_lag`,
+  `moldau_subscription_parked` and `moldau_subscription_running`.
+- `GET /health` returns 503 after about 5 seconds without the cluster, until the cluster responds again. The
+  subscription also logs a warning.
+"""
 
 from __future__ import annotations
 

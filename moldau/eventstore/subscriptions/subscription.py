@@ -1,4 +1,12 @@
-"""Subscriptions: handlers for side effects, called at least once for each event, in order within a stream."""
+"""Subscriptions call handlers for side effects, at least once for each event and in order within a stream.
+
+| | KurrentDB's persistent subscriptions | Moldau |
+|---|---|---|
+| Consumers share | Single events, or streams with the pinned strategy | Partitions |
+| Acknowledgement | An ack or nack for each event | The handler returns or raises |
+| Default retries and timeout | 10 and 30 seconds | The same |
+| Parked events | Links in a parked stream | Offsets in a parking topic |
+"""
 
 from __future__ import annotations
 

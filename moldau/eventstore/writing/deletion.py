@@ -1,4 +1,13 @@
-"""Deletes a stream: appends its marker, and its entry in the partition's list."""
+"""A deletion appends a permanent marker, and an entry with up to 54 kB of checksums in the partition's list.
+
+- Writes to the stream raise `StreamDeleted`, even with a repeated id.
+- Readers of all events skip the stream's events that they have not fetched yet. They get one `Deleted` event, whose
+  version is 999999999999999999. `Projection.wait_for` accepts the result of `delete`.
+- A lagging reader holds the names of the deletions ahead of it in memory. On Apache Kafka, it finds them by fetching
+  the rest of the partition once more.
+- The stream's name and the names of its event types stay in the topic. Its snapshots expire after 14 days.
+- Upgrade all brokers and programs to 0.4 first. Older replicas keep the events, and older programs still see them.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Imports a history from another store, with its times, ids and order. It can be repeated and continued."""
+"""An import keeps the events' ids, metadata and times, and their order within a partition.
+
+An import can be repeated and continued. It encrypts personal fields. Plain Kafka consumers also see a random
+`moldau.import` in the metadata.
+"""
 
 from __future__ import annotations
 

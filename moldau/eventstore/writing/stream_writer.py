@@ -1,4 +1,11 @@
-"""Appends to one stream, and commands on one stream."""
+"""`append` and `handle` write one record batch to one stream.
+
+A store runs the commands for the same stream one at a time. New events pass through `evolve` before they are stored.
+After a conflict, `handle` retries with backoff for `conflict_timeout` seconds.
+
+A repeated id returns the first result, even if that command had no events. Such a command is remembered by a receipt
+record, which needs brokers of version 0.3 or newer.
+"""
 
 from __future__ import annotations
 

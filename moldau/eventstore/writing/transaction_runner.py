@@ -1,4 +1,20 @@
-"""Runs the function of `Store.atomically` until its transaction commits.
+"""`Store.atomically` runs its function until the transaction commits.
+
+Only the last run counts. Earlier runs may see stale states, or a mix of old and new states.
+
+| Outcome | Meaning |
+|---|---|
+| A result | The transaction is committed, and as durable as any append. |
+| The function's exception | Nothing was appended. The states that it saw were current at one moment. |
+| `Conflict` | Nothing was appended. A lost response is never reported as a conflict. |
+| `Unreachable`, a retriable `KafkaError`, cancellation | The outcome is unknown. Call again with the same id. |
+| `StoreError` "still open" or "still not replicated" | A stream stayed unreadable. Call again with the same id. |
+
+Cancelling the task or closing the store does not undo a commit that has begun. On Moldau, closing waits for commits
+across partitions. With brokers before 0.3, `atomically` raises a `StoreError` that asks for an upgrade.
+
+Implementation:
+Runs the function of `Store.atomically` until its transaction commits.
 
 Transactions are optimistic. The receipt in each commit makes its outcome findable after a lost response, and lets only
 one of several runs with the same id commit.

@@ -1,7 +1,14 @@
-"""Decides when the cleaner removes the events of deleted streams, and prepares a log for it.
+"""The cleaner of each replica removes the records of deleted streams in rounds, including aborted records.
 
-A log gets at most one round per `max.compaction.lag.ms` or `segment.ms`, whichever is less, so that many deletions
-share it. The first round after a start is due at once; otherwise frequent restarts could postpone it forever.
+- A partition gets at most one round per `max.compaction.lag.ms` or `segment.ms`, whichever is less, so that many
+  deletions share it. That is 7 days by default. `min.compaction.lag.ms` has no effect.
+- The first round after a broker's start is due at once. Otherwise frequent restarts could postpone it forever.
+- A round needs `log.cleaner.enable`. It waits for a running backup, and for transactions that are open in its segments.
+- A round closes the active segment if that has a marker, and rewrites only the segments with records of deleted
+  streams. Without `retention.ms`, it merges small neighbours up to 16 MiB. After a truncation, a move or a restore, one
+  round checks all markers again.
+- The replaced files are deleted after `file.delete.delay.ms`.
+- Offsets do not change. The marker, receipts, the 61-byte header of each batch and the hashed index entries stay.
 """
 
 from __future__ import annotations

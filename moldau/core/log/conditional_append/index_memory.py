@@ -1,4 +1,18 @@
-"""The memory budget that the stream indexes of a broker share: half for memtables, half for the pages of runs."""
+"""The stream indexes of a broker share `moldau.append.index.memory.bytes`: half for new entries, half for a cache.
+
+- The default cache is enough for 20 million entries. Beyond that, lookups read more from the files.
+- An append adds one entry for each of its streams, and one for each id in each stream. An entry takes 38 bytes of disk,
+  and twice that during a merge.
+- With the default memory, one transaction may add 65,536 entries to a partition. More are rejected with
+  `POLICY_VIOLATION`. So are streams beyond the topic's `moldau.append.keys.max`, which counts receipts but not wholly
+  trimmed streams.
+- If the index cannot be written and its memory is full, appends to all event topics of the broker get the retriable
+  `KAFKA_STORAGE_ERROR`.
+- A compressed batch gets `MESSAGE_TOO_LARGE` if its written and expected keys, with 16 bytes added to each, take more
+  than four times `max.message.bytes`.
+- Outside the budget, the broker keeps about 130 bytes per 4,096 entries. It also keeps one descriptor per file, usually
+  fewer than ten per partition. A partition that lacks descriptors is loaded again at its next request.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,19 @@
-"""Loads the stream index of a partition, and keeps it on disk as a few sorted runs.
+"""Each replica derives its stream index from its log, and keeps it in the files `moldau-streams-*`.
+
+While a leader loads or rebuilds its index, appends and stream reads get `NOT_LEADER_OR_FOLLOWER`, which clients retry.
+A rebuild takes some tens of seconds per million events.
+
+Retention and `DeleteRecords` remove the oldest events, their ids and receipts. `load` and `handle` then raise, and
+`read` returns the remaining events. Projections that still need those events stop, and other readers log the missed
+offsets.
+
+A stream with no records left keeps its version, or stays deleted. Only the index knows that, so each replica stores its
+index before it trims, unless that write fails. A replica lacks such streams if it was added after the trim, lagged too
+far to copy the records, or rebuilt its index. It logs `offsets A to B were deleted before this replica indexed them`.
+While it leads, those streams look new. Streams that were trimmed before 0.4 may look new without that warning.
+
+Implementation:
+Loads the stream index of a partition, and keeps it on disk as a few sorted runs.
 
 A full memtable is flushed to a new run. A run is merged with all newer ones once it is no larger than they are
 together, so their number grows with the logarithm of the entries. A start opens the runs and replays the log after the

@@ -1,4 +1,20 @@
-"""The stream index of a partition: each key's version, the batches with its records, and the ids of its appends.
+"""On a topic that was created with `moldau.append.condition=key-version`, the broker checks each key's version.
+
+- Producers need `acks=all`, and a key and `moldau.version` in every record.
+- Producers need the Java client's partitioner, which is `partitioner=murmur2_random` in librdkafka. A new or expected
+  key of another partition is rejected with `MOLDAU_NOT_ITS_PARTITION expected=0 actual=3`.
+- One conflict rejects the whole batch, so set `linger.ms=0`. With kafka-python, set `enable_idempotence=False`.
+- A batch that is resent with the same ids gets its original offset, while it is the latest batch of its keys. A
+  transactional batch is recognized only by its sequence numbers.
+- The topic cannot get more partitions, or `cleanup.policy=compact`.
+
+A rejection names the record and has the code `INVALID_RECORD`. Clients with Produce version 7 or older, such as
+aiokafka, get `POLICY_VIOLATION`. The message `MOLDAU_VERSION_CONFLICT expected=4 actual=7` means that the record has
+version 5, but its key is at 7. An added `pending=1` means that another producer's open transaction locks the key. An
+added `check=2` refers to the batch's third `moldau.expect`.
+
+Implementation:
+The stream index of a partition: each key's version, the batches with its records, and the ids of its appends.
 
 The index is derived from the log, without aborted transactions. It keeps the last version of a key whose records were
 all trimmed, which a replay cannot restore. A record is accepted if its version follows its key's. A deletion

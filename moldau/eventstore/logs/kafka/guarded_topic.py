@@ -1,4 +1,11 @@
-"""Keeps a writer away from brokers of the other kind, in a mixed cluster or after a migration.
+"""A store asks each broker whether it checks versions, so a mixed cluster never gets an unchecked append.
+
+Open stores continue when you start the other kind of broker on the same data directory, and during a live migration
+from Kafka to Moldau. A live migration from Moldau rejects a topic with `moldau.append.condition`. A transaction that
+writes to leaders of both kinds fails with `StoreError`.
+
+Implementation:
+Keeps a writer away from brokers of the other kind, in a mixed cluster or after a migration.
 
 The kind belongs to a connection: a broker cannot be replaced without closing it. So each connection is asked once,
 before its first Produce.

@@ -1,4 +1,11 @@
-"""Assembles the reader and the writer for brokers that do not check versions."""
+"""On brokers that do not check versions, the client reads from a local index and writes in transactions.
+
+Use one `index` file for each topic. Processes on one machine can share the file. A write takes about seven requests in
+a row, which the waiting writes of a process share. Offsets have gaps, because each transaction ends with a marker.
+
+If a stream has lost all its records or its deletion marker, only the local indexes that had it know its version. Any
+other process logs a warning, and starts the stream anew.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,14 @@
-"""The Kafka transactions of one store handle: its producer, its place in the queue, and the permissions they need."""
+"""A store on Apache Kafka needs these ACLs. An error names those that are missing.
+
+- Every program needs `read,describe-configs on topic TOPIC`, and `create` if the topic does not exist.
+- A writer also needs `write on topic TOPIC`, `read,write,create on topic TOPIC-turns` and
+  `write on transactional-id prefixed TOPIC`.
+
+The same holds for the topics of snapshots, subscriptions and processes, whose names start with `TOPIC-`.
+
+Implementation:
+The Kafka transactions of one store handle: its producer and its place in the queue.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,17 @@
-"""The queue in which the processes of a store take turns: the one partition of the topic `TOPIC-turns`.
+"""Writing processes queue in the topic `TOPIC-turns`, which holds no data.
+
+The topic keeps its records for an hour, and is recreated if it is deleted.
+
+A killed writer delays all writers, and the readers of the partitions that it wrote to. A waiting process aborts the
+open transaction after 30% of `transaction.timeout.ms` in the store's `settings` (default 10000, at least 1000). A
+writer that was only slow tries again. Each further dead process in the queue adds about a second.
+
+Projections, subscriptions, other consumers and programs without the right to the transactional ids abort nothing. They
+wait at most for that whole timeout, plus the brokers' `transaction.abort.timed.out.transaction.cleanup.interval.ms`
+(default 10000).
+
+Implementation:
+The queue in which the processes of a store take turns: the one partition of the topic `TOPIC-turns`.
 
 A transaction starts with a ticket, a record whose key is its transactional id. The partition's last stable offset is
 the first ticket whose transaction is still open, so the brokers keep the queue: first come, first served. No write

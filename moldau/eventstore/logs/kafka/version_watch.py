@@ -1,4 +1,13 @@
-"""Lets readers of all events notice versions that no broker has checked."""
+"""Readers notice the wrong versions that Apache Kafka accepts from a plain producer.
+
+After a record with a wrong or missing version, or in the wrong partition, its stream raises `StreamCorrupt` with the
+record's offset. Other streams are not affected. To repair the stream, copy the topic without that record. Projections,
+subscriptions and `read_all` get the record. They log an error if they have seen the stream's previous event in the same
+run.
+
+An exact copy of an earlier event, as a mirror may write after a restart, counts once in its stream. Readers of all
+events get it twice, and log that error.
+"""
 
 from __future__ import annotations
 

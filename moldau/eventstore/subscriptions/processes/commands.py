@@ -1,4 +1,22 @@
-"""Sends the commands of processes, so that each has one outcome however often and wherever it is sent.
+"""Each command of a process has one outcome, however often it is sent. A step can send 10,000 commands.
+
+A rejection that an `on_rejected` handler accepts is final. The step's other commands are still sent, followed by those
+of that handler. A command to a deleted stream is rejected with `StreamDeleted`. Without a handler for that error, its
+event is parked at once.
+
+If an event is parked after its step has begun to send commands, the process's other events and timeouts are parked too.
+A replay continues the step without repeating a command. A discard keeps the state from before the step, and does not
+undo the commands that were handled.
+
+Commands of one class to one stream are told apart by their order. Sort a set before you loop over it, and do not filter
+such commands differently while their step is parked.
+
+Before a replay, you may either rename the classes of a stream's commands, or add or remove commands of other classes. A
+class that replaces another for the same stream counts as renamed, so its command is not sent again. The event stays
+parked if it is unclear which class replaces which, or if its step has begun and `correlate` now returns another id.
+
+Implementation:
+Sends the commands of processes, so that each has one outcome however often and wherever it is sent.
 
 A command is a transaction with a deterministic id. A rejection stores nothing, so a repeat could be accepted. It is
 made final by a receipt with the same id: only one of the two can commit.

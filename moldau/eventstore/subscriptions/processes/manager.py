@@ -1,4 +1,22 @@
-"""Process managers: pure handlers that react to events and timeouts with commands, and keep a state per process."""
+"""A process manager reacts to events and timeouts with commands, and keeps a state for each process.
+
+Handling one event or timeout, with all its commands, is a *step*. The option `timeout` covers a whole step, so raise it
+for a handler that sends thousands of commands. A process gets its events one at a time, in the order of their
+partition, whichever streams they are in. Events of different partitions have no fixed order.
+
+A parked event holds its process's timeouts, and the process's later events in that partition. Other processes continue,
+even with events of the same stream. With `hold_stream=False`, nothing is held. A replay reads the partition from the
+parked event on.
+
+- If an event does not decode, or `correlate` raises, the event is parked and holds the process with its stream's name.
+  With a `correlate`, the event could belong to any process. Then an error is logged, and **all timeouts wait** until
+  you replay or discard it. Other processes still get their events.
+- If an older release has skipped an event's type, the event is handled later. If its process has taken a later step by
+  then, the event is parked: replay it out of order, or discard it. A skipped event delays no timeout, so deploy its
+  handler before its writer.
+- If a parked event's stream is deleted, the event is dropped with its unsent commands. An error is logged, and the
+  process continues.
+"""
 
 from __future__ import annotations
 

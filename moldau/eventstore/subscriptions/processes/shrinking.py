@@ -1,4 +1,11 @@
-"""Replaces the steps of processes that finished `keep_finished` ago with a marker.
+"""`keep_finished` seconds after its end, a process shrinks to a marker with its final state.
+
+Moldau's cleaner then removes the steps. Later events of the process are still ignored, but it can no longer be rebuilt
+or repaired. `load` raises if a field was renamed or retyped, and a value that becomes personal later is not masked. To
+keep the steps, set `keep_finished=10**12`. The steps also stay on Apache Kafka, and if the state is encrypted.
+
+Implementation:
+Replaces the steps of processes that finished `keep_finished` ago with a marker.
 
 The owner of a partition follows the same partition of `TOPIC-processes` at that distance, so waiting takes no memory.
 Its offset is in the table `NAME/TOPIC_ID/shrunk/PARTITION`.

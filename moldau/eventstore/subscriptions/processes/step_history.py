@@ -1,4 +1,18 @@
-"""Relates the steps of a process to the events that exist now.
+"""A manager stops if events, steps or the results of its commands are lost, also in a target store.
+
+Start it once with `skip_deleted`, and with the release that took the steps. The repair depends on the loss:
+
+- If events are lost, each affected process returns to its last valid step, with the timeouts that it had then. It
+  repeats the later steps whose events exist. Commands that lost events caused are not undone.
+- If results of commands are lost, the commands are sent again.
+- If steps are lost, they run again, and their commands keep their outcomes. `process.now` is then the current time, so
+  their timeouts are due later.
+- A process that has shrunk cannot be repaired. `load` raises `EventsLost`, and its further events are parked.
+
+A recreated target topic counts as a new store. Earlier commands are not sent to it, and nothing stops.
+
+Implementation:
+Relates the steps of a process to the events that exist now.
 
 A stream and version do not identify an event: a restore, or a stream that starts again, gives them to another one.
 """

@@ -1,4 +1,16 @@
-"""The stored steps of processes: the stream `NAME/TOPIC_ID/process/ID` in the topic `TOPIC-processes`.
+"""Moldau 0.3 can share the stored steps of processes with newer versions, within these limits.
+
+- If 0.3 began a step, and you rename a command's class, the command is sent again with a warning. Replay parked events
+  before you rename.
+- If 0.3 replays an event that a newer version parked, held events of other streams arrive out of order, when the newer
+  version runs again. Replay before a rollback, or after all hosts are upgraded.
+- 0.3 parks an event of a process that has shrunk, with an error about `moldau.version`, and its `load` returns `None`.
+  Discard the event. Set `keep_finished` to cover the time in which you may roll back.
+- If events that 0.3 handled are lost, its steps stay, and new events with the same streams and versions are ignored. A
+  repair that returns to such a step logs a warning. Restore `TOPIC-processes` to the same moment as the events.
+
+Implementation:
+The stored steps of processes: the stream `NAME/TOPIC_ID/process/ID` in the topic `TOPIC-processes`.
 
 A step handles one event or timeout. Its last record is `done`, holds the state after it, and is appended with an id
 derived from its trigger, by which a repeated delivery is recognized. A step with commands or new timeouts first

@@ -1,4 +1,21 @@
-"""Runs the steps of processes, each with one effect although deliveries repeat and hosts race.
+"""To rebuild the state of a process, the handlers run again on its events, and send nothing.
+
+The process and its timeouts continue afterwards. A state is rebuilt in these cases:
+
+- One of its subjects was forgotten, or the personal fields of the handled events have changed.
+- Its type has lost or renamed a field, or no longer decodes the state.
+- Its type has a new field, and the state was rebuilt before, because your previous release may have dropped that field.
+  Otherwise a new field gets its default.
+
+A rebuild runs the current handlers, so a changed fee changes the state too. If a field changes its meaning but still
+decodes, rename it to cause a rebuild.
+
+A rebuild fails if a timeout has lost its handler, or a split event has another number of parts. It skips events without
+a handler and those of deleted streams with a warning, so handlers must accept a state that lacks them. If a handler
+raises, the new event is parked with that error, and the log names the old event.
+
+Implementation:
+Runs the steps of processes, each with one effect although deliveries repeat and hosts race.
 
 Commands are not stored. The handlers are pure, so whoever finds an unfinished step derives its commands again from the
 trigger, and finishes it before starting another. The same lets a state be rebuilt, with masks, after forgetting.

@@ -1,4 +1,17 @@
-"""Puts a process's state into its steps, whole or as a patch, and reads it back.
+"""The state of a process is stored as JSON with its steps, in the topic `TOPIC-processes`.
+
+The topic needs the same rights as `TOPIC-parked`. On Apache Kafka, it is read through a local index. A step adds one
+record, a second if it sends commands or sets a timeout, one for each rejection, and two small ones for each timeout.
+
+A large state is mostly stored as its changes. The whole state must still fit into one record, and each step decodes and
+encodes it. A value that JSON changes, such as a `Counter` or a shared object, causes a warning.
+
+If events with personal fields have reached a process, its state is encrypted under the keys of all their subjects. Each
+step names those subjects, so keep their number small. Process ids and the names and times of timeouts are not
+encrypted. Steps from before a field became personal still contain its plain value.
+
+Implementation:
+Puts a process's state into its steps, whole or as a patch, and reads it back.
 
 A large state is stored whole only when the steps since the last whole one have about its size. So the stored bytes grow
 with the changes, and a load reads a small multiple of the state.

@@ -1,4 +1,14 @@
-"""A process manager's work on one partition: its events, and the timeouts that were set while handling them.
+"""A timeout fires once, at or after its time, by the clock of the host that owns its partition.
+
+The host checks four times a second. The timeouts of a process fire in the order of their times. If a timeout's handler
+keeps failing, the timeout is parked under its process id. The later timeouts are then parked when they are due.
+
+A new owner reads about two records for each pending timeout. Pending timeouts take memory. A cancelled timeout is freed
+at once, or at its due time if an event of another partition cancelled it. Processes take no memory, apart from a cache
+of about 8 MB for large states.
+
+Implementation:
+A process manager's work on one partition: its events, and the timeouts that were set while handling them.
 
 Pending timeouts are listed in the table `NAME/TOPIC_ID/timeouts/PARTITION` of `TOPIC-processes`, so a new owner finds
 them without reading any process. An entry is only a reminder: the process's own stream decides whether it fires.
