@@ -13,6 +13,7 @@ from moldau.connect.connector import SourceConnector, stop_unstarted
 from moldau.connect.runtime.config import ConnectorConfig, SourceSettings, validate_config
 from moldau.connect.runtime.sink.sink_task import SinkTask
 from moldau.connect.runtime.source.bulk_source_task import run_source
+from moldau.connect.runtime.source.quoted_lines import warn_of_quoted_lines
 from moldau.connect.runtime.tasks import WorkerTask, summary
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.base.backoff import Backoff
@@ -50,6 +51,7 @@ class TaskControl:
             config = validate_config(given, settings)
             for name, why in config.ignored.items() if task.index == 0 else ():
                 logger.warning("%s: %s has no effect, as in Kafka Connect: %s", config.name, name, why)
+            warn_of_quoted_lines(config, settings)
             if task.resource is None:
                 _open_resource(config, task)
             if prepare is not None:
