@@ -1,7 +1,11 @@
-"""Tells the key of a log line, which names only its file or sender, from the key of a row, which identifies it.
+"""The key of a log record names only its file or sender, so sinks do not use it as the record's id.
 
-A parsed line shows this by its fields. Where those may be missing, the worker adds a header with a checksum of the
-key. The header therefore has no effect once a transform or a stream program has given the record another key.
+A log record has the fields `timestamp`, `severity` and `message`, or the header `moldau.log`. The file source, the
+journal source and the listeners add that header if they have transforms or do not write those fields. The sink's own
+transforms may rename or drop any field.
+
+The header holds the key's CRC-32, so it has no effect once a transform or a stream program has given the record another
+key. The same name in JSON, or as the only field of an object, does not count as another key.
 """
 
 from __future__ import annotations

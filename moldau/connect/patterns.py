@@ -1,5 +1,13 @@
-"""Regular expressions that users supply. A slow match ends after a time limit, and other tasks run meanwhile.
+"""A regular expression that a user supplies has a time limit, and other tasks keep running during a slow match.
 
+The syntax is that of Python's `re`, plus `(?<name>...)`. In a transform, a match that exceeds `regex.timeout.ms`
+rejects its record and is counted as `regex_timeouts`. Set `errors.tolerance=all` to continue after it. Each timeout
+halves the limit, down to 10 ms, until there has been no timeout for ten seconds. Kafka's and Debezium's routers and
+`TopicNameMatches` have the same setting.
+
+The limit needs the extra `connect`. Without it, the worker warns if a pattern could be slow.
+
+Implementation:
 `re` holds the GIL and cannot be interrupted, but it is several times faster than `regex` with a timeout. So `re` gets
 the texts that are too short to take long with the pattern, whatever they contain, and `regex` gets the others.
 Without the `regex` package, `re` gets all.
@@ -46,9 +54,9 @@ class PatternTimeout(ValueError):
     """A match took too long. The record is a bad record. The message has nothing of the text."""
 
 
-def timeout_setting(name: str = "regex.timeout.ms") -> Setting[int]:
+def timeout_setting(name: str = "regex.timeout.ms", outcome: str = "A slower record is a bad record.") -> Setting[int]:
     """The declaration of the setting for `Pattern`'s `timeout_ms`."""
-    doc = "The processor time that a regular expression may take for one text. A slower record is a bad record."
+    doc = f"The processor time that a regular expression may take for one text. {outcome}"
     return Setting(name, int, DEFAULT_TIMEOUT_MS, least=1, doc=doc)
 
 

@@ -1,5 +1,9 @@
-"""Checksums of all that was read from each generation, to notice a data file that was written again with a change.
+"""A checksum of all that was read shows whether any row of a plain data file has changed.
 
+A changed file is read again from its beginning, unless it only has further rows. While a file above 1 MiB keeps
+growing, the comparisons are 20 ms per MB apart.
+
+Implementation:
 A log only grows, so its head and its last line identify it. An export can differ from the previous one in any row.
 """
 

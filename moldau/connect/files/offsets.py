@@ -1,5 +1,10 @@
-"""The file source's offsets. They are per generation, in a format that extends Kafka Connect's:
+"""The file source stores an offset for each generation of a file, which is its content from the first byte on.
 
+The source partition is `{"filename": ..., "generation": ...}`, and the offset has the byte `"position"`.
+`"closed": true` marks a generation that no longer exists. The source also resumes from offsets that Kafka Connect
+stored in the same `offset.storage.topic`.
+
+Implementation:
     {"filename": "/var/log/app.log", "generation": "803-1f4-1024-5f2e..."}
     {"position": 4096, "line": 4000, "check": 2839465, "seen": 1795000000000}
 

@@ -1,4 +1,14 @@
-"""Values that would be too large for one record. Sizes are those of JSON, which is never shorter than plain text."""
+"""A value above `record.max.bytes` is split into several records, between words if possible.
+
+Before that, the parser and all transforms and predicates see the whole line, up to `line.max.bytes`. Without
+transforms, the pieces have parts of the line in `message`, and no parsed fields. The counter is `oversized_lines`.
+
+If the topic's `max.message.bytes` is lower, that limit applies instead and reduces throughput. A worker that may not
+describe the topic's configs finds the limit by retrying with smaller batches.
+
+Implementation:
+Values that would be too large for one record. Sizes are those of JSON, which is never shorter than plain text.
+"""
 
 from __future__ import annotations
 

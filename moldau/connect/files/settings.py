@@ -17,17 +17,40 @@ from moldau.connect.settings import BadSettings, Setting
 
 
 class FileSettings(ParserSettings):
-    file = Setting("file", list[str], doc="Files, folders and patterns such as /var/log/**/*.log, separated by commas.")
+    file = Setting(
+        "file", list[str], doc="Files, directories and patterns such as `/var/log/**/*.log`, separated by commas."
+    )
     topic = Setting("topic", str, doc="The topic that gets the lines.")
-    excludes = Setting("file.exclude", list[str], None, doc="Patterns of paths or names that are not followed.")
+    excludes = Setting(
+        "file.exclude",
+        list[str],
+        None,
+        doc="Patterns of files that are not followed. One without a slash matches the name; others match the path or "
+        "a directory above it. The rotations of a followed file are still read to their end.",
+    )
     read_from = Setting(
-        "read.from", str, "beginning", allowed=("beginning", "end"), doc="For the files that exist at the first start."
+        "read.from",
+        str,
+        "beginning",
+        allowed=("beginning", "end"),
+        doc="`end` skips the lines that exist at the first start, and counts `skipped_files`. Later files are read "
+        "whole, even if they were created during a stop.",
     )
     older_ms = Setting(
-        "ignore.older.ms", int, None, least=1, doc="Of a new file unchanged for this long, only later lines are read."
+        "ignore.older.ms",
+        int,
+        None,
+        least=1,
+        doc="If a file without an offset has been unchanged for this long, only lines that are added later are read. "
+        "It is counted in `skipped_files`.",
     )
     batch_size = Setting("batch.size", int, 2000, least=1, doc="The maximum number of records in a batch.")
-    encoding = Setting("encoding", str, "UTF-8", doc="The encoding of files without a byte order mark.")
+    encoding = Setting(
+        "encoding",
+        str,
+        "UTF-8",
+        doc="The encoding of files without a byte order mark. Invalid bytes are escaped, as in `\\xe4`.",
+    )
     has_log_fields = Setting(
         "parser.log.fields", bool, True, doc="With false, a value has only the fields of its CSV row or JSON object."
     )
@@ -37,12 +60,22 @@ class FileSettings(ParserSettings):
     partial_wait_ms = Setting(
         "container.partial.wait.ms", int, 5000, least=0, doc="How long a partial line waits for its rest."
     )
-    begins = Setting("multiline.start", str, None, doc="A regular expression that matches a record's first line.")
-    begins_timeout_ms = timeout_setting("multiline.start.timeout.ms")
+    begins = Setting(
+        "multiline.start",
+        str,
+        None,
+        doc="A regular expression that matches a record's first line. It may use Python's or Onigmo's syntax, and "
+        "grok's names. A record ends with its file.",
+    )
+    begins_timeout_ms = timeout_setting(
+        "multiline.start.timeout.ms", "A slower line begins a record, and is counted as `pattern_timeouts`."
+    )
     languages = Setting(
         "multiline.rules", list[str], None, allowed=LANGUAGES, doc="The languages whose stack traces are kept together."
     )
-    wait_ms = Setting("multiline.wait.ms", int, 1000, least=0, doc="How long a record waits for its next line.")
+    wait_ms = Setting(
+        "multiline.wait.ms", int, 1000, least=0, doc="How long a record or a quoted CSV cell waits for its next line."
+    )
     last_line_ms = Setting(
         "last.line.wait.ms",
         int,
@@ -53,16 +86,28 @@ class FileSettings(ParserSettings):
     copy_wait_ms = Setting(
         "files.copy.wait.ms", int, COPY_WAIT_MS, least=0, doc="How long a copy may take to overwrite a followed file."
     )
-    most_files = Setting("files.max", int, MAX_OPEN_FILES, least=1, doc="The maximum number of open files.")
+    most_files = Setting(
+        "files.max",
+        int,
+        MAX_OPEN_FILES,
+        least=1,
+        doc="The maximum number of open files, capped at a quarter of the process's limit. Any number of files can be "
+        "followed.",
+    )
     most_watches = Setting(
-        "files.watches.max", int, MAX_WATCHES, least=0, doc="The maximum number of folders that inotify watches."
+        "files.watches.max",
+        int,
+        MAX_WATCHES,
+        least=0,
+        doc="The maximum number of folders that inotify watches. 0 turns inotify off.",
     )
     gone_ms = Setting(
         "files.forget.ms",
         int,
         None,
         least=0,
-        doc="How long the offsets of a deleted file are kept. By default a week; for containers ten minutes.",
+        doc="How long offsets are kept while the running connector finds neither their file nor a rotated copy. By "
+        "default a week; for containers ten minutes.",
     )
     most_bytes = Setting(
         "record.max.bytes",
@@ -76,7 +121,9 @@ class FileSettings(ParserSettings):
         int,
         MAX_LINE_BYTES,
         least=8192,
-        doc="A longer line or multiline record is read in pieces.",
+        doc="A longer line is read in pieces, which are parsed separately (counter `long_lines`). The further lines "
+        "of a longer multiline record or CSV row are also filtered separately (`long_records`). Both cause a "
+        "warning.",
     )
 
     def start_pattern(self) -> Pattern:

@@ -1,4 +1,13 @@
-"""Kafka Connect's file sink: each value is a line of a file, or of the standard output."""
+"""`FileStreamSink` writes each value as a line of a file, or of the standard output.
+
+Its other name is `org.apache.kafka.connect.file.FileStreamSinkConnector`. The file is synced before offsets are
+committed, and is created again after a rotation or deletion. After a crash, the file may have records twice. If it ends
+within a line, the sink ends that line, warns, and counts `incomplete_lines`.
+
+The format `text` is what Kafka Connect writes: `null`, `[1, 2]`, `{a=1, b=x}`, `Struct{a=1,b=x}`. Java's text for some
+values depends on the JVM. Here, bytes are written unchanged (in base64 within an object), times in ISO 8601, and a
+map's entries in the record's order.
+"""
 
 from __future__ import annotations
 

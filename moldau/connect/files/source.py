@@ -1,5 +1,9 @@
-"""The FileStreamSource connector: the lines of files that grow and rotate, as text or parsed.
+"""`FileStreamSource` reads the lines of files that grow and rotate, as text or parsed.
 
+Its other name is `org.apache.kafka.connect.file.FileStreamSourceConnector`. The newest file is read first. A file is
+closed after a minute without activity. Unreadable files and directories cause a warning.
+
+Implementation:
 files -> FileFollower -> blocks of bytes -> lines, or joined records -> values -> batches of records
 """
 

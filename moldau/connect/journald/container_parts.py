@@ -1,5 +1,8 @@
-"""Joins the entries in which Docker's journald driver writes a line of more than 16 KiB.
+"""Docker's `journald` driver splits a line above 16 KiB. The source joins the parts if one poll finds them all.
 
+Otherwise it stores the pieces, warns, and counts `incomplete_lines`.
+
+Implementation:
 Only the entries of one batch are joined, because the batch's offset says that all of them are stored.
 """
 

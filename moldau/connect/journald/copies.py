@@ -1,8 +1,11 @@
-"""Recognizes the entries that journald has written to two files.
+"""An entry that journald has written to two files is read only once.
 
-It flushes its runtime journal to the persistent one once that is writable, and some versions repeat a file's last entry
-as the first of the next file. A copy has another sequence number, but the same boot, times and hash.
-A file can be mounted anywhere, so only its entries show that it is a copy.
+journald copies its runtime journal to `/var/log/journal` at boot, or when storage becomes persistent. The source
+recognizes the entries that it has read or skipped by their content, so the directories may be mounted under any name.
+Some versions of journald also repeat a file's last entry as the first entry of the next file.
+
+Implementation:
+A copy has another sequence number, but the same boot, times and hash.
 """
 
 from __future__ import annotations

@@ -1,4 +1,14 @@
-"""From a journal entry, as `journalctl -o json` prints it, to a record's value.
+r"""Each journal entry becomes a value with `timestamp`, `severity` and `message`.
+
+- `host`, `unit`, `app` and `pid` are `_HOSTNAME`, `_SYSTEMD_UNIT`, `SYSLOG_IDENTIFIER` and `_PID`. All other fields
+  keep their names. `node` is the setting of that name, or else the host.
+- Bytes that are not UTF-8 are escaped, as in `\xff`. A repeated field is a list.
+- `truncated_fields` names the fields that were truncated, and has `...` if some were dropped. The counter is
+  `truncated_entries`.
+- In an entry of many megabytes, such as a core dump, each field above 4 kB is null.
+
+Implementation:
+From a journal entry, as `journalctl -o json` prints it, to a record's value.
 
 There a field is a string, a list of bytes if it is not printable text, a list of these if it is repeated, or null if it
 is too large.

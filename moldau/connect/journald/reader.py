@@ -1,4 +1,13 @@
-"""Reads the new entries of a journal's files, with one run of journalctl for each file.
+"""Each journal file is read separately, so a problem in one file does not stop the others.
+
+- If a file is deleted before it is archived and read to its end, the source warns and counts `lost_cursors`. A file
+  that returns within a day continues at its offset.
+- If a file goes back to an earlier state, as after a restore, the source also warns and counts `lost_cursors`. It
+  continues with the first entry that is later than the last one that it read.
+- A file that is damaged or still being copied is counted as `unreadable_files`, and tried again later.
+
+Implementation:
+Reads the new entries of a journal's files, with one run of journalctl for each file.
 
 One run over all files would skip what arrives late: it never returns an entry that is older than its last one.
 """

@@ -1,5 +1,14 @@
-"""The JournaldSource connector: the entries of systemd's journal, each file from its stored offset on.
+"""`JournaldSource` reads the entries of systemd's journal, each file from its stored offset on.
 
+The key is the entry's host name. An entry that arrives late, as from another machine after an outage, is read too.
+Entries that are found together are ordered by their times.
+
+- The source also takes the parser settings. A time or level in the message then replaces that of the journal.
+- The task fails at its start if it may not read a journal file, or if `journalctl` is missing.
+- A change of the filters applies in each file from its last record on. Archived files are not read again.
+- To start at a certain entry, set the offset to `{"cursor": CURSOR}`, with the cursor of the entry before it.
+
+Implementation:
 The source partition is {"journal": LOCATION}.
 """
 
@@ -43,9 +52,26 @@ class JournaldSource(ParserSettings, SourceConnector):
     """The entries of systemd's journal, with the host's name as the key."""
 
     topic = Setting("topic", str, doc="The topic that gets the entries.")
-    directory = Setting("journal.directory", str, None, doc="A folder with journal files. By default the system's.")
-    files = Setting("journal.files", list[str], None, doc="Journal files or patterns, instead of a folder.")
-    units = Setting("journal.units", list[str], None, doc="Only the entries of these units, and those about them.")
+    directory = Setting(
+        "journal.directory",
+        str,
+        None,
+        doc="A directory with journal files. Its subdirectories are read if they are named `remote` or after a "
+        "machine id; a warning names others with journals. By default all of /var/log/journal and "
+        "/run/log/journal, including other machines' journals.",
+    )
+    files = Setting(
+        "journal.files",
+        list[str],
+        None,
+        doc="Journal files or patterns, instead of a directory. A pattern should also match the rotated files.",
+    )
+    units = Setting(
+        "journal.units",
+        list[str],
+        None,
+        doc="Only the entries of these units, and those about them. Patterns are allowed.",
+    )
     priority = Setting(
         "journal.priority",
         str,
@@ -53,14 +79,28 @@ class JournaldSource(ParserSettings, SourceConnector):
         allowed=(*_PRIORITIES, *"01234567"),
         doc="Only the entries of this priority or a more severe one.",
     )
-    matches = Setting("journal.matches", list[str], None, doc="FIELD=value conditions, as journalctl takes them.")
+    matches = Setting(
+        "journal.matches",
+        list[str],
+        None,
+        doc="Conditions such as `_TRANSPORT=kernel`. Those on one field are alternatives, those on different fields "
+        "must all hold, and `+` separates alternative groups.",
+    )
     read_from = Setting(
-        "read.from", str, "beginning", allowed=("beginning", "end"), doc="Where to begin at the first start."
+        "read.from",
+        str,
+        "beginning",
+        allowed=("beginning", "end"),
+        doc="`end` skips the entries that exist at the first start.",
     )
     interval_ms = Setting("poll.interval.ms", int, 250, least=1, doc="How often the files are checked for new entries.")
     batch_size = Setting("batch.size", int, 2000, least=1, doc="The maximum number of records in a batch.")
     most_bytes = Setting(
-        "record.max.bytes", int, oversized.MAX_VALUE_BYTES, least=8192, doc="The fields of a larger value are cut."
+        "record.max.bytes",
+        int,
+        oversized.MAX_VALUE_BYTES,
+        least=8192,
+        doc="The largest fields of a larger value are truncated.",
     )
     gives_log_keys = prefers_bulk = True
     _reader: JournalReader | None = None

@@ -1,7 +1,22 @@
-"""Record values from what HTTP, OTLP and Forward senders send: lines of text, and objects.
+r"""Each event of an HTTP, OTLP or Forward request becomes a value by itself. One event never fails its request.
 
-A sender drops or resends a rejected request as a whole, so no event may fail its request. One that is irregular is
-repaired or kept as text. One that exceeds the memory limits is rejected alone. Both are counted.
+A sender would drop or resend a rejected request as a whole. So these events are repaired, and counted as
+`irregular_events`:
+
+| Event | Result |
+|---|---|
+| Half a surrogate pair or an unknown escape in JSON | It is escaped in the text: `\ud83d` |
+| More than 64 levels of nesting | The deeper levels become one string |
+| An invalid time in Forward or OTLP | The time of arrival, with the given value in `timestamp_` |
+| A field of the wrong type in OTLP's JSON | An attribute with its text |
+| Anything else that cannot be decoded, or is not an object | Its text is the `message` |
+
+NaN, an infinity, a number out of range and a MessagePack key of another type become strings, and are not counted.
+
+An event is **not stored** if it exceeds `queue.max.bytes`, or has more than one value for each 16 bytes of that limit.
+It is counted as `rejected_events`, and HTTP and OTLP report it in the response. An event may always have 10,000 values.
+
+The content fails a request only if it is too large or its events cannot be separated, as in a truncated array.
 """
 
 from __future__ import annotations

@@ -1,5 +1,14 @@
-"""The entries that Fluentd, Fluent Bit and Docker's logging driver write in MessagePack.
+"""The MessagePack entries of Fluentd, Fluent Bit and Docker are read as by `parser=json`.
 
+- Without `message`, the field `log` is the message. The listener adds `tag`, and Fluent Bit's `metadata`.
+- Fluent Bit's group markers are not stored. Each event gets its group's fields, such as `resource.service.name`.
+- The severity, trace context and event name in `metadata.otlp` become the fields of `OtlpSource`, unless the record has
+  fields of those names. The attributes stay in `metadata`.
+- `timestamp` is the event's time, which may be only the time when the sender read the line. So a time field of the
+  record replaces it, if that field has a zone or differs by at most 14 minutes. `date` and `t` never replace it. A
+  field that does not replace it stays in the record.
+
+Implementation:
 [time, record]
 [[time, metadata], record]      Fluent Bit 2.1 and later
 [[-1, metadata], attributes]    begins a group of Fluent Bit, whose events share a resource and a scope

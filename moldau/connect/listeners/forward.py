@@ -1,10 +1,20 @@
-"""ForwardSource: the Forward protocol of Fluentd, Fluent Bit and Docker's logging driver, version 1.
+"""`ForwardSource` receives version 1 of Fluent's Forward protocol, with the schemes `tcp` and `tls`.
 
-A request with the option `chunk` is acknowledged after its commit. The protocol has no error response, so an invalid
-request with a `chunk` ends the connection.
+It works with Fluentd, Fluent Bit, Docker's `fluentd` driver and the fluent-logger libraries. The modes are Message,
+Forward, PackedForward and CompressedPackedForward with gzip. User names and passwords, UDP heartbeats, zstd, JSON
+instead of MessagePack, metrics and traces are not supported.
 
-That also holds for the parts of a line: their chunk is acknowledged when the line is committed. Fluentd and Fluent Bit
-send the next chunk meanwhile. Docker, which sends one event in each request, does not, so its part is stored at once.
+- A request with the option `chunk` is acknowledged when all its events are committed. It may have any number of events.
+- A sender that stops waiting resends the chunk, and each copy is stored. Set its timeout (`ack_response_timeout` in
+  Fluentd) above the outages that you expect.
+- An invalid request is skipped and counted. If it has `chunk`, the connection is closed, because the protocol has no
+  error response.
+- The default of `request.max.bytes` fits a full chunk of Fluentd's file buffer. A request is held in memory, so lower
+  the limit on a small machine, together with the senders' `chunk_limit_size`.
+
+Implementation:
+A chunk with a part of a line is acknowledged when the line is committed. Fluentd and Fluent Bit send the next chunk
+meanwhile. Docker, which sends one event in each request, does not, so its part is stored at once.
 """
 
 from __future__ import annotations

@@ -1,4 +1,17 @@
-"""HttpSource: JSON, lines of text and Fluent Bit's MessagePack, POSTed to any path."""
+"""`HttpSource` receives JSON, lines of text and Fluent Bit's MessagePack, by POST or PUT to any path.
+
+| `Content-Type` | Body |
+|---|---|
+| `application/json`, `application/x-ndjson` | An object, an array, one object per line, or consecutive objects |
+| `application/msgpack` | The entries of Fluent Bit's `http` output, read as by `ForwardSource` |
+| `text/*` | Lines of text |
+| None, or curl's default | JSON if it begins like JSON, otherwise lines |
+
+- Objects are read as by `parser=json`, and a string is a line of text.
+- In Fluent Bit's JSON, `date` is the event's time. If there is no message, `log` is copied to it.
+- A body that is not UTF-8 is read in its `charset`, if that is UTF-16, ISO-8859-x or Windows-125x.
+- The response has `accepted`. If events were rejected, it also has `rejected` and `message`.
+"""
 
 from __future__ import annotations
 

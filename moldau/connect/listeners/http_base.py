@@ -25,7 +25,11 @@ class HttpListenerSource(ListenerSource):
     tokens = Setting("tokens", Secret, None, doc="The accepted bearer tokens, separated by commas.")
     request_bytes = request_bytes_setting()
     ack_timeout_ms = Setting(
-        "ack.timeout.ms", int, 5000, least=1, doc="How long a request waits for its commit before it gets status 503."
+        "ack.timeout.ms",
+        int,
+        5000,
+        least=1,
+        doc="How long a request waits for its commit before it gets status 503. Keep it below the senders' timeout.",
     )
 
     def _format(self) -> BodyFormat:

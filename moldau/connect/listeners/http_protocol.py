@@ -1,4 +1,19 @@
-"""HTTP/1.1 for the listeners that receive POST requests. A request succeeds only when its records are committed."""
+"""The HTTP and OTLP listeners speak HTTP/1.1, with the schemes `http` and `https`, and accept gzip and deflate.
+
+| Status | Cause |
+|---|---|
+| 200 | The records are committed |
+| 400 | The body as a whole is not valid JSON, protobuf or gzip |
+| 401 | The request has no valid token |
+| 403 | The request is from a browser (it has `Origin`), and `tokens` is not set |
+| 413 | The body is too large, or all its events are rejected |
+| 413 | The records exceed `queue.max.bytes` plus four times `request.max.bytes` |
+| 415 | The content type or encoding is not supported |
+| 429 | The queue is full |
+| 503 | The connector is paused, or there was no commit within `ack.timeout.ms` |
+
+429 and 503 have `Retry-After: 1`. If a commit was in progress at a 503, resending can cause duplicates.
+"""
 
 from __future__ import annotations
 

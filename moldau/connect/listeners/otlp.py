@@ -1,4 +1,18 @@
-"""OtlpSource: OpenTelemetry logs over OTLP/HTTP, in protobuf or JSON, with the specification's responses."""
+"""`OtlpSource` receives OpenTelemetry logs at `/v1/logs`, in protobuf or JSON, with the specification's responses.
+
+JSON may also have the names of the `.proto` file, such as `log_records`. Unknown fields are ignored, but a request that
+has unknown fields and no log record gets status 400.
+
+- The time, or else the observed time, becomes `timestamp`. A time finer than milliseconds is also in `time_unix_nano`.
+- The body becomes `message`. Bytes are read as UTF-8 and marked with `otlp_body=bytes`, or `escaped_bytes` if some must
+  be escaped. Any other body that is not a string becomes JSON, with `otlp_body=json`.
+- The severity becomes `severity`, `severity_number` and `severity_text`.
+- The trace context becomes `trace_id` and `span_id` in hexadecimal, and `trace_flags`. The event name is `event_name`.
+- Attributes keep their names. Bytes are in base64, and `otlp_bytes` lists their JSON pointers.
+- `otlp_attributes` lists the attributes that are named like another field, such as `trace_id` or `resource.type`. The
+  OTLP sink then exports them as attributes again.
+- The resource and the scope become `resource.KEY`, `scope.name`, `scope.version` and `scope.KEY`.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,14 @@
-"""Joins the parts in which Docker's logging drivers send a line of more than 16 KiB.
+"""Docker sends a line above 16 KiB in parts. The listener joins them before the parser and the transforms run.
 
+That also works through Fluentd or Fluent Bit. A joined record has no `partial_*` fields. A piece that could not be
+joined has `partial_ordinal` and `partial_last`, keeps all its text in `message`, and is counted as `incomplete_lines`.
+
+- Waiting parts are stored as pieces after `container.partial.wait.ms`, at a stop, or if they take more than half of
+  `queue.max.bytes`.
+- With `fluentd-request-ack=true`, Docker sends a part only when the previous part is stored, so no line is joined. To
+  get both acknowledgements and whole lines, send through Fluent Bit or Fluentd.
+
+Implementation:
 The parts of a line may come over several connections, out of order, or twice. They are bytes, because Docker also cuts
 within a character. Time is an argument, and nothing here is thread-safe.
 """

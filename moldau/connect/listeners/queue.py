@@ -1,4 +1,16 @@
-"""The bounded queue between a listener's thread and its task. An item leaves it only when it is committed.
+"""Received records stay in a bounded queue until they are committed. Only committed records are acknowledged.
+
+- A sender that waits for an acknowledgement triggers the commit at once.
+- While the connector is paused or the broker is unavailable, even at the start, syslog and Forward records are queued.
+  A broker outage duplicates nothing in the queue.
+- With `errors.tolerance=none`, a record that a transform or converter rejects fails the task and blocks the queue. Over
+  HTTP, that ends when the request gets its 503. Otherwise it lasts until a stop or a change of the configuration, which
+  loses the queue.
+- In a cluster of workers, a listener needs a broker to start. If its task is in the failed state when it moves or
+  stops, the queue is lost.
+
+Implementation:
+The bounded queue between a listener's thread and its task. An item leaves it only when it is committed.
 
     put -> waiting -> take -> taken -> commit
               ^------ rewind ---'

@@ -1,4 +1,13 @@
-"""The sockets of a listener, served by an event loop on a thread of their own.
+"""A listener's sockets and queue stay open while its task restarts automatically.
+
+A stop, a requested restart or a change of the configuration closes the ports. The listener reads open connections for
+up to two more seconds, and then commits everything. If no broker is available, the log says how many records are lost.
+
+If a port is in use, the task fails and retries. `moldau connect preview` listens until it has enough records, and
+acknowledges nothing.
+
+Implementation:
+The sockets of a listener, served by an event loop on a thread of their own.
 
 A server belongs to the task, not to a connector instance, so it stays open while the task fails and restarts.
 """

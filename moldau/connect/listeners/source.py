@@ -1,4 +1,20 @@
-"""What all listeners share: their settings, and the way from the server's queue to batches of records."""
+r"""Every listener writes the fields `timestamp`, `severity`, `message` and `sender`, and `node` if that is set.
+
+- `sender` is also the key, so one sender's records stay in order in one partition.
+- An event without a time gets the time of its arrival, and `timestamp_missing: true`.
+- A byte that is not UTF-8 becomes `\xNN`. A sender's field whose name is taken gets an underscore.
+- With a `parser`, the time and the level in the message take precedence.
+- A value above `record.max.bytes` or the topic's `max.message.bytes` is split after the transforms. The messages of the
+  pieces are consecutive parts of the syslog message, or of the value's JSON.
+- If transforms make a record too large, the task halves the limit until its next restart. With `errors.tolerance=all`,
+  a record above the producer's limit of 1 MB is skipped instead.
+
+The worker warns if other machines can reach a listener that has no token, shared key or client certificates. A changed
+token or key from a config provider applies after you restart the connector.
+
+Implementation:
+What all listeners share: their settings, and the way from the server's queue to batches of records.
+"""
 
 from __future__ import annotations
 
@@ -50,12 +66,19 @@ class ListenerSource(ParserSettings, SourceConnector):
     listeners = listeners_setting("")
     topic = Setting("topic", str, doc="The topic that gets the records.")
     queue_bytes = Setting(
-        "queue.max.bytes", int, 32 << 20, least=64 << 10, doc="The memory for records that are not committed yet."
+        "queue.max.bytes",
+        int,
+        32 << 20,
+        least=64 << 10,
+        doc="The memory for records that are not committed yet. One request may exceed it. Incomplete requests get "
+        "the same amount again.",
     )
     most_bytes = Setting(
         "record.max.bytes", int, oversized.MAX_VALUE_BYTES, least=8192, doc="A larger value is split into records."
     )
-    connections_max = Setting("max.connections", int, 1000, least=1, doc="The maximum number of open connections.")
+    connections_max = Setting(
+        "max.connections", int, 1000, least=1, doc="The maximum number of open connections. Further ones are closed."
+    )
     idle_ms = Setting(
         "connections.max.idle.ms",
         int,
@@ -70,7 +93,8 @@ class ListenerSource(ParserSettings, SourceConnector):
         "ssl.keystore.location",
         str,
         None,
-        doc="A PEM file with key and certificate, or a directory with tls.key and tls.crt.",
+        doc="A PEM file with key and certificate, or a directory with tls.key and tls.crt. It is reloaded when it "
+        "changes.",
     )
     key_password = Setting("ssl.key.password", Secret, None, doc="The password of the key.")
     client_auth = Setting(

@@ -1,4 +1,14 @@
-"""SyslogSource: RFC 3164 and RFC 5424 over UDP, TCP and TLS. The queue holds the messages as they arrived."""
+"""`SyslogSource` receives RFC 3164 and RFC 5424, with the schemes `udp`, `tcp` and `tls`. It acknowledges nothing.
+
+It adds `host`, `app`, `pid`, `facility`, `msgid`, and a field `ELEMENT.NAME` for each parameter of structured data. A
+message without a header is kept, with the severity of its priority if it has one. Cisco's headers follow neither RFC
+and stay in `message`, where `parser=grok` can read them.
+
+Over TCP and TLS, a message either follows its length (octet counting) or ends with LF, CR LF or NUL.
+
+Implementation:
+The queue holds the messages as they arrived.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +35,12 @@ class SyslogSource(ListenerSource):
     listeners = listeners_setting("tcp://127.0.0.1:5514,udp://127.0.0.1:5514")
     message_bytes = Setting("message.max.bytes", int, 64 << 10, least=480, doc="A longer message is truncated.")
     udp_buffer_bytes = Setting(
-        "receive.buffer.bytes", int, 8 << 20, least=1024, most=1 << 30, doc="The kernel's buffer of a UDP socket."
+        "receive.buffer.bytes",
+        int,
+        8 << 20,
+        least=1024,
+        most=1 << 30,
+        doc="The kernel's buffer of a UDP socket. Linux caps it at `net.core.rmem_max`.",
     )
 
     def start(self, positions: Positions) -> None:

@@ -1,4 +1,10 @@
-r"""Translates an expression of Onigmo into one that `Pattern` matches in the same way with the flag MULTILINE.
+r"""Onigmo's syntax is translated to Python's, with a few exceptions.
+
+`\g`, `\G`, `\K`, `\X`, `(?~...)`, conditions, scripts such as `\p{Han}` and look-behinds of varying length are
+rejected. `(?<name>...)`, `\k<name>` and POSIX classes such as `[[:alpha:]]` work in both syntaxes.
+
+Implementation:
+Translates an expression of Onigmo into one that `Pattern` matches in the same way with the flag MULTILINE.
 
 What differs from Python: `(?m)` lets a dot match a line feed, and flags apply to the rest of their group. `\w`, `\d`
 and `\s` are ASCII. `\Z` allows a final line feed. `{1,2}+` and `{2}?` are two repeats. Classes nest and intersect.

@@ -1,4 +1,10 @@
-"""The fast path for access logs in the combined format: a batch is matched at once, and converted column by column.
+"""`nginx`, `apache` and `auto` parse the combined format fastest, because they match a whole batch at once.
+
+Other formats, a `log_format` and the transform `Parse` take one line at a time, which costs several times as much.
+Grok's `COMBINEDAPACHELOG` takes 10 to 20 times as long as `nginx`.
+
+Implementation:
+The fast path for access logs in the combined format: a batch is matched at once, and converted column by column.
 
 It takes only the usual lines and leaves the others to WebLogParser, whose results it must equal.
 """

@@ -1,5 +1,25 @@
-"""Finds the time, the severity and the message among fields with free-form names, and gives text a type.
+"""`json`, `logfmt`, `regex`, `grok` and `csv` find the time, the level and the message by their usual names.
 
+| Names | Give | The field also stays |
+|---|---|---|
+| `timestamp`, `@timestamp`, `time`, `ts`, `datetime`, `asctime` | `timestamp` | See below |
+| `t`, `date` | `timestamp` | Yes |
+| `level`, `lvl`, `levelname`, `loglevel`, `log.level`, `log_level` | `severity` | Yes |
+| `severity` | `severity` | As `severity_`, if it is another word |
+| `message`, `msg`, `event`, `text` | `message` | No |
+| `priority`, `level_name`, `@level`, `MESSAGE` and the like | One of the three | Yes |
+
+- A time stays if it is before September 2001 or cannot be read. It stays as text if it is finer than milliseconds. A
+  CSV column always stays.
+- A level that is a name takes precedence over a number. Numbers are read as in syslog (0 to 7) and pino (10 to 60). In
+  a record with a message, the number becomes text, so that the field has one type in a search index.
+- A number in `priority` or `PRIORITY` counts only in a record of journald or Laminas, because jobs and tickets also
+  have priorities.
+
+The types for grok and CSV are `int` or `long`, `float` or `double`, `boolean` and `string`. Except in a `string`, an
+empty text and `-` are null. With other text of the wrong type, such as `1.5` for `int`, the line is not parsed.
+
+Implementation:
 A field leaves the record only if a common field holds its value. A severity does not hold a level: it has fewer grades.
 """
 

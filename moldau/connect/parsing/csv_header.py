@@ -1,5 +1,12 @@
-"""Finds the header in the first lines of a CSV file, as people and spreadsheets save it.
+"""The header of a CSV file is normally its first line that is not blank.
 
+- A spreadsheet's `sep=;` line, titles and comments may come first. They are skipped, and counted as `title_lines`. A
+  line is a title only if it does not look like a header, and a header follows within the first 32 lines.
+- A first line that could be a title or the name of the only column is the name, unless a blank line follows it.
+- In logs of IIS, Exchange and Zeek, the header is the `#Fields` line. Other lines that begin with `#` are not parsed.
+- If each delimiter of the header has a space next to it, the spaces around all cells are removed.
+
+Implementation:
     sep=;                    names the delimiter
     Orders of March;;        a title
     ;;

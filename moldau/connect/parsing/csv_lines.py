@@ -1,4 +1,11 @@
-"""Gives the cells of a CSV row the names and types of their columns."""
+"""The cells of a CSV row get the names and types of their columns.
+
+- A column without a name, or with a repeated name, is named by its position: `column_4`, `user_5`. A repeated name
+  causes a warning, because a transform that removes `user` leaves `user_5`.
+- A row with another number of columns is not parsed. A row of units or totals is treated like any other row.
+- Blank lines and rows of empty cells are skipped, and counted as `blank_lines`.
+- A quoted cell may have line breaks, which become LF. Its row waits up to `multiline.wait.ms` for the closing quote.
+"""
 
 from __future__ import annotations
 

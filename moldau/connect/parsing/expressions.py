@@ -1,8 +1,25 @@
-"""Parses records with a user's regular expressions or grok patterns. The first one that matches counts.
+r"""Regular expressions and grok patterns may be written for Python, or for Onigmo as in Logstash and Fluent Bit.
 
-A pattern may have been written for Python, or for Logstash or Fluent Bit, and mostly its text does not tell which. So
-it has up to two readings. Python's gets a record's first line; Onigmo's gets all lines. Where both match, Python's
-counts, unless Onigmo's only adds what is in later lines.
+| | `python` | `onigmo` |
+|---|---|---|
+| The text | A record's first line; all lines if that does not match | All lines |
+| `parser.regex` matches | From the start | Anywhere. It may stand between slashes: `/^(?<a>.*)/m` |
+| `^` and `$` | Start and end of the text | Of each line |
+| `(?m)` | `^` and `$` match at each line | A dot matches a line feed. In grok it always does, as in Logstash. |
+| `\w`, `\d`, `\s` | Unicode | ASCII |
+| Own syntax | `(?P<name>...)`, `(?s)` | `\h`, `\R`, `\z`, `\p{Lu}`, nested classes, `&&` |
+
+The first pattern that matches is used. With `parser.regex.syntax=auto`, a pattern that is valid in both syntaxes is
+tried as `python` on the first line, and then as `onigmo`. If both match, Python's result is used, unless the pattern
+has `(?m)` or Onigmo's result only adds text from later lines. Set `onigmo` to get exactly the matches of Logstash and
+Fluent Bit.
+
+Lines that the match does not reach are added to `message`. If a pattern with a message field matches only part of a
+line, `rest` has the text before and after the match.
+
+Slashes around a pattern are delimiters if the pattern begins with `^` or ends with `$`, as in `/^\d{4}-/`, or if Python
+rejects it. In `parser.regex`, they are also delimiters with `onigmo` or if flags follow. Otherwise they match slashes,
+so `/\w+/` finds `/var/`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,11 @@
-"""Expands grok's named patterns, and gives the groups of an expression the names and types of their fields."""
+"""Grok expands named patterns within a regular expression, and turns its groups into fields.
+
+`%{NAME}` matches a named pattern, `%{NAME:field}` keeps its text, and `%{NAME:field:type}` converts the text.
+`(?<field>...)` also creates a field, and `[a][b]` is the field `a.b`.
+
+A field in a part that did not match is null. If a field matches again with another value, that value's name gets an
+underscore, as in `user_`.
+"""
 
 from __future__ import annotations
 

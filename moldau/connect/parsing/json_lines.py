@@ -1,4 +1,10 @@
-"""Reads a line of JSON: as the flat fields of a log line, or unchanged as plain data."""
+"""`json` reads a line as the flat fields of a log record, or unchanged as plain data.
+
+- If two fields flatten to the same name, the earlier one gets an underscore. An empty object leaves no field.
+- Fractions are doubles. `NaN` and `Infinity` become strings.
+- A line that still has more than 128 levels after flattening is not parsed.
+- An object of several lines needs `multiline.start`. A file's blank lines are skipped, and counted as `blank_lines`.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,28 @@
-"""The text layouts of common programs and logging libraries, which `auto` recognizes.
+"""`auto` recognizes the text layouts of common programs and logging libraries.
 
+| Layout | Example | Fields |
+|---|---|---|
+| Any line that begins with a time † | `[2026-11-24 14:49:01] slow` | |
+| Java † | `2026-11-24 14:49:01,250 [main] WARN a.Cart - slow` | `logger`, `thread`, `pid`, `app`, `line` |
+| Python † | `2026-11-24 14:49:01,250 - cart - WARNING - slow` | `logger` |
+| PostgreSQL † | `2026-11-24 14:49:01.250 UTC [88] ann@shop WARNING:  slow` | `pid`, `user`, `database` |
+| OpenStack † | `2026-11-24 14:49:01.250 41 WARNING nova.api [req-1a - -] slow` | `pid`, `logger`, `request_id` |
+| The defaults of Python and Logback, which have no date | `WARNING:cart:slow` | `logger`, `thread` |
+| The level first, as in Cassandra | `WARN  [main] 2026-11-24 14:49:01,250 slow` | `thread` |
+| Tomcat | `24-Nov-2026 14:49:01.250 WARNING [main] a.Cart.add slow` | `thread`, `logger` |
+| PHP and PHP-FPM † | `[24-Nov-2026 14:49:01 UTC] PHP Warning:  slow` | |
+| klog, glog | `W1124 14:49:01.250000 17 sync.go:88] slow` | `tid`, `source`, `line` |
+| Spark | `26/11/24 14:49:01 WARN Executor: slow` | `logger` |
+| HDFS | `261124 144901 77 WARN dfs.DataNode: slow` | `tid`, `logger` |
+| Android's logcat | `11-24 14:49:01.250 310 322 W Radio: slow` | `pid`, `tid`, `logger` |
+
+† The message is all that follows the time, including the level and the logger. Use `grok` for a shorter message.
+
+"Java" covers Log4j, Logback, Spring Boot, Hadoop, Kafka and ZooKeeper. `auto` also reads Windows CBS †, Proxifier,
+Huawei Health and the supercomputer logs of Loghub. It understands the JSON of journald, MongoDB, PostgreSQL, Log4j,
+.NET, Serilog, Monolog and hclog.
+
+Implementation:
 A date without a century or a year is read only in a layout that fixes the order of its numbers. Repeats are bounded
 or possessive, so the time for a line is linear in its length. Groups are never possessive: Python matches those wrongly
 before 3.11.5.

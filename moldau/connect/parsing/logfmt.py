@@ -1,4 +1,8 @@
-"""Parses logfmt: pairs of the form name=value. A word outside a pair is text, and never the name of a field."""
+"""`logfmt` reads pairs of the form `name=value`. A word outside a pair is never the name of a field.
+
+Words after an unquoted `msg` or `message` continue the message. Other words go into `rest`, unless the whole line is
+the message. If two pairs have the same name, the earlier one gets an underscore.
+"""
 
 from __future__ import annotations
 

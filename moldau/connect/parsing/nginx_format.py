@@ -1,5 +1,16 @@
-"""Parses access logs by the `log_format` of nginx's own configuration.
+"""With `parser.nginx.log_format`, access logs are parsed by the `log_format` of nginx's own configuration.
 
+- Each variable is a field of the same name, with its escapes decoded. `-` is null. With `escape=json`, so is an empty
+  text.
+- `$msec`, `$time_iso8601` or `$time_local` becomes `timestamp`, and `$status` gives the severity. `$request` becomes
+  `message`, `method`, `path` and `protocol`.
+- Statuses, sizes, ports and durations are numbers. If nginx tried several upstream servers, a field such as
+  `upstream_status` has the last value, and `upstream_status_all` has the whole list as text.
+- Two variables with nothing between them become one field, such as `a_b`, unless the first is a host, a URI or a
+  number.
+- Error logs are not parsed with this setting.
+
+Implementation:
 A variable ends at the first occurrence of the text that follows it, unless its shape is known. The match never returns
 to an earlier variable, so its time is linear in the length of the line.
 """

@@ -1,6 +1,13 @@
-"""Decides which of two instants a local time means in the hour that repeats at the end of summer time.
+"""When summer time ends, an hour of local times comes twice. The first matching rule decides which one a line means.
 
-The time of the line's envelope decides, or else the clock, or else the order of the lines of one file or sender.
+1. If the line's envelope, such as that of a container runtime, has a time in one of the two hours, that hour is meant.
+2. If the later instant is more than five minutes in the future, the first hour is meant.
+3. If the later instant is within a minute of the clock, and the file or sender is new or has paused for a second, the
+   second hour is meant.
+4. The first hour is meant until the times of the file or sender step back by more than five minutes.
+
+The last rule needs sorted lines. A task warns once if it uses that rule, and counts `ambiguous_times`. The file source
+stores the rule's state in its offsets, so it survives a restart. `Parse` tells senders apart by the record's key.
 """
 
 from __future__ import annotations

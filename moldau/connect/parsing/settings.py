@@ -51,32 +51,67 @@ class ParserSettings:
         allowed=SYNTAXES,
         doc="Whether regex and grok patterns match as in Python, as in Logstash and Fluent Bit (onigmo), or either.",
     )
-    parser_timeout_ms = timeout_setting("parser.regex.timeout.ms")
-    parser_grok = Setting("parser.grok", str, None, doc="For parser=grok: the patterns to try in turn, one per line.")
+    parser_timeout_ms = timeout_setting(
+        "parser.regex.timeout.ms", "A slower line is not parsed, and is counted as `pattern_timeouts`."
+    )
+    parser_grok = Setting(
+        "parser.grok",
+        str,
+        None,
+        doc="For parser=grok: the patterns to try in turn, one per line. They match anywhere, unless they begin with "
+        "`^`.",
+    )
     parser_definitions = Setting(
-        "parser.grok.definitions", str, None, doc="More named patterns for grok, one per line: NAME pattern."
+        "parser.grok.definitions",
+        str,
+        None,
+        doc="More named patterns for grok, one per line, such as `ORDER [A-Z]-%{POSINT}`.",
     )
     parser_columns = Setting(
-        "parser.csv.columns", list[str], None, doc="The columns, as name or name:type. By default a file's header."
+        "parser.csv.columns",
+        list[str],
+        None,
+        doc="The columns, as name or name:type. By default a file's header. Required outside the file source.",
     )
     parser_header = Setting(
         "parser.csv.header", bool, False, doc="Whether to skip each file's header, though the columns are given."
     )
     parser_delimiter = Setting(
-        "parser.csv.delimiter", str, DEFAULT_DELIMITER, doc="One character, or the word tab or space."
+        "parser.csv.delimiter",
+        str,
+        DEFAULT_DELIMITER,
+        doc="One character, or the word tab or space. With the default, a file's header may also show that it is a "
+        "semicolon, a tab or a vertical bar.",
     )
-    parser_quote = Setting("parser.csv.quote", str, '"', doc="The quote character, or the word none.")
+    parser_quote = Setting(
+        "parser.csv.quote", str, '"', doc="The quote character, or the word none. It is doubled inside quotes."
+    )
     parser_log_format = Setting(
-        "parser.nginx.log_format", str, None, doc="For parser=nginx: the log_format directive of its configuration."
+        "parser.nginx.log_format",
+        str,
+        None,
+        doc="For parser=nginx: the whole log_format directive, its quoted strings, or the bare format. By default the "
+        "combined format.",
     )
     parser_time_field = Setting(
-        "parser.timestamp.field", str, None, doc="The field with the time. By default one with a usual name."
+        "parser.timestamp.field",
+        str,
+        None,
+        doc="The field with the time. By default one with a usual name. Not for nginx, apache and syslog.",
     )
     parser_time_format = Setting(
-        "parser.timestamp.format", str, None, doc="A strftime or Java pattern, or UNIX, UNIX_MS, UNIX_US or UNIX_NS."
+        "parser.timestamp.format",
+        str,
+        None,
+        doc="A strftime or Java pattern, or UNIX, UNIX_MS, UNIX_US or UNIX_NS. Several formats, one per line, are "
+        "tried in turn.",
     )
     parser_level_field = Setting(
-        "parser.level.field", str, None, doc="The field with the log level. By default one with a usual name."
+        "parser.level.field",
+        str,
+        None,
+        doc="The only field that decides the severity. By default one with a usual name. Not for nginx, apache and "
+        "syslog.",
     )
     timezone = Setting(
         "timezone", str, None, doc="For times without a zone, such as Europe/Prague. By default local time."

@@ -1,5 +1,9 @@
-"""Determines the severity of a log line in any common format.
+"""A line of any layout gets its severity if the level comes before the message.
 
+That covers the defaults of Laravel (`production.ERROR:`), Celery (`ERROR/MainProcess`), Envoy (`[17][error]`), ASP.NET
+(`fail:`), Serilog (`[FTL]`), logrus (`ERRO[0007]`), slog (`ERROR+2`), Telegraf (`E!`) and others.
+
+Implementation:
 A severity comes from, in this order: a syslog priority (<11>), a level word before the message ("ERROR", "[error]",
 "error:"), a field named level, the status of an access log. Records get only that (`stated_severity`). The quickstart's
 summary is an estimate, so it also takes doubtful levels and prose such as "failed" (`severity_of`).

@@ -1,4 +1,9 @@
-"""Syslog: RFC 5424, RFC 3164, and what syslog daemons write into files, which has no priority."""
+"""`syslog` reads RFC 5424, RFC 3164, and the files of syslog daemons, which have no priority.
+
+A repeated parameter has its last value, and `NAME_all` has all its values. `empty_elements` has the ids of elements
+without parameters. Text before a colon is the `app` only if it looks like a program's name, so a JSON message stays
+whole.
+"""
 
 from __future__ import annotations
 

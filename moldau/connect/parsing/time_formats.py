@@ -1,5 +1,15 @@
-"""Reads times in a user's format: strftime's, Java's, or a unit since 1970.
+"""`parser.timestamp.format` takes a strftime pattern, a Java pattern, or a unit since 1970.
 
+- A pattern with `%` may have `%Y %y %m %b %B %d %e %j %a %A %H %I %p %M %S %f %z %Z %F %T %R %D`. `%L` and `%N` mean
+  `%f`.
+- A Java pattern may have `yyyy yy MM MMM dd DDD EEE HH hh a mm ss SSS z Z X x VV` and `'text'`. Unlike in
+  `SimpleDateFormat`, `S` is a fraction of a second, and an invalid date is not read.
+- `UNIX`, `UNIX_MS`, `UNIX_US` and `UNIX_NS` read a number with an optional fraction. `ISO8601` means the default forms.
+
+Names of months and days are English. A year of two digits is 20xx, and the time is not read if it is then more than a
+day in the future. `auto` reads such years only in the layouts of Spark and HDFS, where the year comes first.
+
+Implementation:
 Both kinds of pattern become one regular expression. `strptime` depends on the locale, and Java's SimpleDateFormat reads
 30 February as a day in March and a missing year as 1970. Here a time is right, or not read at all.
 """

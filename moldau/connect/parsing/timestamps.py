@@ -1,11 +1,13 @@
-"""Parses log timestamps into epoch milliseconds.
+"""Without a format, times in these forms are parsed into milliseconds since 1970.
 
-    2026-11-24T14:49:01.123Z      2026-11-24 14:49:01,123      2026/11/24 14:49:01      2026-11-24 14:49:01 +0100
-    24/Nov/2026:14:49:01 +0000    Tue Nov 24 14:49:01.123456 2026                       Nov 24 14:49:01
-    1795531741   1795531741.123   1795531741123.5   1.7955e+18   seconds, milli-, micro- and nanoseconds
-    639311285410000000   134400053410000000                    ticks of .NET, and of Windows
+    2026-11-24T14:49:01.123Z      2026-11-24 14:49:01,123
+    2026/11/24 14:49:01           2026-11-24 14:49:01 +0100
+    24/Nov/2026:14:49:01 +0000    Tue Nov 24 14:49:01.123456 2026    Nov 24 14:49:01
 
-A time without a zone is in `zone`. One without a year gets the latest year that does not put it in the future.
+- A number is seconds, milliseconds, microseconds or nanoseconds since 1970. It may have a fraction and an exponent.
+- The ticks of .NET and of Windows (FILETIME) are read as UTC, for the years 2000 to 2099.
+- A time without a year gets the latest year that puts it at most a day in the future.
+- A time without a zone is in `timezone`. An ambiguous zone name (`CST`, `IST`, `BST`) needs a `timezone` that uses it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,11 @@
-"""Turns lines into record values: the common fields, the caller's own, then the parser's."""
+"""A parsed value has `timestamp`, `severity` and `message`, then the source's own fields, and then the parser's.
+
+- A line without a time gets the time of its container runtime or syslog header. Without those, it gets the time of
+  reading and `timestamp_missing: true`. Other records do not have that field.
+- `severity` is the line's log level. Words in the message, such as "failed", are ignored.
+- The further lines of a multiline record are appended to `message`.
+- Colour codes are removed, except in CSV and with a `log_format`.
+"""
 
 from __future__ import annotations
 

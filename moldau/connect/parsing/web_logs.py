@@ -1,4 +1,7 @@
-"""Logs of nginx and Apache's httpd: access logs (common, combined, with the virtual host before it) and error logs."""
+"""`nginx` and `apache` read error logs, and access logs in the common or combined format.
+
+A virtual host may come first. In a list of addresses, the first is `client` and the others are `proxies`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Avro container files, with the schemas and values that AvroConverter writes."""
+"""`AvroFormat` writes container files, with the schemas and values of `AvroConverter`.
+
+Each schema has its own file. Records without a schema get a file for each set of fields and types. A record with a name
+or value that Avro cannot hold is a bad record.
+"""
 
 from __future__ import annotations
 

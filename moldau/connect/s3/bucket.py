@@ -1,4 +1,15 @@
-"""The requests that the sink sends to a bucket. Only this module knows obstore. It retries no failure of the store."""
+"""Uploads to a bucket get a checksum as soon as the store asks for one, as it does with Object Lock.
+
+The checksum is SHA-256, or `Content-MD5` if the store rejects that. Uploads with `Content-MD5` are slower, because each
+opens a connection.
+
+The bucket's default retention also applies below `commits.dir`. Each file is therefore stored twice, until a lifecycle
+rule expires the noncurrent versions there. If the store rejects the deletion of a staged file, the task warns,
+continues, and tries again at its next start. The store must allow a new version of the commit record.
+
+Implementation:
+The requests that the sink sends to a bucket. Only this module knows obstore. It retries no failure of the store.
+"""
 
 from __future__ import annotations
 

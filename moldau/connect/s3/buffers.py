@@ -1,4 +1,11 @@
-"""The open files of a topic partition. They are all closed together, so that one offset describes a commit."""
+"""All open files of a topic partition are written together, so that one offset describes the commit.
+
+They are written when the first `flush.*` or `rotate.*` limit is reached. They are also written when the task stops,
+pauses or loses the partition, and at the end of `--once`.
+
+At `buffer.max.bytes` or `buffer.max.files`, the partitions that hold the most are written. One batch of
+`max.poll.records` can exceed these two limits.
+"""
 
 from __future__ import annotations
 

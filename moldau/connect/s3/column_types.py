@@ -1,4 +1,24 @@
-"""The types of Parquet columns for values without a schema. A type is chosen only if it keeps every value."""
+"""For values without a schema, a Parquet column gets a type that keeps every value.
+
+| Values | Result |
+|---|---|
+| A new field | A new column, null in the file's other rows. Beyond 1,000 columns, another file begins. |
+| A field that is null in a whole file | A column of the type that the task last wrote for it, or else no column |
+| Objects and arrays | Structs and lists |
+| Integers and fractions in one field | Doubles, if that changes no number |
+| Other conflicting types in one field | Separate files, so that each value keeps its type |
+| Records whose field names differ only in case | Separate files, because query engines ignore the case |
+| A number that neither int64 nor double can hold | Text, with all its digits |
+| An array of mixed types, an object that is always empty | JSON text |
+| A value that is not an object | The column `value` |
+
+An array or object may have no value inside in a whole file, as with `[]` or `{"a": null}`. It gets the type that the
+task last wrote for it. Without such a type, `parquet.empty.fields` decides:
+
+- `keep` uses Parquet's null type inside. DuckDB combines that with any type if you set `union_by_name = true`, but
+  other engines may read it as INT32.
+- `omit` leaves out the column, so the field reads as null.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,16 @@
-"""Stores the files of a topic partition together with its offset, so that each record is in exactly one file.
+"""Files are committed together with their offset, so readers see each record in exactly one final file.
+
+The offset is in the commit record, `COMMITS_DIR/TOPICS_DIR/CONNECTOR/TOPIC/PARTITION/commit`. Without that object, a
+partition resumes at the consumer group's offset. In a versioned bucket, expire the noncurrent versions there.
+
+- A file costs five requests, and a commit costs two more. The store must have read-after-write consistency.
+- A frozen task that wakes after a rebalance cannot commit. Without conditional writes it can, if it froze between
+  checking and writing the commit record. Crashes still repeat nothing.
+- An existing object is never overwritten. A different file with the same name gets the suffix `-1`.
+- A topic that was deleted and created again is read from its start, and its files get the suffix `-g1`.
+
+Implementation:
+Stores the files of a topic partition together with its offset, so that each record is in exactly one file.
 
     DIRECTORY/commit                the commit record, in JSON
     DIRECTORY/staged/EPOCH-UNIQUE   a file that readers do not see yet

@@ -1,4 +1,10 @@
-"""How a request to the store can fail."""
+"""A failed request to the store is either retried or fails the task.
+
+Timeouts, lost connections, 5xx and 429 are retried without a limit. Meanwhile the task stays in its group, reads
+nothing, and shows the error in its status. Other errors, such as a missing permission or a proxy's 404, fail the task.
+
+A stop cannot cancel a request to a silent store, and then takes `task.shutdown.graceful.timeout.ms`.
+"""
 
 from __future__ import annotations
 

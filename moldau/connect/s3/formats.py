@@ -1,4 +1,11 @@
-"""What a file format does, and the formats that need no schema: JSON lines and bytes."""
+"""`JsonFormat` and `ByteArrayFormat` need no schema.
+
+`JsonFormat` writes one value per line, as `JsonConverter` does. Numbers without a schema keep their digits.
+`ByteArrayFormat` is for `ByteArrayConverter` and `StringConverter`.
+
+Implementation:
+What a file format does, and the formats that need no schema: JSON lines and bytes.
+"""
 
 from __future__ import annotations
 

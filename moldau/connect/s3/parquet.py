@@ -1,4 +1,9 @@
-"""Parquet files. Columns follow the Connect schema, or else the values. A file has one set of column types."""
+"""`ParquetFormat` takes its columns from the Connect schema, and each schema has its own files.
+
+All columns are nullable, and a missing field is the same as a null. A decimal has up to 38 digits, and a decimal
+without a fixed scale is text. Without a schema, or if the schema's types cannot hold a record, the columns follow the
+values.
+"""
 
 from __future__ import annotations
 

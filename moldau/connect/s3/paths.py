@@ -1,4 +1,20 @@
-"""The keys of objects, as Confluent's partitioners choose them: TOPICS_DIR/TOPIC/PARTITION/TOPIC+NUMBER+OFFSET."""
+"""An object's key is `TOPICS_DIR/TOPIC/DIRECTORY/TOPIC+PARTITION+OFFSET`, as with Confluent's partitioners.
+
+| `partitioner.class` | Directory |
+|---|---|
+| `DefaultPartitioner` | `partition=0` |
+| `FieldPartitioner` | `NAME=VALUE` for each field in `partition.field.name`; `a.b` is a nested field |
+| `DailyPartitioner`, `HourlyPartitioner` | `year=2026/month=03/day=14`, and `/hour=09` |
+| `TimeBasedPartitioner` | `path.format`, for the start of each `partition.duration.ms` (by default, a second) |
+
+- Field values are percent-encoded. A null or missing value is `__HIVE_DEFAULT_PARTITION__`. A value above 160 encoded
+  characters is truncated and ends with a hash, but the file keeps the whole value.
+- `path.format` has Joda-Time's letters `yYxwMdDeEHkKhmsa`. The year is the ISO week year if the pattern has `ww`, and
+  otherwise the calendar year.
+- A record without a valid time is a bad record, to which `errors.tolerance` applies.
+- If a transform changes the topic, the directory has the new name and the file has the original name.
+- In DuckDB, a directory such as `year=2026` hides a field of that name, unless you set `hive_partitioning = false`.
+"""
 
 from __future__ import annotations
 

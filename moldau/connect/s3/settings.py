@@ -1,4 +1,17 @@
-"""The settings of the S3 sink. Each of Confluent's is implemented, has no effect on the records, or is rejected."""
+"""Each setting of Confluent's S3 sink is implemented, has no effect on the records, or is rejected.
+
+Classes may be named without their package. A file does not end when a record belongs to another directory.
+
+These settings have no effect: `s3.part.*`, `retry.backoff.ms`, `s3.retry.backoff.ms`, `s3.elastic.buffer.*`,
+`s3.http.send.expect.continue`, `shutdown.timeout.ms`, `max.write.duration.ms`, `max.files.scan.limit`,
+`enable.conditional.writes`, `rotate.file.on.partition.change`, `partitioner.max.open.files`, `allow.optional.map.keys`,
+`schema.generator.class`, and those for schema caches, Hive's addresses and licenses. Nor has
+`s3.object.behavior.on.tagging.error`: tags are part of the upload, which fails with them.
+
+These are rejected: `schema.compatibility` other than `NONE`, `hive.integration`, `s3.wan.mode`,
+`s3.schema.partition.affix.type`, `report.null.values.to.dlq`, `csfle.enabled`, and other Java classes. Credentials
+providers are accepted only for the default chain, the environment, a web identity, a container or an instance.
+"""
 
 from __future__ import annotations
 
@@ -76,23 +89,51 @@ class S3Settings(Connector):
     encryption = Setting(
         "s3.ssea.name", str, None, allowed=["AES256", "aws:kms", "aws:kms:dsse"], doc="The server-side encryption."
     )
-    kms_key = Setting("s3.sse.kms.key.id", str, None, doc="The KMS key for server-side encryption.")
+    kms_key = Setting(
+        "s3.sse.kms.key.id",
+        str,
+        None,
+        doc="The KMS key for server-side encryption. KMS needs `kms:GenerateDataKey` and `kms:Decrypt`.",
+    )
     customer_key = Setting("s3.sse.customer.key", Secret, None, doc="The key for SSE-C, in base64.")
-    acl = Setting("s3.acl.canned", str, None, allowed=_ACLS, doc="The canned ACL of the objects.")
-    tagging = Setting("s3.object.tagging", bool, False, doc="Whether objects are tagged with offsets and record count.")
-    tags = Setting("s3.object.tagging.key.value.pairs", list[str], [], doc="More tags, as KEY:VALUE.")
+    acl = Setting(
+        "s3.acl.canned", str, None, allowed=_ACLS, doc="The canned ACL of the objects. It needs `s3:PutObjectAcl`."
+    )
+    tagging = Setting(
+        "s3.object.tagging",
+        bool,
+        False,
+        doc="Whether objects get the tags `startOffset`, `endOffset` and `recordCount`. Tags need "
+        "`s3:PutObjectTagging` and `s3:GetObjectTagging`.",
+    )
+    tags = Setting("s3.object.tagging.key.value.pairs", list[str], [], doc="Up to 7 more tags, as KEY:VALUE.")
     proxy_url = Setting("s3.proxy.url", str, None, doc="The HTTP proxy.")
     proxy_user = Setting("s3.proxy.user", str, None, doc="The user of the proxy.")
     proxy_password = Setting("s3.proxy.password", Secret, None, doc="The password of that user.")
-    timeout_ms = Setting("s3.request.timeout.ms", int, 60_000, least=1, doc="The time limit of a request.")
-    threads = Setting("s3.upload.threads", int, 8, least=1, most=256, doc="How many objects are written at once.")
+    timeout_ms = Setting(
+        "s3.request.timeout.ms",
+        int,
+        60_000,
+        least=1,
+        doc="The time limit of a request. An object is uploaded in one request.",
+    )
+    threads = Setting(
+        "s3.upload.threads",
+        int,
+        8,
+        least=1,
+        most=256,
+        doc="How many partitions, and how many objects, are written at once.",
+    )
     conditional = Setting("s3.conditional.writes", bool, True, doc="false for a store that rejects If-Match on a PUT.")
     sends_digest = Setting(
         "s3.send.digest", bool, False, doc="Whether uploads have a checksum even if the store does not ask for one."
     )
 
     format = Setting("format.class", str, "JsonFormat", allowed=_FORMATS, doc="The format of the values.")
-    compression = Setting("s3.compression.type", str, "none", allowed=["none", "gzip"], doc="For JSON and bytes.")
+    compression = Setting(
+        "s3.compression.type", str, "none", allowed=["none", "gzip"], doc="The compression of JSON and bytes."
+    )
     compression_level = Setting("s3.compression.level", int, -1, least=-1, most=9, doc="The level of gzip.")
     parquet_empty_fields = Setting(
         "parquet.empty.fields",
@@ -112,19 +153,43 @@ class S3Settings(Connector):
         "avro.codec", str, "null", allowed=["null", "deflate", "snappy", "bzip2"], doc="The compression of Avro files."
     )
     avro_meta_data = Setting("connect.meta.data", bool, True, doc="Whether Avro schemas get Connect's names.")
-    avro_scrubs = Setting("scrub.invalid.names", bool, False, doc="Whether names that Avro forbids are rewritten.")
+    avro_scrubs = Setting(
+        "scrub.invalid.names",
+        bool,
+        False,
+        doc="Whether names that Avro forbids are rewritten, such as `a.b` to `a_b`. The top-level fields of a log "
+        "record always are.",
+    )
     avro_enhanced = Setting("enhanced.avro.schema.support", bool, True, doc="Whether Avro schemas keep enums.")
     decimals = Setting(
-        "json.decimal.format", str, "BASE64", allowed=["BASE64", "NUMERIC"], doc="How JSON has a schema's decimals."
+        "json.decimal.format",
+        str,
+        "BASE64",
+        allowed=["BASE64", "NUMERIC"],
+        doc="How decimals with a schema are written in JSON.",
     )
     bytes_extension = Setting("format.bytearray.extension", str, ".bin", doc="The extension of files of bytes.")
-    bytes_separator = Setting("format.bytearray.separator", str, "\\n", doc="What follows each value in these files.")
+    bytes_separator = Setting(
+        "format.bytearray.separator", str, "\\n", doc="What follows each value in files of bytes."
+    )
     null_values = Setting(
-        "behavior.on.null.values", str, "fail", allowed=["fail", "ignore", "write"], doc="What to do with tombstones."
+        "behavior.on.null.values",
+        str,
+        "fail",
+        allowed=["fail", "ignore", "write"],
+        doc="With `fail`, a tombstone is a bad record. `write` stores its key in `tombstone.encoded.partition`.",
     )
     tombstone_directory = Setting("tombstone.encoded.partition", str, "tombstone", doc="The directory of tombstones.")
-    stores_keys = Setting("store.kafka.keys", bool, False, doc="Whether each file has a second one with the keys.")
-    stores_headers = Setting("store.kafka.headers", bool, False, doc="The same for the headers.")
+    stores_keys = Setting(
+        "store.kafka.keys", bool, False, doc="Whether each file has a `.keys` file, with the records in the same order."
+    )
+    stores_headers = Setting(
+        "store.kafka.headers",
+        bool,
+        False,
+        doc="Whether each file has a `.headers` file. A header has `key` and `value`; content that is not UTF-8 is in "
+        "`base64`.",
+    )
     keys_format = Setting("keys.format.class", str, "AvroFormat", allowed=_FORMATS, doc="The format of the keys.")
     headers_format = Setting(
         "headers.format.class", str, "AvroFormat", allowed=_FORMATS[:3], doc="The format of the headers."
@@ -140,20 +205,37 @@ class S3Settings(Connector):
     )
     partition_fields = Setting("partition.field.name", list[str], [], doc="The fields of FieldPartitioner.")
     duration_ms = Setting("partition.duration.ms", int, -1, least=-1, doc="The period of TimeBasedPartitioner.")
-    path_format = Setting("path.format", str, None, doc="Its directories, such as 'year'=YYYY/'month'=MM.")
+    path_format = Setting(
+        "path.format", str, None, doc="The directories of TimeBasedPartitioner, such as `'dt'=YYYY-MM-dd`."
+    )
     locale = Setting("locale", str, "en", doc="The language of names in path.format, which must be English if used.")
-    timezone_name = Setting("timezone", str, "UTC", doc="The zone of directories and of the rotation schedule.")
+    timezone_name = Setting(
+        "timezone", str, "UTC", doc="The zone of directories, of the rotation schedule, and of times without a zone."
+    )
     extractor = Setting(
         "timestamp.extractor",
         str,
         "Wallclock",
         allowed=["Wallclock", "Record", "RecordField"],
-        doc="Where the time of a record comes from.",
+        doc="A record's time: when the sink receives it (Wallclock), its Kafka timestamp (Record), or a field "
+        "(RecordField).",
     )
-    timestamp_field = Setting("timestamp.field", str, "timestamp", doc="The field for RecordField.")
+    timestamp_field = Setting(
+        "timestamp.field",
+        str,
+        "timestamp",
+        doc="The field for RecordField: milliseconds since 1970, ISO 8601 or a timestamp. A number that looks like "
+        "seconds causes a warning.",
+    )
 
     flush_size = Setting("flush.size", int, 100_000, least=1, doc="The records of a topic partition per commit.")
-    rotate_ms = Setting("rotate.interval.ms", int, -1, least=-1, doc="The span of the records' times in a commit.")
+    rotate_ms = Setting(
+        "rotate.interval.ms",
+        int,
+        -1,
+        least=-1,
+        doc="The longest span of the records' times in a commit, by `timestamp.extractor`. -1 is no limit.",
+    )
     schedule_ms = Setting("rotate.schedule.interval.ms", int, -1, least=-1, doc="Commit at this period from midnight.")
     flush_ms = Setting(
         "flush.interval.ms",
@@ -163,7 +245,12 @@ class S3Settings(Connector):
         doc="The longest that a record is buffered. The default is the longer rotation interval, or at least a minute.",
     )
     buffer_bytes = Setting(
-        "buffer.max.bytes", int, 64 << 20, least=1, most=1 << 30, doc="The size of a task's buffered records."
+        "buffer.max.bytes",
+        int,
+        64 << 20,
+        least=1,
+        most=1 << 30,
+        doc="The maximum size of a task's buffered records, uncompressed.",
     )
     open_files = Setting("buffer.max.files", int, 1000, least=1, doc="The number of a task's open files.")
 

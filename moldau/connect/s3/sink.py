@@ -1,5 +1,11 @@
-"""S3Sink: writes each record to S3 exactly once, with the settings and object names of Confluent's S3SinkConnector.
+"""`S3Sink` writes each record to S3 exactly once, with the settings and object names of Confluent's connector.
 
+Its other name is `io.confluent.connect.s3.S3SinkConnector`. To replace Confluent's connector, stop it and keep its
+name. The sink then resumes at the consumer group's offsets.
+
+The metrics are `objects`, `object_bytes`, `buffered_bytes`, `open_files` and `ignored_tombstones`.
+
+Implementation:
 `put` only buffers. `tick` and `flush` send the requests, and the worker repeats them while the store is unavailable.
 """
 

@@ -1,4 +1,9 @@
-"""Makes filters decide once for a line that is read in pieces: later pieces go where the first one went."""
+"""Filters and routers decide only once for a line that is read in pieces, because it exceeds `line.max.bytes`.
+
+They see the first piece, and the other pieces are dropped, skipped or routed with it. A Python transform also gets the
+other pieces of a line that it keeps. If it drops one, the task warns and counts the transform's `dropped_pieces`. If
+the task restarts within the line, the rest counts as a new line.
+"""
 
 from __future__ import annotations
 

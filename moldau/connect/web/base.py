@@ -1,4 +1,24 @@
-"""What the HTTP sinks share: a queue of encoded records, requests of bounded size, retries, and splitting.
+"""The HTTP, OTLP and Elasticsearch sinks retry, split or fail a request according to its response.
+
+- **Retried:** no response, 408, 420, 423, 425, 429, 444, 460, 499 and 5xx. The sink obeys `Retry-After`, for up to an
+  hour. The task stays `RUNNING`, reads no further, and shows the reason as its `trace`. A request that repeatedly gets
+  no response is halved. With `--once`, the task fails after 60 seconds.
+- **Fatal, whatever `errors.tolerance` is:** 3xx, 401 to 407, 410, 411, 414, 415, 417, 421, 426, 428, 431, 440, 494 to
+  498, an untrusted certificate, and a proxy's own 400. With `${key}` in the URL, 414 means a bad record instead.
+- **413:** the sink halves the request, and keeps later requests below that size. A single record is a bad record.
+- **Any other 4xx:** the sink halves the request until it finds the bad records. Ten bad records in a row cause a
+  warning with the server's reason.
+
+In the last two cases, a response with `Retry-After` is retried instead. A 400 is a proxy's own if it names a wrong
+scheme, client certificate, host or header size as the common web servers do. For Elasticsearch and OTLP, so is any 400
+with an HTML page.
+
+The records before a failure are committed first, so a restart does not repeat them. A task holds about one request and
+one poll (`consumer.override.max.poll.records`, 5000) in memory. The metrics are `requests`, `retried_requests` and
+`queued_records`.
+
+Implementation:
+What the HTTP sinks share: a queue of encoded records, requests of bounded size, retries, and splitting.
 
 One request is in flight, which keeps the order. It runs in a thread of its own, so the task converts the next records
 meanwhile and is never blocked by a silent server. A record leaves the queue only when it is accepted or skipped, and
@@ -93,11 +113,27 @@ def _is_deferral(response: HttpResponse) -> bool:
 class WebSink(ConnectionSettings, BatchingSink, ABC):
     """A subclass encodes records, sends a request, and reads a successful response."""
 
-    linger_ms = Setting("linger.ms", int, 0, least=0, doc="How long a batch that is not full waits for more records.")
-    max_retries = Setting("max.retries", int, None, least=0, doc="Retries before the task fails; by default no limit.")
-    backoff_ms = Setting("retry.backoff.ms", int, 100, least=0, doc="The wait before the first retry. It then doubles.")
+    linger_ms = Setting(
+        "linger.ms", int, 0, least=0, doc="How long a batch that is not full waits for more records, to within 250 ms."
+    )
+    max_retries = Setting(
+        "max.retries",
+        int,
+        None,
+        least=0,
+        doc="The retries in a row after which the task fails and restarts. By default there is no limit.",
+    )
+    backoff_ms = Setting(
+        "retry.backoff.ms", int, 100, least=0, doc="The wait before the first retry. It then doubles, with jitter."
+    )
     backoff_max_ms = Setting("retry.backoff.max.ms", int, 10_000, least=1, doc="The longest wait between retries.")
-    flush_ms = Setting("flush.timeout.ms", int, 10_000, least=0, doc="How long to send what is left at a stop.")
+    flush_ms = Setting(
+        "flush.timeout.ms",
+        int,
+        10_000,
+        least=0,
+        doc="How long to keep sending at a stop, pause or rebalance, up to two minutes. The rest stays in the topic.",
+    )
 
     exact_numbers = True
     # 420 is a rate limit. With 444, 460 and 499, a proxy reports a connection that was closed.

@@ -1,4 +1,13 @@
-"""HttpSink: sends batches of values to a URL."""
+"""`HttpSink` sends batches of values to a URL.
+
+A 2xx response acknowledges its request, but a login page fails the task. For any other web page, the sink warns and
+counts `web_page_responses`.
+
+A 207 (multi-status) has results in a form that only its server defines, so the sink warns and counts
+`multi_status_responses`. Use `batch.max.size=1` with such a server.
+
+Settings are named as in Confluent's HTTP sink, where it has them. Its reporter topics are not supported.
+"""
 
 from __future__ import annotations
 
@@ -25,16 +34,33 @@ _CONTENT_TYPES = {"json": "application/json", "ndjson": "application/x-ndjson", 
 class UrlSink(WebSink):
     """A sink with one URL, which may have a query."""
 
-    user = Setting("connection.user", str, None, doc="The user for basic authentication.")
+    user = Setting(
+        "connection.user",
+        str,
+        None,
+        doc="The user for basic authentication. The user and password may also be in the URL.",
+    )
     password = Setting("connection.password", Secret, None, doc="The user's password.")
     token = Setting("bearer.token", Secret, None, doc="A token for the header Authorization.")
     batch_size = Setting("batch.max.size", int, 500, least=1, doc="The most records in a request.")
-    batch_bytes = Setting("batch.max.bytes", int, 1 << 20, least=1, doc="The most bytes of records in a request.")
+    batch_bytes = Setting(
+        "batch.max.bytes",
+        int,
+        1 << 20,
+        least=1,
+        doc="The most bytes of records in a request, before compression. A larger record is sent alone.",
+    )
     compression = Setting("compression.type", str, "none", allowed=["none", "gzip"], doc="How to compress requests.")
     connect_ms = Setting("http.connect.timeout.ms", int, 10_000, least=1, doc="How long to wait for a connection.")
-    request_ms = Setting("http.request.timeout.ms", int, 30_000, least=1, doc="How long to wait for a response.")
+    request_ms = Setting(
+        "http.request.timeout.ms", int, 30_000, least=1, doc="How long to wait for each part of a response."
+    )
     nulls = Setting(
-        "behavior.on.null.values", str, "ignore", allowed=["ignore", "fail"], doc="With fail, a tombstone is bad."
+        "behavior.on.null.values",
+        str,
+        "ignore",
+        allowed=["ignore", "fail"],
+        doc="A tombstone is skipped and counted as `ignored_tombstones`. With `fail`, it is a bad record.",
     )
 
     server: BaseUrl
@@ -83,7 +109,12 @@ class UrlSink(WebSink):
 class HttpSink(UrlSink):
     """Sends batches of values to a URL, at least once."""
 
-    url = Setting("http.api.url", str, doc="The URL. Its path and query may have ${topic} and ${key}.")
+    url = Setting(
+        "http.api.url",
+        str,
+        doc="The URL. Its path and query may have ${topic} and ${key}. A request then has only consecutive records "
+        "with the same URL.",
+    )
     method = Setting("request.method", str, "POST", allowed=["POST", "PUT", "PATCH"], doc="The HTTP method.")
     form = Setting(
         "request.body.format",
@@ -95,7 +126,9 @@ class HttpSink(UrlSink):
     as_array = Setting(
         "batch.json.as.array", bool, True, doc="With false, each request is one JSON value without an array."
     )
-    auth = Setting("auth.type", str, None, allowed=["NONE", "BASIC", "BEARER"], doc="The credentials must match it.")
+    auth = Setting(
+        "auth.type", str, None, allowed=["NONE", "BASIC", "BEARER"], doc="If it is set, the credentials must match it."
+    )
 
     mixes_routes = False
     sends_web_pages = True

@@ -1,5 +1,18 @@
-"""Records as OTLP log records, in protobuf or in OTLP's JSON.
+"""A value's fields become the parts of an OTLP log record, in protobuf or in OTLP's JSON.
 
+- `timestamp`, in milliseconds or ISO 8601, is the time. `time_unix_nano` replaces it if it is within the same
+  millisecond. The Kafka record's timestamp is the observed time, and also the time if there is no `timestamp`.
+- `severity`, `severity_number` and `severity_text` give the severity.
+- `message`, or a value that is not an object, is the body. The OTLP listener's `otlp_body` restores the body's original
+  type.
+- A value that `otlp_bytes` lists becomes bytes, if it is still base64.
+- `trace_id`, `span_id`, `trace_flags` and `event_name` become the fields of these names.
+- `resource.NAME` is an attribute of the resource. `scope.name`, `scope.version` and `scope.NAME` give the
+  instrumentation scope and its attributes.
+- Any other field is an attribute. So is one of these fields if it has another type, or if `otlp_attributes` lists it.
+  Decimals, times and integers beyond 64 bits become text.
+
+Implementation:
 Each record is encoded once. A request is assembled from those bytes, so a retry or a split encodes nothing again.
 """
 

@@ -1,4 +1,17 @@
-"""OtlpSink: exports records as OpenTelemetry logs over HTTP."""
+"""`OtlpSink` exports records as OpenTelemetry logs over HTTP.
+
+As the OTLP specification requires, 429, 502, 503 and 504 are retried, and other 5xx statuses fail the task. An HTML
+response, such as a proxy's login page, fails the task even with status 200.
+
+A partial success says how many records the receiver rejected, but not which. They are counted as
+`rejected_log_records`. The receiver keeps the others, so the request is never sent again.
+
+- With `errors.tolerance=none`, the sink commits the request and fails with the request's offsets. A restart continues
+  after them. With `batch.max.size=1`, the task stays at the rejected record.
+- With `errors.tolerance=all`, the sink warns. A dead letter topic gets all records of the request, including those that
+  the receiver kept.
+- If the receiver rejects all records of a request, they are ordinary bad records.
+"""
 
 from __future__ import annotations
 
@@ -21,9 +34,18 @@ class OtlpSink(UrlSink):
 
     url = Setting("otlp.endpoint", str, doc="The receiver's URL. Without a path, it is /v1/logs.")
     wire_format = Setting(
-        "otlp.protocol", str, "http/protobuf", allowed=["http/protobuf", "http/json"], doc="The encoding."
+        "otlp.protocol",
+        str,
+        "http/protobuf",
+        allowed=["http/protobuf", "http/json"],
+        doc="The encoding. Protobuf needs the extra `otel`.",
     )
-    resource = Setting("otlp.resource.attributes", list[str], [], doc="Attributes of the resource, as NAME=VALUE.")
+    resource = Setting(
+        "otlp.resource.attributes",
+        list[str],
+        [],
+        doc="Attributes of the resource, as NAME=VALUE. A record's own attributes take precedence.",
+    )
 
     retryable = frozenset({429, 502, 503, 504})  # the specification's
 

@@ -1,4 +1,9 @@
-"""The settings that the HTTP sinks share: headers, TLS, and what Confluent's connectors call differently."""
+"""The HTTP, OTLP and Elasticsearch sinks share their settings for headers, TLS and retries.
+
+The `ssl.` settings may have Confluent's prefix: `https.`, or `elastic.https.` for Elasticsearch. PKCS12 files and JKS
+keys need the extra `security`. Redirects are not followed. Messages never show a URL's path or query, which may be a
+secret.
+"""
 
 from __future__ import annotations
 
@@ -36,14 +41,23 @@ class ConnectionSettings(Connector):
     tls_prefix: ClassVar[str] = "https."  # Confluent's connectors have it before `ssl.`
     unsupported: ClassVar[Mapping[str, str]] = {}  # by the start of a setting's name: what to do instead
 
-    header_text = Setting("headers", Secret, None, doc="Headers of each request, as NAME:VALUE|NAME:VALUE.")
+    header_text = Setting(
+        "headers",
+        Secret,
+        None,
+        doc="Headers of each request, as NAME:VALUE|NAME:VALUE. They are hidden like a password.",
+    )
     header_separator = Setting("header.separator", str, "|", doc="What separates the headers.")
     truststore = Setting("ssl.truststore.location", str, None, doc="The CAs to trust instead of the system's.")
     truststore_password = Setting("ssl.truststore.password", Secret, None, doc="The password of a PKCS12 trust store.")
-    truststore_type = Setting("ssl.truststore.type", str, None, allowed=_STORE_TYPES, doc="The content decides.")
+    truststore_type = Setting(
+        "ssl.truststore.type", str, None, allowed=_STORE_TYPES, doc="No effect: the file's content decides."
+    )
     keystore = Setting("ssl.keystore.location", str, None, doc="The client's key and certificate chain.")
     keystore_password = Setting("ssl.keystore.password", Secret, None, doc="The password of the key store.")
-    keystore_type = Setting("ssl.keystore.type", str, None, allowed=_STORE_TYPES, doc="The content decides.")
+    keystore_type = Setting(
+        "ssl.keystore.type", str, None, allowed=_STORE_TYPES, doc="No effect: the file's content decides."
+    )
     key_password = Setting("ssl.key.password", Secret, None, doc="The key's password, if it is not the store's.")
     identification = Setting(
         "ssl.endpoint.identification.algorithm",

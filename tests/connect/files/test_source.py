@@ -14,9 +14,7 @@ from moldau.connect.files import source as file_source
 from moldau.connect.files.file_system import FileStat, OsLogFiles
 from moldau.connect.files.following import follower
 from moldau.connect.files.source import FileSource
-from moldau.connect.parsing.settings import ParserSettings
 from moldau.connect.runtime.plugins import find
-from moldau.connect.settings import declared
 from moldau.connect.testing import MemoryTopics, SourceContract
 
 
@@ -305,17 +303,6 @@ def test_bad_settings_are_named(name: str, value: str, why: str) -> None:
         FileSource("c", {"file": "a", "topic": "t", name: value})
     problem = refused.value.problems["parser.regex" if (name, value) == ("parser", "regex") else name]
     assert why in problem
-
-
-def test_the_page_lists_every_setting_and_its_default() -> None:
-    page = Path("docs/connect/files.md").read_text()
-    for name in declared(FileSource).keys() - declared(ParserSettings).keys():
-        setting = declared(FileSource)[name]
-        default = "" if setting.required or setting.default is None else str(setting.default)
-        default = default.lower() if setting.type is bool else default
-        row = next((line for line in page.splitlines() if line.startswith(f"| `{setting.name}` |")), "")
-        shown = row.split("|")[2].strip() if row else None
-        assert shown == default, name
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])

@@ -1,4 +1,11 @@
-"""Turns the unread bytes of a followed file into blocks of lines, and moves its position.
+"""Files are read in lines, which end with LF or CR LF. In a file without any LF, they end with CR.
+
+A last line without a line end is read after `last.line.wait.ms`. If the line continues later, its rest becomes another
+record, with a warning and the counter `split_lines`. `--once` reads such a line immediately, and warns if the file
+changed within the last minute.
+
+Implementation:
+Turns the unread bytes of a followed file into blocks of lines, and moves its position.
 
 A last line without its newline is returned only on request. If it continues later, its rest is a line of its own. A
 line longer than `line_max_bytes` is returned in marked pieces. A newline that follows either is not an empty line.

@@ -1,4 +1,12 @@
-"""Starts to follow files: decides which generation a file continues, and leaves out copies of followed files."""
+"""For each new file, the source decides whether it has read the content before.
+
+- If a new file gets the inode of a deleted file, their birth times tell them apart, provided that the file system has
+  birth times.
+- At the first start, a rotation that equals the beginning of the current file is treated as its copy, with a warning.
+
+Implementation:
+Starts to follow files: decides which generation a file continues, and leaves out copies of followed files.
+"""
 
 from __future__ import annotations
 

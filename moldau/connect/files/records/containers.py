@@ -1,7 +1,22 @@
-"""What container runtimes put around a line, and what a log's path says about its container.
+r"""A container's record gets fields from the runtime's envelope around the line, and from the log's path.
 
+| `file` | Fields besides `stream` and `file` |
+|---|---|
+| `/var/log/pods/*/*/*.log` | `namespace`, `pod`, `pod_uid`, `container` |
+| `/var/log/containers/*.log` | `namespace`, `pod`, `container`, `container_id` |
+| `/var/lib/docker/containers/*/*-json.log` | `container_id`, `container`, `attrs.NAME` for log attributes |
+
+- The second path has links to the first, so use only one of them. The directories may be mounted anywhere.
+- Docker's `container` comes from `config.v2.json`. So do the pod's fields, if the labels there have them.
+- `node` is the setting of that name, or else the variable `NODE_NAME`.
+- Multiline rules and the parser get the text that the program wrote. If the text has no time, `timestamp` is the
+  runtime's time.
+- A line without an envelope is sent unchanged, with a null `stream`, and counted as `invalid_container_lines`.
+- In Docker's JSON, half a surrogate pair or a byte that is not UTF-8 is escaped, as in `\ud83d` and `\xff`.
+
+Implementation:
 CRI (containerd, CRI-O)   2026-12-26T10:15:00.123456789Z stdout F the text        P instead of F: it continues
-Docker's json-file        {"log":"the text\\n","stream":"stdout","time":"..."}     without the \\n: it continues
+Docker's json-file        {"log":"the text\n","stream":"stdout","time":"..."}     without the \n: it continues
 
 NULs before an envelope are skipped: they are what a power cut leaves of the lines that were not yet on disk.
 """

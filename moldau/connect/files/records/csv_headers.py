@@ -1,11 +1,17 @@
-"""Finds the header that applies to each generation of a CSV file.
+"""The file source keeps track of which header applies to each part of a CSV file.
 
-A writer that does not notice a rotation, as with copytruncate, does not repeat its header. The new generation keeps the
-columns of the previous one if its first row fits them, has a number or a time, and has none of their names. Headers are
-stored with the offsets, because the file that had one may be gone at the next start.
+- A line that repeats a header of several columns is skipped, and counted as `repeated_headers`.
+- A later `#Fields` line becomes the new header, with a warning. So does a line with all of the header's names in
+  another order, or with further names. The source does not search for such lines in a part that `read.from=end` skips
+  or that an earlier release has read, and warns about that.
+- A file that begins again without a header, as after `copytruncate`, keeps its columns, with a warning. Its first row
+  must fit the columns, have a number or a time, and have none of their names.
+- Any other first row becomes the header, with a warning if it has none of the earlier columns. Set `parser.csv.columns`
+  for such files.
 
-A file can also have further headers with other columns. Each is stored with the byte position from which it applies, so
-it is right for any position at which reading resumes.
+Implementation:
+Headers are stored with the offsets, because the file that had one may be gone at the next start. A further header is
+stored with the byte position from which it applies, so it is right for any position at which reading resumes.
 """
 
 from __future__ import annotations

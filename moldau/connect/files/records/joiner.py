@@ -1,4 +1,16 @@
-"""Joins a file's lines into records: first a runtime's partial lines, then the lines of a multiline record.
+"""Runtimes split a line after 16 KiB. The source joins the parts, separately for stdout and stderr.
+
+A line may span a rotation, and a crash neither splits nor repeats it. In these cases a line stays split, and is counted
+as `incomplete_lines`:
+
+- Its rest does not come within `container.partial.wait.ms`. The container's later lines wait until then, and the source
+  warns.
+- It reaches `line.max.bytes`. It is also counted as `long_lines`.
+- It is the oldest unfinished record when too much data is waiting. One file may hold back 8 times `record.max.bytes` or
+  twice `line.max.bytes`, whichever is more. All files together may hold back 8 times as much.
+
+Implementation:
+Joins a file's lines into records: first a runtime's partial lines, then the lines of a multiline record.
 
 Each stream (stdout, stderr) is joined by itself, so records can overlap in the file, and one can span a rotation:
 

@@ -1,5 +1,16 @@
-"""Multiline rules: whether a line continues the record before it.
+"""Multiline rules decide whether a line continues the record before it.
 
+- `java` keeps together the exception, its frames, `Caused by:` and `Suppressed:`. It adds empty lines to the record
+  before them.
+- `python` keeps together the traceback, its exception, chained exceptions and exception groups.
+- `go` keeps together a panic or fatal error and the dump of all goroutines.
+
+A crash (`Exception in thread`, `panic:`) begins its own record. A record may span a rotation.
+
+A further line of an exception's message begins a new record, unless it is indented. If your messages have such lines,
+use `multiline.start`.
+
+Implementation:
 A rule is a state machine whose state depends only on the lines of the current record, so reading from any record's
 first line gives the same records.
 """

@@ -1,4 +1,9 @@
-"""The values of a file's records: text, log lines or plain data. One that is too large is sent in pieces."""
+"""A file's values are text, log records, or plain data if `parser.log.fields` is false.
+
+In plain data, no field is added or renamed, and the key is still the file's path. JSON keeps its nesting and the digits
+of its numbers. A line that cannot be parsed or is too large becomes `{"unparsed_line": "..."}`, with a warning and a
+counter.
+"""
 
 from __future__ import annotations
 

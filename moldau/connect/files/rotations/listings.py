@@ -1,4 +1,16 @@
-"""The folders into which a file may have been rotated. Each is listed once and shared by all the files in it."""
+"""A log may be rotated into another directory, as with logrotate's `olddir`.
+
+Such rotations are read once, even if `file` covers that directory. Those that exist at the first start have a key in
+that directory, such as `old/app.log`.
+
+A log that is rotated there before any of its lines was read may get such a key too. If `file` does not cover the
+directory, that rotation is noticed only if the connector was stopped meanwhile and the log exists again. It is then
+read from a subdirectory, but only reported in a sibling directory. The same applies if fewer than 32 bytes were read,
+such as a short CSV header.
+
+Implementation:
+The folders into which a file may have been rotated. Each is listed once and shared by all the files in it.
+"""
 
 from __future__ import annotations
 

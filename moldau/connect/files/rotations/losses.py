@@ -1,4 +1,17 @@
-"""Generations that no file holds any more: the wait for a copy, the report, and the last line that was held back."""
+"""If a file disappears while its last line waits for a line end, that line is read earlier.
+
+- If the file was deleted, or is plain data and was replaced, the line is read once it has been unchanged for a second.
+- If another file was renamed over a log, the line is read after `files.copy.wait.ms`, because a copy may bring its
+  rest.
+- If the file was overwritten in place and no copy has the line, it is read from memory. The line must have at most 64
+  KiB, and must have been unchanged for a second.
+
+If the connector stops before that, the line is lost, with a warning. Lower `last.line.wait.ms` for exports that end
+without a line end.
+
+Implementation:
+Generations that no file holds any more: the wait for a copy, the report, and the last line that was held back.
+"""
 
 from __future__ import annotations
 

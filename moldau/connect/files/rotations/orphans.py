@@ -1,4 +1,12 @@
-"""Finds the rotations that no scan notices: the file was not created again, or it seems only to have grown."""
+"""The source also finds the rotations of files that it has never seen.
+
+A file that is created and rotated between two polls is read if its rotation is named like `app.log.1` or
+`app.log-20261124`, with or without gzip. The source searches for those every second, or about once a minute with 50
+files or more. After a stop, it continues from its last search.
+
+Implementation:
+Finds the rotations that no scan notices: the file was not created again, or it seems only to have grown.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,18 @@
-"""Tells rotations that repeat an earlier content, as a daily job's log may, from copies of that content.
+"""The source tells rotations that repeat an earlier content, as a daily job's log may, from copies of that content.
 
-Only their times do: a log that is appended to is longer than its copy if it is newer.
+A log that is rotated and then gets the same content is read again, also after a stop.
+
+`copytruncate` has one doubtful case: the log gets all its former lines and further ones before the connector looks at
+it. That looks the same as a log that was only copied, as with logrotate's `copy`. Only the further lines are read, with
+a warning and the counter `doubtful_copies`.
+
+The warning waits until an uncompressed copy is `files.copy.wait.ms` old. It can be missing for the first copy in an
+`olddir` that `file` does not cover, if the log was written within the minute before or there are 50 files or more.
+
+NUL bytes at the start of a truncated file are skipped.
+
+Implementation:
+Only their times tell them apart: a log that is appended to is longer than its copy if it is newer.
 """
 
 from __future__ import annotations

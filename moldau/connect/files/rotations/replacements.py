@@ -1,5 +1,16 @@
-"""Recognizes a copy that takes the place of a followed file in several steps.
+"""If a file is replaced by a longer copy of itself, as with rsync, scp or cp, only the further lines are read.
 
+- The file's rotations may be copied too, with or without gzip. Their last lines can then follow the first lines of the
+  new file. The source looks for such a rotation for about 15 minutes, and at each start. It may warn of a loss before
+  the rotation arrives.
+- rsync's temporary files (`.app.log.Xy12Ab`, `.~tmp~/`) are not read, unless `file` names one.
+- An unfinished copy that begins like the old file, for at least 128 bytes, has `files.copy.wait.ms` to reach the last
+  line that was read. `--once` does not wait.
+- With rsync's `--backup`, the old file must get the default name, `app.log~`.
+- If the copy takes longer, or the old file has another name, the copy is read from its beginning. The source warns and
+  counts `reread_files`, except for plain data.
+
+Implementation:
 scp, cp and rsync's --inplace and --partial leave a file that is shorter than what was read from its predecessor. With
 --backup, rsync first renames the predecessor, as a rotation does. The new file continues the old generation if it
 comes to have that generation's head and last line. While it is too short to tell, it is not read, for a limited time.

@@ -1,5 +1,18 @@
-"""Finds the rotated files of a followed path.
+"""The source searches for the rotated files of each log, and reads them oldest first.
 
+- A partly read file is found by its inode or content, under any name. It may be next to the log or its symlink target,
+  in a subdirectory, or in a sibling directory. With a usual name, it may be in any directory that `file` covers.
+- If that file is not found, a warning gives the byte after which lines may be lost. Deleting a file that the running
+  connector has read completely causes no warning.
+- An unread rotation is found if its name differs from that file's name only in numbers and dates, or looks like
+  `app.log.1`, `app.log-20261124` or `app-2026-11-24.log`. It may be in a later directory with a date, such as
+  `2026-02/` after `2026-01/`.
+- A warning lists the rotations that are compressed with anything but gzip. If the partly read file has an unusual name,
+  the warning also lists the files next to it that changed meanwhile. These files are not read.
+- While a log's rotations are being renamed or compressed, its unread files wait for up to `files.copy.wait.ms`. That
+  keeps the order.
+
+Implementation:
 1. A generation that was read before is found by its inode, or by its content if it was copied or compressed.
 2. The name under which it is found shows the naming scheme. Newer files with such names were never read.
 

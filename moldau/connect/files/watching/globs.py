@@ -1,4 +1,8 @@
-"""Which files a pattern matches, as in bash with `globstar`: *, ?, [a-z], {a,b}, and ** for any folders between."""
+"""Patterns match files as in bash with `globstar`.
+
+They may have `*`, `?`, `[a-z]`, `[^a]`, `[[:digit:]]`, `{a,b}`, `~`, and `**` for any directories between. As in bash,
+a path may lead through a symbolic link to a directory.
+"""
 
 from __future__ import annotations
 

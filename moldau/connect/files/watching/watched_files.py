@@ -1,4 +1,14 @@
-"""A file system view for scans that watches each folder that a scan depends on, so that the next can be partial.
+"""With 50 files or more, the source checks only the files for which inotify reports a change.
+
+With 10,000 files, a new line is found within a second. All files are still checked at least once a minute, and whenever
+the kernel has dropped events. Fewer than 50 files are all checked every 50 ms.
+
+Where inotify does not work, the source polls and logs the reason once. That applies to macOS, to NFS, SMB, FUSE and
+other shared file systems, and to directories beyond `files.watches.max` or `fs.inotify.max_user_watches`. Polling takes
+at most 5% of a core.
+
+Implementation:
+A file system view for scans that watches each folder that a scan depends on, so that the next can be partial.
 
 A folder is watched before it is looked at: a change is either seen by the scan or reported afterwards. In a partial
 scan, folders list only the names that lead to a change, so the same walk finds the same files at little cost.

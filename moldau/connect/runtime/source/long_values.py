@@ -1,11 +1,21 @@
-"""Splits an oversized value after the transforms, which have seen it whole.
+"""If a source has transforms, an oversized value is split after them.
 
-The pieces are parts of the value's text field if that loses nothing, and otherwise parts of the value's JSON. Each
-piece has the source's own fields and those that transforms add. Only the first has the fields of the line's content:
-with its id the pieces would replace each other, and an amount would count several times.
+- The pieces have parts of the message, even if it was renamed. If that would lose a field, they have parts of the
+  value's JSON.
+- Each piece has the time, the severity, the source's own fields and the fields that transforms add.
+- Only the first piece has the small parsed fields. Otherwise, pieces with the same id would replace each other, and an
+  amount would count several times.
+- A key that a transform copies from those fields is also only in the first piece, so a sink that needs the key rejects
+  the later pieces. With any other new key, the source warns that the pieces may replace each other.
+- If a Python transform returns oversized bytes, text or a list, it is called again with each piece of its input, so
+  that every record can be decoded. Those pieces may contain the value's JSON as text, so remove secret fields in an
+  earlier transform.
+- If that function drops or rejects a piece, a result in plain text is split. Any other result is sent whole, with a
+  warning, and may be too large.
+- Text that a Python transform puts into a dict is split like a message, even if the text is JSON.
 
-What a user's function has serialized cannot be split. Its pieces are what the function makes of its input's pieces.
-Text in a struct does not show whether it is serialized, so it is split with a warning.
+When text from a transform is split, the task warns once and counts `split_transform_results`. Raise `record.max.bytes`
+to keep such text whole.
 """
 
 from __future__ import annotations

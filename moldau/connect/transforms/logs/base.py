@@ -1,4 +1,7 @@
-"""What the transforms for logs share."""
+"""All transforms for logs update a record's schema together with its value.
+
+Each counts the records that it drops in `transforms.NAME.dropped`. Its other counters have the same prefix.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Transforms and a predicate that select and route records by an expression."""
+"""`Keep`, `Drop` and `Route` select records by an expression. `Keep` and `Drop` test tombstones too.
+
+`Condition` is a predicate with the same setting. Use it to apply any transform only to some records.
+"""
 
 from __future__ import annotations
 
@@ -59,12 +62,19 @@ class Drop(Keep):
 
 
 class Route(LogTransform):
-    """Sends records to a topic that may depend on their fields."""
+    """Sends records to a topic that may depend on their fields.
+
+    A record keeps its topic if an expression in `topic` is null or empty, if the name is invalid, if the data would
+    begin the name with `_`, or if `max.topics` is reached. Such records are counted as `unrouted`. For several routes,
+    use several transforms. The last match wins.
+    """
 
     topic = Setting("topic", str, doc="The new topic, with expressions in braces: logs-{namespace}.")
     condition = Setting("condition", str, None, doc="An expression that selects the records. By default all.")
     copy = Setting("copy", bool, False, doc="Whether the record also goes to the topic that it had.")
-    most_topics = Setting("max.topics", int, 1000, least=1, doc="Records for further topics keep the one they had.")
+    most_topics = Setting(
+        "max.topics", int, 1000, least=1, doc="How many different topics one run of a task may choose."
+    )
     filters = True
 
     def prepare(self) -> None:

@@ -1,5 +1,15 @@
-"""Finds personal data and secrets in a text, in linear time.
+"""The built-in patterns find personal data in a text, in linear time.
 
+- `email` finds addresses, including international ones and those with `@` escaped as in URLs or HTML. It does not match
+  `root@host` or `getty@tty1.service`.
+- `card` finds 13 to 19 digits that have an issuer's prefix and pass the Luhn check. They may be a number, or groups
+  with spaces, dashes, dots or underscores. It does not match directly after another digit, or in a fraction. One in ten
+  ids with such a prefix and length matches too, so list those fields in `except`.
+- `ipv4` and `ipv6` find addresses, also before a port as in `10.0.0.1.5432`. The version `120.0.0.0` matches too.
+- `iban` finds IBANs in capitals with a valid checksum.
+- `phone` finds `+420 601 123 456`, `(415) 555-2671` and `415-555-2671`, but no other national formats.
+
+Implementation:
 A detector also has `hints`, which searches many values at once, as UTF-8 or as MessagePack. It gives a position in
 each value in which `find` may find something, so only those need a closer look. A plus may stand for a
 space there.

@@ -1,4 +1,8 @@
-"""Lets a detector see a text without its escapes: those of URLs, nginx, rsyslog and string literals, and colours."""
+r"""Built-in patterns read through up to three levels of escapes.
+
+These are `%2B` and `+` in URLs, nginx's `\x22`, rsyslog's `#012`, `\n`, `\u0040` and colour codes. The text around a
+match keeps its escapes. A `regex.NAME` sees the text as it is written.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,25 @@
-"""The expressions of log transforms: a bare name is a field, and `severity` and `level` compare by meaning."""
+"""An expression has Python's syntax, but can only read the record. Validation reports a mistake with its column.
+
+- `status`, `http.method` and `tags[0]` are fields. A dotted name finds a field with dots in its name, or else a nested
+  field. `user` also finds an object that was flattened to `user.email`.
+- `value['user-agent']` and `value.key` are fields with an unusual or reserved name.
+- `topic`, `key`, `key.id`, `value` and `headers['id']` are parts of the record. Bytes are read as UTF-8. A value that
+  is only text has the fields `message` and `severity`.
+- The comparisons are `==`, `!=`, `<`, `<=`, `>`, `>=` and `is None`. They may be chained. `true`, `false` and `null`
+  work like `True`, `False` and `None`.
+- `in` and `not in` test for an item of a list, a part of a text, or a field of a struct.
+- `and`, `or`, `not` and `a if test else b` work as in Python, so `app or 'unknown'` gives a default.
+- The arithmetic operators are `+`, `-`, `*`, `/`, `//` and `%`. `+` also joins two texts.
+- `matches(message, r'time(d )?out')` tests whether a regular expression matches anywhere.
+- The other functions are `exists`, `len`, `lower`, `upper`, `strip`, `startswith`, `endswith`, `str`, `int` and
+  `float`. `path.lower()` means `lower(path)`.
+
+With the field `severity` or a level's name, `<` and `>` use the order debug, info, warning, error, critical. Spellings
+such as `WARN` and `fatal` are understood, and `plain` ranks as info.
+
+`level` also finds fields such as `lvl` and `log.level`, or else the `severity`. With `level`, `==` ignores case and
+understands numbers and abbreviations. A finer level, such as `trace` or `notice`, needs a field with that word.
+"""
 
 from __future__ import annotations
 

@@ -35,9 +35,14 @@ def complete_fields(data: Any, schema: Schema | None) -> dict[str, Any]:
 
 
 class AddFields(LogTransform):
-    """Adds fields: `fields.NAME` is a text, and `expressions.NAME` is computed."""
+    """Adds fields: the setting `fields.NAME` gives a text, and `expressions.NAME` computes a value.
 
-    overwrite = Setting("overwrite", bool, True, doc="Whether a field that has a value gets the new one.")
+    An expression reads the record as it came in, and a null result adds nothing. A value that is only text becomes the
+    field `message`. A new dotted name goes into the structs that it begins with, as far as they exist. Otherwise the
+    name keeps its dots.
+    """
+
+    overwrite = Setting("overwrite", bool, True, doc="With false, only missing and null fields are set.")
     prefixes = ("fields.", "expressions.")
 
     def prepare(self) -> None:
@@ -92,7 +97,11 @@ class AddFields(LogTransform):
 class DropFields(MasksCopies):
     """Removes the fields whose dotted names match a glob, with their flattened parts and their copies."""
 
-    fields = Setting("fields", list[str], doc="Globs of the fields to remove, such as kubernetes.labels.*.")
+    fields = Setting(
+        "fields",
+        list[str],
+        doc="Globs of the dotted names to remove, such as `kubernetes.labels.*`. Lists are searched too.",
+    )
     exceptions = Setting("except", list[str], [], doc="Globs of the fields that stay nevertheless.")
     removes_data = True
 
@@ -197,8 +206,16 @@ class DropFields(MasksCopies):
 class RenameFields(Transform):
     """Renames or moves fields."""
 
-    renames = Setting("renames", list[str], doc="OLD:NEW pairs of dotted names, applied in order.")
-    overwrite = Setting("overwrite", bool, False, doc="Whether a field replaces one that has its new name.")
+    renames = Setting(
+        "renames", list[str], doc="OLD:NEW pairs of dotted names, applied in order. A missing field is skipped."
+    )
+    overwrite = Setting(
+        "overwrite",
+        bool,
+        False,
+        doc="Whether a field replaces one that has its new name. With false, such a record is rejected; in a log "
+        "record, a parsed field with that name gets an underscore instead.",
+    )
 
     def prepare(self) -> None:
         require_items(self.settings, "renames")

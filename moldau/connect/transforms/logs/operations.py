@@ -1,6 +1,11 @@
-"""What the operators and functions of expressions compute. None of them raises, whatever the types.
+"""The operators and functions of expressions never raise an error, whatever the types are.
 
-A missing field is None. An operation that does not apply to its operands gives None, and such a comparison is false.
+- A missing field is `None`, so `status != 200` is true for it. `exists(status)` is also true for a null field.
+- As a condition, these are false: null, `false`, the number 0, an empty text or list, and the text `false` in any case.
+  Any other text is true, so write `ok == 1` to test logfmt's `ok=0`.
+- Text that is compared with a number, a boolean or a time is read as one. Two texts are compared as texts.
+- An integer that is compared with a time in ISO 8601 counts as milliseconds. The default zone is UTC.
+- Other mixed types are unequal and unordered. An operation that does not apply to its operands gives `None`.
 """
 
 from __future__ import annotations

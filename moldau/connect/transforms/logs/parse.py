@@ -1,4 +1,9 @@
-"""Parse: applies a parser of the sources to a record's value, or to one of its fields."""
+"""`Parse` applies a parser to a record's value, or to one of its fields. It takes the parser settings too.
+
+When the result is merged into the value, a time and a severity in the text replace `timestamp` and `severity`.
+`message` is replaced only if it was the parsed field. Other fields whose name is taken get an underscore. Tombstones
+pass unchanged, and a schema is updated with its value. The counters are `missing_fields` and `unparsed_lines`.
+"""
 
 from __future__ import annotations
 
@@ -19,10 +24,20 @@ from moldau.connect.transforms.schemas import SchemaFitter
 class Parse(ParserSettings, Transform):
     """Turns a text into fields."""
 
-    field = Setting("field", str, "message", doc="The field with the text. A value that is text counts as `message`.")
+    field = Setting(
+        "field",
+        str,
+        "message",
+        doc="The field with the text; `a.b` may be nested. A value that is text or bytes counts as `message`.",
+    )
     target = Setting("target.field", str, None, doc="The field for the result. By default it is merged into the value.")
     on_failure = Setting(
-        "on.failure", str, "keep", allowed=("keep", "drop", "reject"), doc="What happens if the text is not parsed."
+        "on.failure",
+        str,
+        "keep",
+        allowed=("keep", "drop", "reject"),
+        doc="What happens to a record whose field is missing or not parsed. After `reject`, `errors.tolerance` "
+        "applies.",
     )
     parses = True
 

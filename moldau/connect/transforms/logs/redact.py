@@ -1,4 +1,19 @@
-"""The transform that removes personal data and secrets."""
+"""`Redact` removes personal data and secrets from texts, bytes, nested structs, lists and the names of fields.
+
+- `regex.NAME` adds your own pattern for texts. If it has a group `(?<redact>...)`, only that group is replaced.
+- Matches are counted by the pattern's name. A record that cannot be redacted is rejected.
+- JSON inside a text stays valid, and its escapes are decoded. A number stays a number: it becomes 0 with `mask`, and 18
+  digits of the hash with `hash`.
+- A mask would give different entities the same key, and compaction or an upsert would keep only one of them. So by
+  default such a key stays, with a warning and the counter `keys_not_redacted`.
+- Compressed and base64 data is not decoded. That includes OTLP attributes of bytes.
+- A match in a binary format is masked, which can make the value undecodable. The task warns and counts `binary_values`.
+- Part of an address or a number can remain where a syslog message or a journal entry was truncated, or where a
+  container's partial line was sent without its rest.
+
+In the file source and the listeners, built-in patterns first search a whole batch for signs of a match. A `regex.NAME`
+must read every text, so it is slower. A record with a match costs several times as much as a clean one.
+"""
 
 from __future__ import annotations
 
@@ -75,10 +90,24 @@ class Redact(MasksCopies, LogTransform):
     patterns = Setting(
         "patterns", list[str], None, doc=f"Of {', '.join(BUILT_IN)}. Without it and regex.NAME: email,card."
     )
-    fields = Setting("fields", list[str], [], doc="Globs of the only fields to redact. By default all.")
+    fields = Setting(
+        "fields",
+        list[str],
+        [],
+        doc="Globs of the only fields to redact. By default all. A value without fields is always searched. In a log "
+        "record, copies of a match are masked in all fields but those of `except`.",
+    )
     exceptions = Setting("except", list[str], [], doc="Globs of the fields that stay as they are.")
-    mode = Setting("mode", str, "mask", allowed=("mask", "hash"), doc="With hash, equal data stays recognizable.")
-    replacement = Setting("replacement", str, None, doc="The mask, by default [REDACTED]. {pattern} is its name.")
+    mode = Setting(
+        "mode",
+        str,
+        "mask",
+        allowed=("mask", "hash"),
+        doc="`hash` writes 96 bits of an HMAC-SHA256, as in `[email:3f9a...]`, so equal data can still be joined.",
+    )
+    replacement = Setting(
+        "replacement", str, None, doc="The mask, by default `[REDACTED]`. `{pattern}` stands for the pattern's name."
+    )
     hash_secret = Setting("hash.secret", Secret, None, doc="For mode=hash: a secret of at least 16 characters.")
     keys = Setting(
         "keys", bool, None, doc="Whether to redact record keys. By default with mode=hash, and those of log sources."

@@ -1,4 +1,26 @@
-"""Finds secrets in a text, in linear time: by the name before them, or by their own form. A secret is found whole."""
+r"""The pattern `secret` finds whole secrets in linear time, by their own form or by the name before them.
+
+By their form, it finds bearer tokens, JWTs, PEM private keys, Azure's `AccountKey`, and keys of AWS, GitHub, GitLab,
+Slack and Stripe. It also finds passwords in URLs, after `curl -u` and before `@tcp(`.
+
+A name counts if it ends with password, passwd, passphrase, pwd, pass, secret, token, authorization or cookie, or with
+API, access, secret or private key. So do `password2`, `password_confirmation` and
+`{"name": "DB_PASSWORD", "value": ...}`. `bypass`, `PWD=/root`, `PASS: TestCart` and random text without a name do not
+match.
+
+If a field or header has such a name, all that is nested in it is redacted. In a text, the secret ends as follows:
+
+| Examples | The secret ends |
+|---|---|
+| `"password"=>"a b"`, `\x22token\x22:\x22a\x22`, `PASSWORD 'a'`, `IDENTIFIED BY 'a'` | At the closing quote |
+| `Authorization:[Basic a]`, `<password>a b</password>` | At the closing bracket or tag |
+| `["authorization", "Basic x"]` | With the next item |
+| `Authorization: ApiKey a`, `Cookie: a=1; b=2` | After the credentials, or the last cookie |
+| `Server=db;Pwd=a b;`, or `password: a b` as a whole line | At the semicolon, or the end of the line |
+| `DB_PASS=a`, `password => a`, `--password a` | At a space, or a URL's next parameter |
+
+A list item of letters only may be another name, so it counts as a secret only in a list of pairs.
+"""
 
 from __future__ import annotations
 

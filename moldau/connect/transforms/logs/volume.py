@@ -1,7 +1,13 @@
-"""Transforms that reduce the volume of logs: by sampling, without duplicates, and with a limit on the rate.
+"""`Sample`, `Deduplicate` and `Throttle` reduce the volume of logs. They never drop a tombstone.
 
-They never drop a tombstone. Their state is in memory, and each run of a task begins without any, so records that are
-read again after a failure are not taken for duplicates.
+`by` is an expression, or several with commas. `Sample` chooses by a hash, so each run and each worker keeps the same
+records of the same input.
+
+With `clock=record`, a backlog that is read at full speed is treated as if it arrived live. A record without its own
+time passes `Throttle`, with a warning and the counter `without_time`. `Deduplicate` uses the current time for it.
+
+The state is in one task's memory and is empty after a restart. So records that are read again after a failure are not
+mistaken for duplicates.
 """
 
 from __future__ import annotations
@@ -58,11 +64,31 @@ class Sample(LogTransform):
     """Keeps one of `rate` records, chosen by a hash."""
 
     rate = Setting("rate", int, least=1, doc="One of this many records is kept.")
-    by = Setting("by", str, None, doc="An expression, such as trace_id. Records with the same result stay together.")
+    by = Setting(
+        "by",
+        str,
+        None,
+        doc="An expression, such as trace_id. Records with the same result stay together. If the result is null, the "
+        "record is sampled alone.",
+    )
     exceptions = Setting("except", str, None, doc=_EXCEPT)
     filters = True
-    rate_field = Setting("rate.field", str, "sample_rate", doc="The field for the rate. If empty, none is added.")
-    most_keys = Setting("max.keys", int, 100_000, least=1, doc="The different values whose repetitions are counted.")
+    rate_field = Setting(
+        "rate.field",
+        str,
+        "sample_rate",
+        doc="The field that says how many records this one stands for, which is 1 for an exception. An integer in "
+        "that field is multiplied, with a warning; another value moves to the name with an underscore. Only "
+        "structs get the field. If empty, none is added.",
+    )
+    most_keys = Setting(
+        "max.keys",
+        int,
+        100_000,
+        least=1,
+        doc="To tell identical values apart, a source counts the repetitions of this many values since the task's "
+        "start. A sink uses offsets.",
+    )
 
     def prepare(self) -> None:
         self._by, self._is_exempt = self.expression("by"), self.expression("except", is_test=True)
@@ -140,10 +166,21 @@ class _Windowed(LogTransform):
 
     exceptions = Setting("except", str, None, doc=_EXCEPT)
     clock = Setting(
-        "clock", str, "record", allowed=("record", "worker"), doc="Whose time counts: the record's own, or the present."
+        "clock",
+        str,
+        "record",
+        allowed=("record", "worker"),
+        doc="`record` is the field `timestamp` (an epoch time in any unit, a text or a timestamp), or else the "
+        "record's timestamp. `worker` is the current time.",
     )
     filters = True
-    most_keys = Setting("max.keys", int, 100_000, least=1, doc="Beyond this many, the oldest is forgotten.")
+    most_keys = Setting(
+        "max.keys",
+        int,
+        100_000,
+        least=1,
+        doc="How many records, or keys and windows, are remembered. The oldest is forgotten, so more records pass.",
+    )
 
     def prepare(self) -> None:
         self._by, self._is_exempt = self.expression("by"), self.expression("except", is_test=True)
@@ -199,7 +236,13 @@ class _Windowed(LogTransform):
 class Deduplicate(_Windowed):
     """Drops a record if an equal one was kept within the window."""
 
-    by = Setting("by", str, None, doc="What is compared, such as: host, message. By default topic, key and value.")
+    by = Setting(
+        "by",
+        str,
+        None,
+        doc="What is compared, such as: host, message. By default topic, key and value. The default includes "
+        "`timestamp`, unless that is the time of reading. A record passes if all results are null.",
+    )
     window_ms = Setting("window.ms", int, 60_000, least=1, doc="After this time, an equal record is kept again.")
 
     def _identity(self, data: Any, value: Any, record: Record) -> bytes | None:
@@ -227,8 +270,13 @@ class Throttle(_Windowed):
 
     limit = Setting("limit", int, least=1, doc="The records of one key that pass in one window.")
     by = Setting("by", str, None, doc="The key, as an expression such as: namespace, pod. By default all share one.")
-    window_ms = Setting("window.ms", int, 1000, least=1, doc="The length of a window.")
-    overflow_topic = Setting("overflow.topic", str, None, doc="The topic for the other records, instead of a drop.")
+    window_ms = Setting("window.ms", int, 1000, least=1, doc="The length of the fixed windows.")
+    overflow_topic = Setting(
+        "overflow.topic",
+        str,
+        None,
+        doc="The topic for the records above the limit, which are then counted as `overflowed`.",
+    )
 
     def prepare(self) -> None:
         super().prepare()

@@ -1,12 +1,17 @@
-"""Masks the copies of removed values in what remains of a log record.
+"""The copies of a removed value are masked, even if they are escaped as in JSON, CSV, nginx or a URL.
 
-A parser leaves copies: `message` is often the whole line. But other data can be equal by chance, so the less
-distinctive a value is, the fewer places count:
+A parser leaves copies, because `message` is often the whole line. But other data can be equal by chance, so a short
+value is masked in fewer places:
 
-    a pair with the field's name        any text
-    a distinctive value                 any text, and names
-    a word of three or more characters  the message
-    anything shorter                    a text that also has the field before or after it, and so is the parsed line
+| Copy | Masked in |
+|---|---|
+| `user=...` or `"user": ...`, also in an unparsed line | Any text. JSON stays valid. |
+| At least 12 characters, or 6 that are not all letters | Any text or header, and names such as `roles.u-55501` |
+| A whole word of at least 3 characters | `message` |
+| Anything shorter | A text that also has the field before or after it, such as a CSV row |
+
+The counter is `copies_masked`. `timestamp`, `severity` and a log level are never searched for. With `copies=auto`, a
+transform warns once about each other field that it changes. A drop also warns about `message`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Masks the words at the cuts of a line that Docker has split and that could not be joined.
+"""If Docker has split a line and its pieces could not be joined, the words at each cut are masked.
 
-Docker cuts anywhere, and a part may have to be stored before the next is sent. Half of an address matches no pattern,
-so whatever touches a cut is masked.
+Docker cuts anywhere, and a part may have to be stored before the next is sent. Half of an address matches no pattern.
+So in a record with the field `partial_last`, the word and the groups of digits at each cut are always masked, as is
+whatever was parsed from them. The counter is `cut_word`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Remembers what a field was before a step changed it, for the later step that removes it: the line has that value."""
+"""The value that a field had before `Cast`, `TimestampConverter` or `AddFields` changed it is masked too.
+
+The original line still has that value. The field that `Parse` has read counts as a message. A field that `AddFields`
+computed from dropped fields keeps their values, and a dropped `message` is not masked in other fields.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,15 @@
-"""Completes the removal of fields from a log record, for the transforms that drop or mask them by name."""
+"""These rules complete the removal of a field that a transform drops or masks by name.
+
+- A mask also covers a field or header with the same value. After a drop, such a field stays, with a warning, because it
+  is usually the copy that you want to keep. An equal number of fewer than nine characters also stays after `MaskField`.
+- A dropped Kubernetes label is masked only under its own name, because the names of pods, images and files contain its
+  value. Use `MaskField` or `Redact` for a label that is a secret.
+- A parser moves `msg`, `event` or `text` into `message`. If the same connector removes that name, the whole message is
+  masked. In a later connector, remove `message` instead. After a drop, the message stays if it is in `include` or
+  `except`, or if an earlier `AddFields` has set it.
+- An unparsed CSV row, or a line that its pattern does not match, has no names. The field cannot be found there, and the
+  task warns once. A list of the fields to keep (`include`, or `fields=*`) does not apply to unparsed text either.
+"""
 
 from __future__ import annotations
 
@@ -58,10 +69,16 @@ class MasksCopies(Transform):
         str,
         "auto",
         allowed=("auto", "mask", "keep"),
-        doc="Whether removed values are masked elsewhere in the record: auto (in log records), mask or keep.",
+        doc="Where the copies of a removed value are masked: in log records (`auto`), in all records (`mask`), or "
+        "nowhere (`keep`).",
     )
     most_values = Setting(
-        "copies.max.values", int, 1000, least=1, doc="The values of one record whose copies are searched."
+        "copies.max.values",
+        int,
+        1000,
+        least=1,
+        doc="How many values of one record are searched for, the longest first. Others are counted as "
+        "`values_not_searched`.",
     )
     masks_copies = True
 

@@ -1,4 +1,15 @@
-"""The names that belong to a field of a log record, and where a text has a value under such a name."""
+"""A field is removed with its parts, such as `user.email`, and its repetitions, such as `user_` and `NAME_all`.
+
+- A repeated field stays if a later transform names it.
+- `except=order` also covers the flattened `order.id`, unless `fields` selects only such a part. The `include` of
+  `ReplaceField` takes whole names, as in Java.
+- If a line has its own `file`, `host`, `sender` or common field, the parser names it `file_` and so on. That field
+  stays when `file` is removed, with a warning. So does `ssn_3`, a second CSV column named `ssn`. Name both to remove
+  both.
+
+Implementation:
+The names that belong to a field of a log record, and where a text has a value under such a name.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The key of a log record, which repeats the field with its file, sender or host."""
+"""The key of a log record repeats its field `file`, `sender` or `host`.
+
+Masking that field masks the key, so those records then share one partition. After a drop, the key stays, with a
+warning. To remove both, mask the field before you drop it.
+"""
 
 from __future__ import annotations
 

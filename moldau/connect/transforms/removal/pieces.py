@@ -1,5 +1,9 @@
-"""Follows a value that must be masked from one piece of a split line into the next.
+"""If a line is already split into pieces, a named value or a secret is masked across them until it ends.
 
+That applies to pieces in a topic, and to a line above `line.max.bytes`. A task that starts in the middle of such a line
+does not know its beginning. In a sink, transforms that drop or route records decide for each piece separately.
+
+Implementation:
 Pieces have no mark, and a sink's transforms see them too. They are consecutive records with the same key, of which all
 but the last are long. So the end of each long text is remembered, and searched again together with the next text.
 """

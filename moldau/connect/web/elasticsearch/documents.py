@@ -1,4 +1,20 @@
-"""Turns a record into the lines of a bulk request: its index, id, version and document."""
+"""Each record becomes a document with an index, an id and possibly a version.
+
+If `key.ignore` is not set, the key is the id, and the task warns once if a record replaces a document. The exceptions
+are records without a key, data streams and log records, whose ids come from their offsets. If transforms turn one
+record into several, the further ids end with `+1`, `+2` and so on.
+
+Versions from offsets require that each key stays in its partition. Otherwise the index keeps the higher version, and
+the sink warns and counts `version_conflicts`. Write to a new index, or set `external.version.enable=false` and reset
+the offsets.
+
+A document's time is its field `@timestamp` or `timestamp`, in milliseconds, in ISO 8601 or as a timestamp. Without
+those fields it is the Kafka record's timestamp, which Confluent's connector takes instead. The time gives
+`${timestamp}`, so a retry reaches the same index. It also gives a data stream's `@timestamp`.
+
+Parsers keep a line's `@timestamp` if it is finer than milliseconds. Unless it is in ISO 8601 with a zone, it is sent as
+the instant of `timestamp`, in UTC and with all its digits.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""Prepares an index or a data stream before its first document. An existing mapping is never changed."""
+"""The sink prepares an index or a data stream before its first document. It never changes an existing mapping.
+
+- If the first document has a `timestamp` in milliseconds, that field is mapped as a date, and `message` is never
+  detected as a date. An index template that maps these fields takes precedence.
+- If the user may not create indices, the sink warns, and the cluster chooses the mapping.
+- If no index template matches a new data stream, the sink creates the template `moldau-NAME` for that name alone.
+"""
 
 from __future__ import annotations
 

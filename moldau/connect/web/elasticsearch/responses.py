@@ -1,5 +1,18 @@
-"""Reads the responses of a cluster, and tells an outage from a wrong setup and from a bad document.
+"""The sink tells an outage from a wrong setup and from a bad document, by each item's status and error type.
 
+- **An outage** is retried, together with later changes of the same document. The task's `trace` has the reason. Outages
+  are 429, 5xx, a blocked or closed index, a blocked cluster, no shards left, a cancelled task, and too many script
+  compilations.
+- **A wrong setup** fails the task and skips nothing. That covers 401, 403, 404, an index that is a data stream, a
+  missing pipeline or write index, an invalid index template, a full shard and required routing. It also covers a
+  cluster that takes no index names in bulk requests, or is older than version 7.
+- **409** means that the same or a newer document exists, and is counted as `version_conflicts`. An upsert is retried.
+- **201 with `failure_store: used`** means that the cluster keeps the document in its failure store. The task warns,
+  counts `failure_store_documents` and continues. With `errors.tolerance=all`, the record also goes to the dead letters.
+- **A bad record** is any other failure, such as a mapping conflict, or an error of an ingest processor or script even
+  with 500. Bad records that are skipped without `errors.tolerance=all` are counted as `dropped_records`.
+
+Implementation:
 The status alone does not: a full cluster responds with 400, and an ingest pipeline rejects a document with 500. A
 reason may quote the document, so rules match only the types of errors and the beginnings of their reasons.
 """

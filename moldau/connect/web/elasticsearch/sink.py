@@ -1,4 +1,8 @@
-"""ElasticsearchSink: sends bulk requests, and decides for each item of the response what becomes of its record."""
+"""`ElasticsearchSink` sends bulk requests, and handles each item of the response separately.
+
+Its other names are `OpenSearchSink` and `io.confluent.connect.elasticsearch.ElasticsearchSinkConnector`. It is tested
+against OpenSearch 3.5. Confluent's settings `proxy.*`, `kerberos.*` and `topic.index.map` are rejected.
+"""
 
 from __future__ import annotations
 

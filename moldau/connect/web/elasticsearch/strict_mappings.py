@@ -1,6 +1,17 @@
-"""Leaves out the fields of log records that a mapping with `dynamic: strict` does not have, or whose type differs.
+"""The sink leaves out the fields of a log record that a mapping with `dynamic: strict` does not have.
 
-They are learned from the cluster's errors, which needs no right to read the mapping and also works through an alias.
+The reason is that parsers gain fields in new releases. The sink warns once for each name, and counts
+`omitted_log_fields`. If you add the field to the mapping, the sink sends it within a minute.
+
+A field that `severity`, `timestamp` or `message` was read from, such as `level` or `time`, is also left out if the
+mapping has another type for it. Other data under such a name is then stored with an underscore: `time: "12ms"` becomes
+`time_`, and `log: "audit"` beside `log.level` becomes `log_`. The sink warns and counts `renamed_log_fields`.
+
+With `moldau.log.fields.required=true`, all such records are bad records instead.
+
+Implementation:
+The fields are learned from the cluster's errors, which needs no right to read the mapping and also works through an
+alias.
 """
 
 from __future__ import annotations
