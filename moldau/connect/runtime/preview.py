@@ -21,7 +21,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.connect.connector import SourceConnector, stop_unstarted
 from moldau.connect.records import Positions
-from moldau.connect.runtime.config import MAX_POLL_RECORDS, ConnectorConfig, SinkSettings
+from moldau.connect.runtime.config import MAX_POLL_RECORDS, ConnectorConfig, SinkSettings, SourceSettings
 from moldau.connect.runtime.sink import sink_conversion
 from moldau.connect.runtime.sink.dead_letter_queue import Failure
 from moldau.connect.runtime.sink.sink_task import group_of
@@ -103,6 +103,8 @@ def _of_source(config: ConnectorConfig, timeout_s: float, *, unsplit: bool) -> I
 def _source(config: ConnectorConfig) -> SourceConnector:
     source = config.make_source()
     source.previewing = source.once = True
+    if isinstance(config.common, SourceSettings) and config.common.node is not None:
+        source.node = config.common.node
     source.later_removed = config.make_chain().removed_by_name
     source.fixed_schemas = config.key_converter.fixed_schemas or config.value_converter.fixed_schemas
     return source
