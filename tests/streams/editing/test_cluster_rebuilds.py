@@ -137,7 +137,7 @@ def test_the_advised_command_works_also_after_a_kill(cluster, tmp_path) -> None:
     target = ["job:app", "-b", cluster.connection.bootstrap]
     rows = [line.split()[:2] for line in moldau("moldau", "streams", "diff", *target).stdout.splitlines()]
     assert rows[1:3] == [["in-table", "keep"], ["large", "rebuild"]]
-    advised = shlex.split(moldau("moldau", "streams", "run", *target, "--once").stderr.split("`")[-2])
+    advised = shlex.split(moldau("moldau", "streams", "run", *target, "--once").stderr.split("`")[1])
     with subprocess.Popen([sys.executable, "-m", *advised], stderr=subprocess.PIPE, cwd=tmp_path) as process:
         assert any(b"storing the new state" in line for line in process.stderr)
         process.kill()
