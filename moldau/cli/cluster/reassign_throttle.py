@@ -70,10 +70,6 @@ def throttle(connection: Connection, rate: str) -> None:
     The units are kB, MB, GB, KiB, MiB and GiB; `off` removes the throttle. The rate limits what each broker sends, and
     what it receives, for all throttled replicas together. Replicas that are in sync are never throttled. A reassignment
     finishes only if the rate exceeds the produce rate of its partitions.
-
-    The throttle uses Kafka's settings leader.replication.throttled.replicas and .rate, and their follower counterparts.
-    It replaces a rate that was set manually. Removing it also removes replicas that were listed manually, except `*`.
-    The rates are removed when no topic lists a replica.
     """
     if rate == OFF:
         if not release(connection, lambda _: True):

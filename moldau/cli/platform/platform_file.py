@@ -22,6 +22,7 @@
   different `App` names.
 - A part also takes the options of the command that runs it, without the dashes, such as `certificate`, `masking` or
   `skip-deleted = true`. Client settings in its section override `[client]`, so a part can have its own user.
+- A projection's section takes one store, and has no key `rebuild`. Use `moldau eventstore project` for those cases.
 - `brokers = N` runs N brokers. `group.initial.rebalance.delay.ms` defaults to 0.
 - Each table `[connectors.NAME.transforms.ALIAS]` is a transform, in the order of the file; `predicates` work alike.
   Quote a key that continues another key, such as `"value.converter.schemas.enable"`.
