@@ -1,4 +1,16 @@
-"""Connects the format and schema options of `produce` and `consume` to `moldau.serialization`."""
+"""`moldau produce` and `moldau consume` convert between text and the format of a key or value.
+
+- `--registry URL`, `MOLDAU_REGISTRY` or the profile selects a registry other than the running platform's.
+- `produce` stops at a line that does not fit the format, and skips blank lines. With a string schema, the quotes around
+  the text are optional.
+- `consume` prints data that does not fit the format unchanged, or as `key_base64` or `value_base64` in JSON output. It
+  reports the first 20 different problems on standard error, with their offsets.
+- Filters match the decoded text.
+- The output of `consume --output ndjson` is valid input for `produce -i ndjson`, with the same or other formats. A
+  header with a schema id is left out when its key or value is decoded from Avro or Protobuf, or is encoded again.
+- If the registry is unavailable, `consume --value-format avro` retries for `--timeout` seconds. It then exits with code
+  5, and does not commit the record. `--decode` instead prints the record undecoded, with a warning.
+"""
 
 from __future__ import annotations
 
