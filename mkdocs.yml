@@ -16,7 +16,7 @@ theme:
   font: false # the site loads nothing from other hosts
   logo: images/icon.svg
   favicon: images/icon.svg
-  features: [content.code.copy, navigation.footer, navigation.tabs, navigation.top, search.highlight, toc.follow]
+  features: [content.code.copy, navigation.footer, navigation.sections, navigation.tabs, navigation.top, search.highlight, toc.follow]
   palette:
     - media: "(prefers-color-scheme: light)"
       scheme: default
@@ -40,3 +40,175 @@ markdown_extensions:
   - toc: { permalink: true }
 
 nav:
+  - Start:
+      - index.md
+      - install.md
+      - concepts.md
+      - Tutorials:
+          - tutorials/logs.md
+          - tutorials/totals.md
+          - tutorials/events.md
+          - tutorials/teams.md
+      - comparison.md
+      - migration.md
+      - versions.md
+      - changelog.md
+  - Develop:
+      - develop/platform.md
+      - develop/cli.md
+      - develop/console.md
+      - develop/no-output.md
+      - develop/changing.md
+      - develop/testing.md
+      - Schemas:
+          - schemas/index.md
+          - schemas/evolution.md
+          - schemas/registry.md
+  - Connectors:
+      - connect/index.md
+      - Databases:
+          - connect/capture.md
+          - connect/capture-mysql.md
+          - connect/sql-sink.md
+          - connect/sql-source.md
+          - connect/verify.md
+      - Logs:
+          - connect/files.md
+          - connect/parsers.md
+          - connect/log-transforms.md
+          - connect/containers.md
+          - connect/listeners.md
+          - connect/elasticsearch.md
+          - connect/s3.md
+          - connect/http-sinks.md
+      - connect/converters.md
+      - connect/transforms.md
+      - connect/cluster.md
+      - connect/writing.md
+  - Streams:
+      - streams/index.md
+      - streams/records.md
+      - streams/aggregates.md
+      - streams/windows.md
+      - streams/joins.md
+      - streams/changes.md
+      - streams/formats.md
+      - streams/processors.md
+      - streams/errors.md
+      - streams/queries.md
+      - streams/running.md
+      - streams/migrating.md
+  - Event store:
+      - eventstore/index.md
+      - eventstore/events.md
+      - eventstore/sync.md
+      - eventstore/projections.md
+      - eventstore/subscriptions.md
+      - eventstore/processes.md
+      - eventstore/consumers.md
+      - eventstore/testing.md
+      - eventstore/forgetting.md
+      - eventstore/restores.md
+      - eventstore/kafka.md
+  - Security:
+      - security/index.md
+      - security/logins.md
+      - security/rights.md
+      - security/clients.md
+      - tenants/index.md
+      - tenants/limits.md
+  - Operate:
+      - operate/deployment.md
+      - operate/cluster.md
+      - operate/operations.md
+      - operate/failures.md
+      - operate/backup.md
+      - operate/apply.md
+      - operate/upgrade.md
+  - Reference:
+      - reference/index.md
+      - Python:
+          - reference/python/streams.md
+          - reference/python/eventstore.md
+          - reference/python/connect.md
+          - reference/python/testing.md
+      - Platform and broker:
+          - Commands: reference/commands.md
+          - Platform file: reference/platform.md
+          - Broker and topic settings: reference/config.md
+          - Metrics: reference/metrics.md
+          - Apply: reference/apply.md
+          - Operations: reference/operations.md
+          - Security: reference/security.md
+          - Tenants: reference/tenants.md
+          - Console: reference/console.md
+      - Connectors:
+          - reference/connectors/common.md
+          - reference/connectors/worker.md
+          - reference/connectors/converters.md
+          - reference/connectors/transforms.md
+          - reference/connectors/capture.md
+          - reference/connectors/capture-postgresql.md
+          - reference/connectors/capture-mysql.md
+          - reference/connectors/sql-sink.md
+          - reference/connectors/sql-source.md
+          - reference/connectors/databases.md
+          - reference/connectors/verify.md
+          - reference/connectors/files.md
+          - reference/connectors/parsers.md
+          - reference/connectors/log-transforms.md
+          - reference/connectors/containers.md
+          - reference/connectors/listeners.md
+          - reference/connectors/elasticsearch.md
+          - reference/connectors/s3.md
+          - reference/connectors/http-sinks.md
+      - Stream programs:
+          - reference/streams/types.md
+          - reference/streams/aggregations.md
+          - reference/streams/joins.md
+          - reference/streams/changes.md
+          - reference/streams/processors.md
+          - reference/streams/running.md
+          - reference/streams/http.md
+          - reference/streams/rebuilds.md
+      - Event store:
+          - reference/eventstore/store.md
+          - reference/eventstore/events.md
+          - reference/eventstore/projections.md
+          - reference/eventstore/subscriptions.md
+          - reference/eventstore/processes.md
+          - reference/eventstore/erasing.md
+          - reference/eventstore/topics.md
+      - Schemas:
+          - reference/schemas/serialization.md
+          - reference/schemas/languages.md
+          - reference/schemas/registry.md
+  - Internals:
+      - internals/architecture.md
+      - internals/reading.md
+      - internals/formats.md
+      - internals/guarantees.md
+      - internals/deviations.md
+      - internals/benchmarks.md
+      - internals/failover.md
+      - internals/threat-model.md
+      - internals/eventstore.md
+      - internals/stream-memory.md
+      - Decisions:
+          - internals/decisions/001-acknowledged-means-on-disk.md
+          - internals/decisions/002-synchronous-request-handlers.md
+          - internals/decisions/003-work-in-child-processes.md
+          - internals/decisions/004-eventfd-notifications.md
+          - internals/decisions/005-verify-old-records-before-serving.md
+          - internals/decisions/006-messages-are-declared-once.md
+          - internals/decisions/007-claims-are-checked-before-the-signature.md
+          - internals/decisions/008-decide-append-replay.md
+          - internals/decisions/009-restore-is-crash-recovery.md
+          - internals/decisions/010-state-spills-to-rocksdb.md
+          - internals/decisions/011-transactional-intent-on-kafka.md
+          - internals/decisions/012-own-kafka-client.md
+          - internals/decisions/013-two-regex-automata.md
+          - internals/decisions/014-three-http-servers.md
+          - internals/decisions/015-three-avro-decoders.md
+          - internals/decisions/016-one-process-supervisor.md
+          - internals/decisions/017-quickstart-embeds-its-worker.md
