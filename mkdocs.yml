@@ -163,22 +163,22 @@ nav:
           - reference/connectors/s3.md
           - reference/connectors/http-sinks.md
       - Stream programs:
-          - reference/streams/types.md
-          - reference/streams/aggregations.md
-          - reference/streams/joins.md
-          - reference/streams/changes.md
-          - reference/streams/processors.md
-          - reference/streams/running.md
-          - reference/streams/http.md
-          - reference/streams/rebuilds.md
+          - Types and formats: reference/streams/types.md
+          - Aggregations and windows: reference/streams/aggregations.md
+          - Joins and tables: reference/streams/joins.md
+          - Change events: reference/streams/changes.md
+          - Processors: reference/streams/processors.md
+          - Settings and operation: reference/streams/running.md
+          - HTTP routes: reference/streams/http.md
+          - Edits and rebuilds: reference/streams/rebuilds.md
       - Event store:
-          - reference/eventstore/store.md
-          - reference/eventstore/events.md
-          - reference/eventstore/projections.md
-          - reference/eventstore/subscriptions.md
-          - reference/eventstore/processes.md
-          - reference/eventstore/erasing.md
-          - reference/eventstore/topics.md
+          - Rules of a store: reference/eventstore/store.md
+          - Types and upcasters: reference/eventstore/events.md
+          - Rules of projections: reference/eventstore/projections.md
+          - Rules of subscriptions: reference/eventstore/subscriptions.md
+          - Rules of process managers: reference/eventstore/processes.md
+          - Personal fields and deletions: reference/eventstore/erasing.md
+          - Topics and brokers: reference/eventstore/topics.md
       - Schemas:
           - reference/schemas/serialization.md
           - reference/schemas/languages.md

@@ -132,8 +132,8 @@ LINK = re.compile(r"\]\(([^)#\s]+)(?:#[^)]*)?\)")
 
 def dead_paths(page: Path) -> list[str]:
     text = page.read_text(encoding="utf-8")
-    links = [link for link in LINK.findall(text) if "://" not in link and not link.startswith("mailto:")]
-    named = PATH_IN_TEXT.findall(text)
+    links = [link for link in LINK.findall(text) if not re.match(r"\w+:|\.\.\.$", link)]
+    named = [name for name in PATH_IN_TEXT.findall(text) if f'title="{name}"' not in text]  # not a sample's file
     dead = [link for link in links if not (page.parent / link).exists()]
     return dead + [name for name in named if not ((ROOT / name).exists() or (page.parent / name).exists())]
 

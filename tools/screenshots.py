@@ -1,6 +1,7 @@
 """`python -m tools.screenshots`: takes the console's screenshots in docs/images.
 
-map.png shows the platform of `make run` on a generated log file. The others show a demo shop's cluster.
+map.png shows the platform of `make run` on a generated log file. overview.png shows a demo shop's cluster.
+The pictures of samples come from `python -m tests.manual.run PAGE --pictures`.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ import msgspec
 from examples.launcher import moldau_up
 from moldau.client.config import Connection
 from tests.support.brokers.moldau_broker import MoldauBroker
-from tests.support.console.browser import DESKTOP, PHONE, Chromium, Console, Tab
+from tests.support.console.browser import DESKTOP, Chromium, Console, Tab
 from tests.support.wire.topic_admin import make_topic
 
 ROOT = Path(__file__).parent.parent
@@ -36,14 +37,6 @@ WIDE = DESKTOP._replace(height=640)
 MAP = DESKTOP._replace(height=520)
 MAP_OPEN_S = 45.0  # so that the rates have settled
 SEVERITIES = ("INFO",) * 12 + ("DEBUG",) * 4 + ("WARNING",) * 3 + ("ERROR",)
-
-# picture -> (path below the cluster, look)
-PICTURES = {
-    "overview": ("overview", WIDE),
-    "groups": ("groups", WIDE._replace(height=400, scheme="dark")),
-    "messages": ('topics/orders?filter=value["status"] == "failed"', WIDE),
-    "phone": ("topics/orders", PHONE),
-}
 
 
 class Shop(threading.Thread):
@@ -148,9 +141,8 @@ def take_shop() -> None:
             address = f"{console.url}/c/shop"
             tab.page.goto(f"{address}/overview")
             time.sleep(OPEN_S)
-            for name, (path, look) in PICTURES.items():
-                tab.wear(look)
-                take(tab, address, path, name)
+            tab.wear(WIDE)
+            take(tab, address, "overview", "overview")
         shop.closed.set()
         shop.join(30)
 
