@@ -10,6 +10,7 @@ validation:
   anchors: warn
 hooks: [tools/manual/site_hooks.py]
 extra_css: [theme/manual.css]
+extra_javascript: [theme/manual.js]
 
 theme:
   name: material
@@ -49,10 +50,11 @@ nav:
           - tutorials/totals.md
           - tutorials/events.md
           - tutorials/teams.md
-      - comparison.md
-      - migration.md
-      - versions.md
-      - changelog.md
+      - About:
+          - comparison.md
+          - migration.md
+          - versions.md
+          - changelog.md
   - Develop:
       - develop/platform.md
       - develop/cli.md
@@ -81,10 +83,11 @@ nav:
           - connect/elasticsearch.md
           - connect/s3.md
           - connect/http-sinks.md
-      - connect/converters.md
-      - connect/transforms.md
-      - connect/cluster.md
-      - connect/writing.md
+      - Every connector:
+          - connect/converters.md
+          - connect/transforms.md
+          - connect/cluster.md
+          - connect/writing.md
   - Streams:
       - streams/index.md
       - streams/records.md
@@ -126,7 +129,7 @@ nav:
       - operate/apply.md
       - operate/upgrade.md
   - Reference:
-      - reference/index.md
+      - Contents: reference/index.md
       - Python:
           - reference/python/streams.md
           - reference/python/eventstore.md

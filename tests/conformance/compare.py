@@ -1,8 +1,8 @@
 """Two transcripts compared, and the table of what may differ.
 
-`deviations.json` is that table: rows with the first column of a row of docs/internals/deviations.md, a reason, and the exact
-places with both values. A difference that no row has, a row whose difference is gone, and a row that the document does
-not have, all fail.
+`deviations.json` is that table: rows with the first column of a row of docs/internals/deviations.md, a reason, and the
+exact places with both values. A difference that no row has, a row whose difference is gone, and a row that the document
+does not have, all fail.
 """
 
 from __future__ import annotations

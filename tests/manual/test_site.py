@@ -44,3 +44,17 @@ def test_the_search_finds_a_setting_and_pages_fit_a_phone(site):
             page.goto(f"{site}/{path}/")
             assert page.evaluate("document.body.scrollWidth") <= PHONE.width
         assert [url for url in requested if not url.startswith(site)] == []
+
+
+def test_the_copy_button_leaves_out_prompts_output_and_the_signs_of_an_edit(site):
+    with Chromium() as chromium, chromium.tab() as tab:
+        tab.context.grant_permissions(["clipboard-read"])
+
+        def copied(path, language, text):
+            tab.page.goto(f"{site}/{path}/")
+            tab.page.locator(f".language-{language}", has_text=text).locator("button").click()
+            return tab.page.evaluate("navigator.clipboard.readText()")
+
+        assert copied("install", "console", "moldau version") == "moldau version"
+        edit = copied("tutorials/totals", "diff", "real_orders")
+        assert [line.split()[0] for line in edit.splitlines()] == ["real_orders", "placed"]

@@ -30,6 +30,8 @@ def servers_of(test_id: str) -> str | None:
 
 class ServerScheduling(LoadFileScheduling):
     def _split_scope(self, nodeid: str) -> str:
+        if nodeid.startswith("tests/manual/test_samples.py"):  # its pages share nothing, and are long together
+            return nodeid
         return servers_of(nodeid) or super()._split_scope(nodeid)
 
 
