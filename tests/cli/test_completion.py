@@ -17,6 +17,7 @@ def test_each_shell_gets_a_completion_script(shell: str, capsys: pytest.CaptureF
     assert "_MOLDAU_COMPLETE" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_commands_are_completed() -> None:
     environment = {"_MOLDAU_COMPLETE": "bash_complete", "COMP_WORDS": "moldau gro", "COMP_CWORD": "1"}
     code = "import sys; sys.argv = ['moldau']; from moldau.cli.main import main; main()"

@@ -21,6 +21,7 @@ from moldau.core.base.errors import ConfigError, StorageError
 HEAVY = ("confluent_kafka", "rich", "asyncio", "uvloop", "msgspec", "cramjam", "moldau.core.server", "moldau.core.log")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("arguments", [["version"], ["--version"], ["--help"], [], ["serve", "--help"], ["nope"]])
 def test_light_commands_import_nothing_heavy(arguments: list[str]) -> None:
     heavy = [name for name in HEAVY if name != "moldau.core.server" or arguments[:1] != ["serve"]]

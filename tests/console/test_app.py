@@ -154,6 +154,7 @@ def test_pages_offer_only_what_the_user_is_allowed_to_do(closed: InProcessBroker
         assert web.post("/topics", {"name": "his"}).status == 403
 
 
+@pytest.mark.slow
 def test_an_access_token_logs_in(tmp_path: Path) -> None:
     (tmp_path / "keys.json").write_bytes(key_set())
     settings = {

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import pytest
 import yaml
 
 from moldau.core.server.metrics.definitions import ALL
@@ -195,6 +196,7 @@ def test_brokers_export_what_the_rules_name() -> None:
     assert named <= exported
 
 
+@pytest.mark.slow
 def test_each_alert_fires_only_in_its_failure_case(tmp_path: Path) -> None:
     """Each situation is a job of its own, so that one run of the rules is enough for all."""
     promtool = requirements.need("promtool")

@@ -20,6 +20,7 @@ from tests.support.wire.topic_admin import delete_records
 ACCOUNTS = 6
 
 
+@pytest.mark.slow
 def test_two_busy_stores_keep_a_serial_order(run: Run) -> None:
     done, refused = set[str](), set[str]()
 

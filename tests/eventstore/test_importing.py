@@ -22,6 +22,7 @@ HISTORY = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("partitions", [1, 3])
 def test_a_history_keeps_its_times_ids_and_order(run, partitions):
     async def case(logs):

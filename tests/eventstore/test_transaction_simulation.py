@@ -40,6 +40,7 @@ def test_transfers_are_serializable_and_happen_once(first: int, result: Result) 
     SEEDS.run(first, run, result)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fate", ["killed", "frozen"])
 def test_a_client_that_stops_in_a_transaction_delays_others_by_5_s_at_most(fate: str) -> None:
     world, times, commit = StoreWorld(0), dict[str, float](), TransactionalProducer.commit

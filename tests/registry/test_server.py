@@ -31,6 +31,7 @@ def test_schemas_survive_a_restart(connection: Connection) -> None:
             registry.close()
 
 
+@pytest.mark.slow
 def test_registries_forward_writes_over_tls_and_reload_certificates(connection: Connection, tmp_path: Path) -> None:
     """One of them sends on what it is asked to write. Renewed certificates hold from the next connection on."""
     site = Site(tmp_path)

@@ -212,6 +212,7 @@ def test_null_passes_and_data_of_another_format_is_rejected(api: Api, cache_of: 
             read(data)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["AVRO", "PROTOBUF", "JSON"])
 def test_a_damaged_payload_raises_nothing_but_invalid_data(api: Api, cache_of: CacheOf, kind: str) -> None:
     api.register("shop.Place", PLACE)

@@ -5,6 +5,7 @@ from collections import Counter
 from datetime import timedelta
 
 import msgspec
+import pytest
 
 from moldau.streams import App, Context, TestDriver, count, hopping, max, session
 
@@ -65,6 +66,7 @@ def runs(bids, gap):
     return found
 
 
+@pytest.mark.slow
 def test_its_results_equal_plain_loops():
     rng = random.Random(1)
     times = sorted(BEGIN + 2_000 * rng.randrange(300) for _ in range(90))

@@ -52,6 +52,7 @@ def counting(form: str, kind: Any, *, whole: bool = False, **options: Any) -> Ap
     return app
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("form", "kind", "whole", "numba"),
     [

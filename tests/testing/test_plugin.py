@@ -249,6 +249,7 @@ def test_broker_settings_come_from_an_overridden_fixture(pytester: pytest.Pytest
     pytester.runpytest_inprocess("-p", "no:asyncio").assert_outcomes(passed=1)
 
 
+@pytest.mark.slow
 def test_an_invalid_marker_or_ini_option_is_reported(pytester: pytest.Pytester) -> None:
     pytester.makepyfile("import pytest\n@pytest.mark.moldau(partition=3)\ndef test_it(moldau_topic): pass\n")
     marker = pytester.runpytest_inprocess("-p", "no:asyncio")

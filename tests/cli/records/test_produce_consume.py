@@ -67,6 +67,7 @@ def test_produce_takes_lines_as_editors_save_them(
     assert [(key, value) for _, key, value, _, _ in held.producers[0].produced] == [(b"k1", b"v1"), (b"k2", None)]
 
 
+@pytest.mark.slow
 def test_produce_looks_through_a_file_before_it_writes(
     held: FakeConnection, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -70,6 +70,7 @@ def records(moldau: Commands, topic: str) -> list[list[Any]]:
     return [[row.get(name) for name in FIELDS] for row in rows]
 
 
+@pytest.mark.slow
 def test_a_missing_topic_comes_back_with_its_records_partitions_and_settings(
     moldau: Commands, restore: Callable[..., str]
 ) -> None:
@@ -80,6 +81,7 @@ def test_a_missing_topic_comes_back_with_its_records_partitions_and_settings(
     assert moldau.out.count("partitions = 5") == moldau.out.count("compact") == 2
 
 
+@pytest.mark.slow
 def test_partition_and_retention_differences_of_the_target_are_reported(
     moldau: Commands, restore: Callable[..., str]
 ) -> None:
@@ -122,6 +124,7 @@ def test_a_large_record_that_the_topic_accepted_is_restored(
     assert "the restore is incomplete" in restore("tiny", expected=Exit.ERROR)
 
 
+@pytest.mark.slow
 def test_a_limit_on_timestamps_does_not_reject_restored_records(moldau: Commands, restore: Callable[..., str]) -> None:
     moldau("topic alter prices -X message.timestamp.before.max.ms=600000")
     assert "warning" not in restore("again")

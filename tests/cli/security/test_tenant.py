@@ -64,6 +64,7 @@ def broken(*_: object) -> None:
     raise Unreachable("the broker has stopped")
 
 
+@pytest.mark.slow
 def test_three_commands_onboard_a_team_and_share_its_topic(moldau: Shell, site: Site) -> None:
     moldau("tenant create red --partitions 200 --storage 50GiB --save red.properties")
     moldau("topic create orders --command-config red.properties")
@@ -264,6 +265,7 @@ def test_prune_moves_the_name_of_a_share_that_apply_has_created(moldau: Shell, s
     assert tenants.describe_tenant(site.root, "blue").tenant.shares == {}
 
 
+@pytest.mark.slow
 def test_apply_creates_exports_and_prunes_tenants(moldau: Shell, site: Site) -> None:
     file = Path("cluster.toml")
     file.write_text(DECLARED)
@@ -292,6 +294,7 @@ def test_apply_creates_exports_and_prunes_tenants(moldau: Shell, site: Site) -> 
     assert tenants.tenant_names(site.root) == ["blue", "green"]
 
 
+@pytest.mark.slow
 def test_prune_spares_the_users_acls_and_quotas_of_a_later_tenant(moldau: Shell) -> None:
     items = """
     acls = ["allow User:gold/app describe on cluster", "allow User:outsider read on topic gold.orders"]
@@ -312,6 +315,7 @@ def test_prune_spares_the_users_acls_and_quotas_of_a_later_tenant(moldau: Shell)
     moldau("diff -f items.toml")
 
 
+@pytest.mark.slow
 def test_apply_checks_topics_against_the_limits_in_the_same_file(moldau: Shell, site: Site) -> None:
     def apply(limits: str, topic: str, expected: Exit = Exit.OK) -> str:
         Path("c.toml").write_text(f'[tenants.red]\n{limits}\n[topics."red.a"]\n[topics."red.b"]\n{topic}')

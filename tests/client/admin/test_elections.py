@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.elections import PARTITIONS_PER_REQUEST, elect_leaders, needs_election
 from moldau.client.config import Connection
@@ -19,6 +21,7 @@ def test_a_partition_needs_an_election_without_its_preferred_or_any_leader() -> 
     assert [needs_election(each, {1, 2}, unclean=True) for each in partitions] == [False, False, True]
 
 
+@pytest.mark.slow
 def test_every_partition_gets_its_result(tmp_path: Path) -> None:
     keys = [("t", index) for index in range(PARTITIONS_PER_REQUEST + 1)]
     with InProcessBroker(tmp_path) as broker, BrokerPool(Connection.build(f"127.0.0.1:{broker.port}", "")) as brokers:

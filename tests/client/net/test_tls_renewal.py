@@ -103,6 +103,7 @@ def service(tmp_path: Path) -> Iterator[str]:
     server.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_inline", [False, True])
 def test_https_clients_trust_the_clusters_ca_and_its_successor(service: str, tmp_path: Path, is_inline: bool) -> None:
     ca, login = tmp_path / "ca.pem", tmp_path / "login.properties"

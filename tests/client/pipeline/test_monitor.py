@@ -111,6 +111,7 @@ def test_parts_that_are_down_are_problems(tmp_path: Path) -> None:
     assert [node.lag for node in graph.nodes] == [None] * 4
 
 
+@pytest.mark.slow
 def test_a_sink_reports_its_skipped_records_and_drains(
     connection: Connection, worker: tuple[ConnectWorker, PipelineMonitor], tmp_path: Path
 ) -> None:

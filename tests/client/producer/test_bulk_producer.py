@@ -227,6 +227,7 @@ def test_any_records_are_stored_as_librdkafka_stores_them(
     assert _stored(shared_connection, topic) == _stored(shared_connection, f"{topic}-plain")
 
 
+@pytest.mark.slow
 def test_records_without_keys_use_all_partitions_and_get_the_current_time(
     shared_connection: Connection, topic: str, producer: BulkProducer
 ) -> None:

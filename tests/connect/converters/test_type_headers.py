@@ -146,6 +146,7 @@ AMBIGUOUS = {  # the field, and its column if the table exists
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flattened_by", ["nobody", "source", "sink"])
 @pytest.mark.parametrize("case", AMBIGUOUS)
 def test_an_ambiguous_value_without_types_is_rejected(sqlite: Target, case: str, flattened_by: str) -> None:
@@ -258,6 +259,7 @@ MIGRATIONS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("converter", WITH_REGISTRY)
 def test_migrations_pass_a_registry_on_which_no_level_was_set(converter: str, registry: str) -> None:
     own, records = (
@@ -274,6 +276,7 @@ def test_migrations_pass_a_registry_on_which_no_level_was_set(converter: str, re
             client.register("db.public.t-value", '"int"')
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("subject", ["db.public.t-value", None])
 def test_a_level_that_was_set_stops_a_migration_with_the_command_to_run(subject: str | None, registry: str) -> None:
     own = converters("AvroConverter", registry)

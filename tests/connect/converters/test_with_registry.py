@@ -78,6 +78,7 @@ def _versions(registry: str) -> list[str]:
         return [client.version("t-value", each).text for each in client.request("GET", "/subjects/t-value/versions")]
 
 
+@pytest.mark.slow
 @formats
 def test_confluent_reads_every_type_and_null(registry: str, new: New, kind: str) -> None:
     values = [{name: value for name, (_, value) in FIELDS.items()}, dict.fromkeys(FIELDS)]
@@ -275,6 +276,7 @@ FOREIGN = {
 }
 
 
+@pytest.mark.slow
 @formats
 def test_types_that_connect_lacks_are_read_without_loss(registry: str, new: New, kind: str) -> None:
     text, value, expected = FOREIGN[kind]
@@ -284,6 +286,7 @@ def test_types_that_connect_lacks_are_read_without_loss(registry: str, new: New,
         assert new(kind).decode(nested).value == expected | {"next": expected}
 
 
+@pytest.mark.slow
 @formats
 def test_unions_and_enums_that_were_read_can_be_written(registry: str, new: New, kind: str) -> None:
     text, value, _ = FOREIGN[kind]
@@ -334,6 +337,7 @@ def _present(value: Any) -> Any:
     return list(map(_present, value)) if isinstance(value, list) else value
 
 
+@pytest.mark.slow
 @formats
 def test_objects_without_a_schema_share_one_that_grows(registry: str, new: New, kind: str) -> None:
     lines = [

@@ -176,6 +176,7 @@ JSON = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(st.data())
 def test_rows_have_the_values_of_the_objects(data: st.DataObject) -> None:
     fields = data.draw(st.lists(st.text(), min_size=1, max_size=4, unique=True))

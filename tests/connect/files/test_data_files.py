@@ -251,6 +251,7 @@ def export(path: Path, price: int, count: int = 1000, *, in_place: bool = True) 
     written.replace(path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("in_place", [True, False])
 @pytest.mark.parametrize("restarts", [True, False])
 def test_an_export_is_read_again_if_any_row_has_changed(tmp_path: Path, in_place: bool, restarts: bool) -> None:

@@ -305,6 +305,7 @@ def test_bad_settings_are_named(name: str, value: str, why: str) -> None:
     assert why in problem
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
 @pytest.mark.parametrize("count", [3, 70_000])
 def test_lines_may_end_with_cr_alone(tmp_path: Path, encoding: str, count: int) -> None:

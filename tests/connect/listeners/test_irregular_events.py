@@ -253,6 +253,7 @@ ENCODINGS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("parser", slow_after_first([{}, {"parser": "auto"}]), ids=["plain", "parsed"])
 @pytest.mark.parametrize("name", ENCODINGS)
 def test_an_irregular_event_never_costs_its_batch(name: str, parser: dict[str, str]) -> None:

@@ -74,6 +74,7 @@ def test_structured_data_cannot_multiply_a_message() -> None:
     assert len(encoded) < 30 * len(message)
 
 
+@pytest.mark.slow
 def test_the_fast_path_gives_what_the_parser_gives() -> None:
     rng, values, fast = random.Random(2), syslog_values(), 0
     times = ["Nov 24 14:49:01", "Jan  3 00:00:60", "Feb 30 01:02:03", "2026-11-24T14:49:01Z", "-"]

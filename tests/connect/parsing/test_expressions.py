@@ -51,6 +51,7 @@ def test_a_text_of_another_type_goes_to_the_next_pattern() -> None:
     assert found == [{"n": 1}, {"x": 1.5}, {"x": 2.0}, None]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "good", "bad"),
     [
@@ -86,6 +87,7 @@ def test_every_named_pattern_compiles() -> None:
     assert [name for name in LIBRARY if grok(f"^%{{{name}:it}}!", "") is not None] == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("pattern", "definitions", "why"),
     [

@@ -48,6 +48,7 @@ def damaged(rng: random.Random, length: int) -> str:
     return line[:at] + piece * max(1, length // len(piece)) + line[at + rng.choice([0, 0, 1, 500]) :]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", PARSERS)
 def test_every_line_becomes_a_value(name: str) -> None:
     rng, parser = random.Random(name), parser_of(PARSERS[name])

@@ -40,6 +40,7 @@ def states(api: Api) -> dict[str, str]:
     }
 
 
+@pytest.mark.slow
 def test_changes_and_target_states_survive(rig: ConnectRig, tmp_path: Path) -> None:
     path = tmp_path / "state" / "connectors.json"
     with started(rig, path, rig.source(name="of-a-file")) as api:
@@ -84,6 +85,7 @@ def test_a_change_that_cannot_be_kept_is_rejected(rig: ConnectRig) -> None:
         assert states(api) == {}
 
 
+@pytest.mark.slow
 def test_the_default_file_is_optional(rig: ConnectRig, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     obstacle = tmp_path / "state"  # a file, because permissions do not stop root
     obstacle.touch()

@@ -63,6 +63,7 @@ def responder() -> Iterator[Responder]:
         server.shutdown()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("status", "code", "error", "text"),
     [

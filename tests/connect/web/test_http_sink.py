@@ -208,6 +208,7 @@ def test_a_bad_setting_is_rejected_by_name(given: dict[str, str]) -> None:
     assert "hidden" not in str(raised.value)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["PEM", "PKCS12", pytest.param("JKS", marks=pytest.mark.prove)])
 def test_a_client_certificate_is_loaded_from_each_store_format(tmp_path: Path, form: str) -> None:
     site = Site(tmp_path)

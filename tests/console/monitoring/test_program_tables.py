@@ -82,6 +82,7 @@ def test_the_state_of_a_processor_is_looked_up_by_key(read: Read) -> None:
     assert read("last-trip", key="Melnik") == [{"_key": "Melnik", "state": '{"town": "Melnik", "price": 712}'}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("table", ["latest", "per-town", "visits", "last-trip"])
 def test_masked_fields_are_hidden_in_every_kind_of_table(read: Read, table: str, tmp_path: Path) -> None:
     (tmp_path / "masks.toml").write_text('[[mask]]\ntopics = ["*"]\nvalue = ["town", "price"]\n')

@@ -16,6 +16,7 @@ from tests.support.apps.connect_rig import until
 from tests.support.console.asgi_client import Web
 
 
+@pytest.mark.slow
 def test_failed_connectors_come_first(full: Full) -> None:
     page = full.web.get("/connectors")
     assert page.text.index("broken") < page.text.index("reader")

@@ -6,6 +6,8 @@ import html
 import re
 from pathlib import Path
 
+import pytest
+
 from moldau.console.records import masking
 from moldau.console.site import ConsoleOptions
 from tests.console.pages.conftest import Full
@@ -16,6 +18,7 @@ from tests.support.console.full_stack import skipping_sink
 from tests.support.wire.topic_admin import make_topic
 
 
+@pytest.mark.slow
 def test_the_parts_of_the_cluster_link_to_their_pages(full: Full) -> None:
     page = full.web.get("/map")
     for text in ("Source connector reader", "Topic orders", "Consumer group billing", "broken : failed"):

@@ -93,6 +93,7 @@ def test_user_input_stays_text_on_every_linked_page(evil: Full) -> None:
     assert len(seen) > 50
 
 
+@pytest.mark.slow
 def test_exports_are_no_formulas(evil: Full) -> None:
     table = evil.web.get("/topics/evil/export?format=csv").source
     (row,) = csv.DictReader(io.StringIO(table))

@@ -7,6 +7,8 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+
 import moldau.core
 from moldau.core.log.log_reader import LogReader
 from moldau.core.log.partition_log import PartitionLog
@@ -26,6 +28,7 @@ def foreign_writes(source: str) -> Iterator[str]:
                 yield text
 
 
+@pytest.mark.slow
 def test_no_module_writes_to_the_attributes_of_a_log() -> None:
     assert len(list(foreign_writes("log.offline = True; log.writes.size += 1; self._log.unsynced.clear()"))) == 3
     sources = {path: path.read_text() for path in Path(moldau.core.__file__).parent.rglob("*.py")}

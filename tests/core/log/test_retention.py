@@ -218,6 +218,7 @@ def test_retention_runs_periodically_and_only_on_led_logs() -> None:
     rig.directory.tick(rig.clock.monotonic_ms())
 
 
+@pytest.mark.slow
 def test_many_logs_are_looked_at_in_turns_and_one_that_fails_does_not_stop_the_others(
     caplog: pytest.LogCaptureFixture,
 ) -> None:

@@ -29,11 +29,13 @@ def schedule(seed: int) -> Simulation:
     return simulation
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", SEEDS.pieces())
 def test_no_acknowledged_record_is_lost_and_who_leads_is_in_sync(first: int, result: Result) -> None:
     SEEDS.run(first, schedule, result)
 
 
+@pytest.mark.slow
 def test_random_schedules_hold_elections_and_acknowledge_writes() -> None:
     done = [schedule(seed) for seed in range(100)]
     assert sum(each.acknowledged for each in done) > 200

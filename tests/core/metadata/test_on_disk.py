@@ -51,6 +51,7 @@ def test_a_restart_restores_identity_topics_configs_and_producer_ids(tmp_path: P
     again.kill()
 
 
+@pytest.mark.slow
 def test_snapshots_keep_the_log_short(tmp_path: Path) -> None:
     config = QuorumConfig(snapshot_bytes=20_000, segment_bytes=1 << 20)
     node = DiskNode(tmp_path, config=config)

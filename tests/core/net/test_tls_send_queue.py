@@ -107,6 +107,7 @@ def test_a_small_answer_leaves_at_once() -> None:
     run(body)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_any_answers_arrive_as_they_were(content: tuple[int, bytes], seed: int) -> None:
     """More than the socket takes, in bytes and slices of all lengths, while the reader comes and goes."""

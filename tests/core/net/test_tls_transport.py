@@ -223,6 +223,7 @@ def test_a_connection_that_waits_for_admission_starts_no_handshake(loop: str) ->
         runner.run(main())
 
 
+@pytest.mark.slow
 def test_records_of_one_byte_arrive_too(loop: str) -> None:
     async def body(ear: Ear, far: socket.socket) -> None:
         client = await secured(far)

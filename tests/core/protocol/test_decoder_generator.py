@@ -97,6 +97,7 @@ def peak(decode: Callable[..., Any], frame: bytes) -> int:
         tracemalloc.stop()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cls", [ProduceRequest, FetchRequest, FetchResponse, MetadataRequest, Sample])
 def test_a_huge_declared_length_allocates_no_memory(cls: type[Any]) -> None:
     for version in message_values.versions_of(cls)[:: 1 if cls is Sample else 8]:
@@ -128,6 +129,7 @@ def test_an_array_has_a_million_items_at_most(version: int, count: bytes) -> Non
         codec.decoder(MetadataRequest, version)(frame, 0, len(frame))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [8, 9])
 def test_the_items_of_all_arrays_of_a_request_are_counted(version: int) -> None:
     def request(partitions: int) -> tuple[Any, bytes]:
@@ -142,6 +144,7 @@ def test_the_items_of_all_arrays_of_a_request_are_counted(version: int) -> None:
         codec.decoder(ProduceRequest, version)(frame, 0, len(frame))
 
 
+@pytest.mark.slow
 def test_responses_may_have_any_number_of_items() -> None:
     answer = MetadataResponse(topics=[MetadataResponseTopic()] * 310_000)
     frame = codec.encoder(MetadataResponse, 1)(answer)

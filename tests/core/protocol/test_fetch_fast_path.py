@@ -67,6 +67,7 @@ def test_one_partition_is_read_and_written_as_the_codec_does_it(
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", range(SINCE, 19))
 @given(seed=st.integers(0, 1 << 32))
 @settings(max_examples=examples(150), deadline=None)

@@ -35,6 +35,7 @@ def wipe(node: Node) -> None:
     node.files, node.log = MemoryFiles(), Log(node)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_file", [True, False])
 @pytest.mark.parametrize("restarts", [0, 2])
 @pytest.mark.parametrize("records", [0, 5, 12])
@@ -79,6 +80,7 @@ def test_a_file_that_does_not_match_the_log_is_ignored(content: bytes) -> None:
     world.settle()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_if_the_old_leader_survives_one_side_stops_and_its_log_is_kept(seed: int) -> None:
     """It may be elected again. Then the voters that started anew are the ones that stop."""

@@ -251,6 +251,7 @@ def fetch_piece(leader: Node, id: tuple[int, int], position: int, size: int) -> 
     return partition
 
 
+@pytest.mark.slow
 def test_a_slow_replica_gets_a_whole_snapshot_and_the_log_behind_it_while_newer_ones_are_written() -> None:
     """Else it would begin anew with each of them, and never catch up."""
     world = cluster()
@@ -306,6 +307,7 @@ CHANGES = ("AddRaftVoter", "RemoveRaftVoter", "UpdateRaftVoter")
 REQUESTS = [cls for cls in message_values.WIRE if cls.__name__ in {f"{api}Request" for api in (*APIS, *CHANGES)}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cls", REQUESTS, ids=lambda cls: cls.__name__)
 def test_every_random_request_gets_a_response(cls: type[Any], monkeypatch: pytest.MonkeyPatch) -> None:
     random = Random(cls.__name__)

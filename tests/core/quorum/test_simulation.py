@@ -34,11 +34,13 @@ def _quiet() -> Iterator[None]:
     logging.disable(logging.NOTSET)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", SEEDS.pieces())
 def test_the_quorum_keeps_its_guarantees_on_random_schedules(first: int, result: Result) -> None:
     SEEDS.run(first, run, result)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", DISK_SEEDS.pieces())
 def test_the_quorum_keeps_its_guarantees_on_real_logs_with_power_cuts(first: int, result: Result) -> None:
     """Segments, checkpoints and recovery, in files that a loss of power tears."""

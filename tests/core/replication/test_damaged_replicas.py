@@ -21,11 +21,13 @@ def simulate(seed: int) -> DamageSimulation:
     return simulation
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", SEEDS.pieces())
 def test_nothing_acknowledged_is_lost(first: int, result: Callable[..., None]) -> None:
     SEEDS.run(first, simulate, result)
 
 
+@pytest.mark.slow
 def test_schedules_damage_disks_and_acknowledge_records() -> None:
     simulations = [simulate(seed) for seed in (1, 3, 5, 7)]
     assert sum(simulation.damaged for simulation in simulations) >= 4

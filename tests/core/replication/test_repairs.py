@@ -113,6 +113,7 @@ def cluster() -> Iterator[Cluster]:
     made.world.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leads", [True, False])
 @pytest.mark.parametrize("crashes", [False, True])
 def test_a_corrupt_replica_is_copied_again(cluster: Cluster, leads: bool, crashes: bool) -> None:
@@ -132,6 +133,7 @@ def test_a_corrupt_replica_is_copied_again(cluster: Cluster, leads: bool, crashe
     cluster.assert_repaired()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("segment", [0, 2, -1, None])
 def test_a_replica_that_starts_without_a_segment_is_repaired(cluster: Cluster, segment: int | None) -> None:
     id = cluster.state.leader
@@ -157,6 +159,7 @@ def alone_in_sync(cluster: Cluster) -> tuple[int, list[int]]:
     return id, others
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("segment", [0, 2])
 def test_the_only_replica_in_sync_hands_over_once_another_has_caught_up(cluster: Cluster, segment: int) -> None:
     id, _ = alone_in_sync(cluster)
@@ -166,6 +169,7 @@ def test_the_only_replica_in_sync_hands_over_once_another_has_caught_up(cluster:
     cluster.assert_repaired()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("segment", [-1, None])
 def test_a_replica_without_its_tail_makes_no_other_truncate(cluster: Cluster, segment: int | None) -> None:
     id, others = alone_in_sync(cluster)
@@ -210,6 +214,7 @@ def test_every_replica_keeps_tombstones_while_one_is_out_of_sync(cluster: Cluste
     cluster.until(lambda: not any(cluster.log(id).replica.under_replicated for id in (1, 2, 3)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loss", ["directory", "segment", "bytes", "nothing"])
 def test_a_leader_that_lost_its_tail_in_a_crash_hands_over(cluster: Cluster, loss: str) -> None:
     id = cluster.state.leader

@@ -185,6 +185,7 @@ def test_a_correct_history_has_no_problems() -> None:
     assert {attempt.outcome for attempt in history.attempts} == set(Outcome)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("mutant", "kind"),
     [

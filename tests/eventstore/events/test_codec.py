@@ -69,6 +69,7 @@ def test_an_undecodable_event_is_reported_with_its_place() -> None:
         codec.decode(stored("old", b"no json"))
 
 
+@pytest.mark.slow
 def test_text_and_nesting_that_a_reader_could_fail_on_are_rejected() -> None:
     class Noted(msgspec.Struct, tag="noted"):
         value: Any

@@ -44,6 +44,7 @@ def asyncio_url(url: str) -> str:
     return url.replace("sqlite:", "sqlite+aiosqlite:").replace("+psycopg:", "+psycopg_async:")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("driver", [str, asyncio_url], ids=["blocking", "asyncio"])
 def test_async_handlers_work_with_blocking_and_asyncio_drivers(
     empty_database: Callable[[], str], driver: Callable[[str], str]

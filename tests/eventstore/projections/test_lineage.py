@@ -101,6 +101,7 @@ async def test_an_earlier_release_may_advance_the_checkpoint_even_past_a_deletio
         assert await projected(journal(Paid, Deleted), store, database) == [1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("knows", [(Paid,), (Paid, Sent)])
 @pytest.mark.parametrize("upcasts", [False, True])
 @in_loop

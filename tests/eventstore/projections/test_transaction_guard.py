@@ -56,6 +56,7 @@ def view_that(ends: Callable[[Connection], None], **options: int) -> Projection:
     return view
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "ends", [ignore_duplicate, roll_session_back, Connection.commit, commit_and_ignore_the_error, commit_in_sql]
 )

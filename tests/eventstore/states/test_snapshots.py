@@ -219,6 +219,7 @@ def test_a_stored_snapshot_stays_readable() -> None:
     assert restored.state() == Account("Ann", 5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mutable", [False, True])
 def test_a_long_stream_is_not_held_in_memory(mutable: bool) -> None:
     class FreshPages(MemoryLog):

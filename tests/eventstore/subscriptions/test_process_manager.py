@@ -143,6 +143,7 @@ class FailingLog(MemoryLog):
         return ends
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_racing_hosts_that_crash_anywhere_give_a_command_one_outcome(seed: int) -> None:
     """Money arrives at some moment, so a withdrawal may be rejected on one host and accepted on another."""

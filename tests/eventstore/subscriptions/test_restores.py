@@ -70,6 +70,7 @@ def test_a_subscription_gets_every_event_that_exists(parts: tuple[str, ...]) -> 
     with_store(case)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("parts", SUBSETS, ids="+".join)
 def test_transfers_move_their_money_once(parts: tuple[str, ...]) -> None:
     async def case(store: Store) -> None:

@@ -82,6 +82,7 @@ def test_subjects_have_the_rights_of_their_topics(guarded: Connection) -> None:
     alice.require(AclOperation.ALTER, "not-there-value")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "authorization",
     [

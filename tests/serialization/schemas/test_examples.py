@@ -51,6 +51,7 @@ def test_random_protobuf_schemas_have_an_example() -> None:
         assert isinstance(example("PROTOBUF", protobuf_schemas.text(protobuf_schemas.schema(Random(seed)))), dict), seed
 
 
+@pytest.mark.slow
 def test_random_json_schemas_have_an_example_whenever_guessing_finds_one() -> None:
     for seed in SEEDS:
         random = Random(seed)

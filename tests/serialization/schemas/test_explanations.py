@@ -104,6 +104,7 @@ def test_an_explanation_names_the_field_and_its_change(
     assert sentence.startswith(f"{change}, {BACKWARD if level == 'BACKWARD' else FORWARD}: ")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["AVRO", "JSON", "PROTOBUF"])
 def test_every_random_incompatibility_has_a_complete_sentence(kind: str) -> None:
     explained = 0

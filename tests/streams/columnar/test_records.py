@@ -47,6 +47,7 @@ def content(records: RecordColumns) -> list[list[object]]:
     return [records.keys.to_list(), list(records.values), records.timestamps.tolist(), records.offsets.tolist(), cells]
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(st.lists(RECORDS, min_size=1, max_size=3), st.integers(0, 20), st.sampled_from(["none", "zstd", "lz4"]))
 def test_compiled_and_plain_decoding_give_the_same_records(

@@ -190,6 +190,7 @@ def test_smaller_windows_cover_the_window_that_was_open() -> None:
     assert written(driver, "window_start") == [("x", START + 10 * MINUTE), ("x", START + 11 * MINUTE)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_filtered", [False, True])
 def test_a_lookup_that_is_added_later_has_the_earlier_rows(is_filtered) -> None:
     def build(app: App) -> None:
@@ -211,6 +212,7 @@ def test_state_that_depends_on_the_clock_is_not_rebuilt() -> None:
         driver.restart(totals(100, ttl=timedelta(hours=1)), rebuild=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("changes", [None, "debezium"])
 def test_without_history_a_lookup_starts_from_the_stored_rows(changes, monkeypatch) -> None:
     def visits(limit: int, *, counts: bool = False) -> App:

@@ -133,6 +133,7 @@ def test_a_reduce_merges_panes_in_order_and_a_result_fails_alone():
         build("stop")
 
 
+@pytest.mark.slow
 def test_many_groups_travel_in_chunks_to_the_partitions_of_their_keys():
     app, _ = counting(hopping(ms(20), every=ms(10)))
     driver, items = TestDriver(app, partitions=2), ["", "x" * 600_000, *map(str, range(300))]

@@ -49,6 +49,7 @@ POSITIVE = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", POSITIVE)
 def test_a_row_that_no_longer_passes_gets_a_tombstone(step):
     app = App("test")

@@ -68,6 +68,7 @@ def test_undecodable_values_stop_the_program_or_are_skipped() -> None:
     assert skipping.dropped == {"null-value": 1, "broken": 1}
 
 
+@pytest.mark.slow
 def test_the_work_for_many_broken_values_is_linear() -> None:
     def worked(count: int) -> int:
         app = App("test")

@@ -36,6 +36,7 @@ def failure_of(scenario: Scenario, directory: Path) -> Exception | None:
     return None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", IN_DRIVER.pieces())
 def test_outputs_equal_duckdb(first: int, tmp_path: Path) -> None:
     stopped: dict[int, bool] = {}
@@ -70,6 +71,7 @@ def test_outputs_equal_duckdb_on_a_broker(first: int, tmp_path: Path) -> None:
     ON_BROKER.run(first, play)
 
 
+@pytest.mark.slow
 def test_every_operator_is_generated() -> None:
     used = Counter(step.operator for seed in range(100) for step in random_scenario(seed).program.used_steps)
     assert used.keys() == OPERATORS.keys()

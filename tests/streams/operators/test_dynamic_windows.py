@@ -115,6 +115,7 @@ def standing(output, *, retracts):
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_sessions_equal_a_model_under_any_batching_idleness_and_restart(seed, monkeypatch):
     output, accepted = play(seed, session(ms(10)), 10, monkeypatch)
@@ -131,6 +132,7 @@ def test_sessions_equal_a_model_under_any_batching_idleness_and_restart(seed, mo
     assert standing(output, retracts=True) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_sliding_windows_equal_a_model_under_any_batching_idleness_and_restart(seed, monkeypatch):
     size, per_record = (30, seed % 5 == 2)
@@ -190,6 +192,7 @@ def test_state_for_corrections_is_bounded(window, limit):
     assert list(driver._engine.operators["t", 0].operator.keys()) == []
 
 
+@pytest.mark.slow
 def test_a_large_batch_travels_as_fragments_whose_records_are_all_counted():
     driver = TestDriver(counting(session(ms(1000)), revise_bytes=0)[0])
     for _ in range(2):

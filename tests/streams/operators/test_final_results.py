@@ -85,6 +85,7 @@ async def keep(_):
     return True
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("build", "expected"),
     [

@@ -51,6 +51,7 @@ def values(driver):
     return [each.json() for each in driver.read("out")]
 
 
+@pytest.mark.slow
 def test_idleness_fires_a_timer_once_and_older_records_are_still_processed():
     driver = TestDriver(program(on_bid, on_timer=on_silence, state=int, value=Silent))
     for at in (0, 59_999, 119_999):

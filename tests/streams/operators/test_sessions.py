@@ -45,6 +45,7 @@ def play(seed):
     return [(record.value, record.headers) for record in driver.read("out")], values
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(amount("long_sessions", test=2, prove=100)))
 def test_long_sessions_give_the_results_of_short_ones_and_are_deleted(seed, monkeypatch):
     expected, values = play(seed)
@@ -56,6 +57,7 @@ def test_long_sessions_give_the_results_of_short_ones_and_are_deleted(seed, monk
     assert set(values) == {None}
 
 
+@pytest.mark.slow
 def test_a_record_of_a_long_session_writes_little():
     driver = TestDriver(visits(session(GAP), pages=count_distinct("url"))[0], now_ms=NOW, memory_bytes=1 << 16)
     for at in range(700):

@@ -83,6 +83,7 @@ BOUNDS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", slow_after_first(range(amount("join_seeds", test=4, prove=400))))
 def test_a_stream_join_equals_a_nested_loop(seed, monkeypatch):
     random_, app = random.Random(seed), App("app")
@@ -122,6 +123,7 @@ def test_a_stream_join_equals_a_nested_loop(seed, monkeypatch):
         assert {key for key, value in stored.items() if value is not None} == {b"checkpoint", b"ks"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(amount("join_seeds", test=1, prove=100)))
 def test_windowed_results_are_joined_with_their_corrections(seed):
     random_, app = random.Random(seed), App("app")
@@ -160,6 +162,7 @@ def test_a_table_without_windows_retracts_the_results_of_its_old_rows():
     assert [row[:2] for row in net(driver.read("out"))] == [(7, 10)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", slow_after_first(["inner", "outer"]))
 def test_a_window_after_a_self_join_sees_every_result_and_only_its_fields_are_stored(how):
     app, random_ = App("app"), random.Random(1)

@@ -60,6 +60,7 @@ def some_city(random_):
     return City(random_.randrange(3))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(amount("table_seeds", test=1, prove=40)))
 def test_table_joins_match_a_model_on_random_updates(seed):
     app = App("app")
@@ -72,6 +73,7 @@ def test_table_joins_match_a_model_on_random_updates(seed):
         assert contents(driver, how) == {key: empty | left.get(key, {}) | right.get(key, {}) for key in keys}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", slow_after_first(range(amount("table_seeds", test=2, prove=60))))
 def test_joins_by_foreign_key_are_grouped_and_joined_again(seed):
     app = App("app")

@@ -80,6 +80,7 @@ def test_merge_emits_records_in_timestamp_order(seed):
     assert results(driver, Event) == by_user(event for _, event in ordered)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_deduplicate_after_merge_matches_a_model(seed):
     app = App("app")

@@ -51,6 +51,7 @@ def run(app: App, rows: list[Row], directory: Path, settings: dict[str, str]) ->
         return found
 
 
+@pytest.mark.slow
 def test_rejected_writes_go_to_the_dead_letters(tmp_path: Path) -> None:
     app = App("test")
     app.stream("in", value=Row, timestamp="at", dead_letters="dead").map(lambda row: "x" * row.size, value=str).to(
@@ -74,6 +75,7 @@ def test_a_fatal_error_during_a_delivery_report_is_not_blamed_on_a_record() -> N
         writer.write("out", None, b"value")
 
 
+@pytest.mark.slow
 def test_work_that_outlasts_a_transaction_is_committed_in_pieces(tmp_path: Path) -> None:
     app = App("test")
     app.stream("in", value=Row).map(lambda row: time.sleep(0.01) or row, value=Row).to("out")

@@ -113,6 +113,7 @@ class Results:
         raise AssertionError(f"{len(self.rows)} results count {sum(row['n'] for row in self.rows)}")
 
 
+@pytest.mark.slow
 def test_each_record_counts_once(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
@@ -208,6 +209,7 @@ def test_a_piece_that_timed_out_is_repeated_in_single_records_and_counters_go_on
     assert (running.engine.fed, running.engine.dropped) == ({"words": 60}, {"null-value": 30})
 
 
+@pytest.mark.slow
 def test_a_raised_transaction_timeout_returns_to_the_default(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     timeouts: list[int] = []
 
@@ -354,6 +356,7 @@ def test_traces_go_through_the_program(tmp_path: Path, monkeypatch: pytest.Monke
     assert f"{span.parent.span_id:x}" == "b7ad6b7169203331"
 
 
+@pytest.mark.slow
 def test_a_record_for_a_missing_topic_is_a_dead_letter(tmp_path: Path) -> None:
     def routing() -> App:
         app = App("routing")

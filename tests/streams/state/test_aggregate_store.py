@@ -34,6 +34,7 @@ def summed(frames: Sequence[pl.DataFrame]) -> pl.DataFrame:
     return pl.concat(frames).group_by("k").agg(pl.col("v").sum())
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(20), deadline=None)
 @given(
     st.lists(st.tuples(st.booleans(), st.dictionaries(st.integers(0, 9), st.integers(0, 99), min_size=1)), max_size=12),
@@ -89,6 +90,7 @@ def test_keys_that_are_equal_are_one_key() -> None:
     assert layers.all().height == 10_001
 
 
+@pytest.mark.slow
 def test_windows_that_begin_together_are_merged_together(monkeypatch: pytest.MonkeyPatch) -> None:
     app = App("test")
     counts = app.stream("words", value=str).group_by("value").window(tumbling(timedelta(seconds=1)))

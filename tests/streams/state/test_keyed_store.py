@@ -13,6 +13,7 @@ from moldau.streams.state.sorted_keys import SortedKeys
 from tests.support.scale import amount
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", [1 << 30, 8000], ids=["memory", "spilled"])
 @pytest.mark.parametrize("seed", range(amount("store_seeds", test=1, prove=100)))
 def test_a_store_equals_a_dict(seed, limit, monkeypatch, tmp_path):

@@ -59,6 +59,7 @@ def program() -> App:
     return app
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(amount("store_seeds", test=1, prove=20)))
 def test_results_and_queries_do_not_depend_on_the_budget(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(window_view, "_RANGE_ROWS", 2)

@@ -251,6 +251,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("piece", [line_reader._READ_BYTES, 100])  # with 100, most files have more after a poll
 @given(folder=st.booleans(), steps=STEPS)
 @settings(max_examples=examples(75), deadline=None)
@@ -429,6 +430,7 @@ def test_a_folder_gives_a_files_history_under_its_own_name() -> None:
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("folder", [True, False])
 def test_the_rest_of_a_rotated_file_comes_before_the_new_one(folder: bool) -> None:
     files, topic = MemoryFiles(), Topic()
@@ -444,6 +446,7 @@ def test_the_rest_of_a_rotated_file_comes_before_the_new_one(folder: bool) -> No
     assert drained(follower_of(files, named, folders, topic.positions()), 2) == [*lines, b"new"]
 
 
+@pytest.mark.slow
 def test_a_file_that_waits_for_its_predecessor_is_not_treated_as_idle() -> None:
     files = MemoryFiles()
     lines = [b"%07d" % number for number in range(300_000)]
@@ -535,6 +538,7 @@ def many_files(files: MemoryFiles, count: int) -> list[str]:
     return paths
 
 
+@pytest.mark.slow
 def test_a_restart_finds_each_of_many_files_without_asking_for_all_others() -> None:
     def restarted(count: int) -> int:
         files, topic = MemoryFiles(), Topic()
@@ -565,6 +569,7 @@ def test_a_rotation_opens_the_history_of_its_own_file_only(monkeypatch: pytest.M
     assert {path[: len(paths[7])] for path in opened} == {paths[7]}
 
 
+@pytest.mark.slow
 def test_files_that_have_nothing_new_are_not_looked_at_for_each_piece_of_another(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -155,6 +155,7 @@ def test_partial_lines_are_joined_by_stream_and_across_a_rotation(node: Node, li
     assert node.messages() == node.messages() == ["0", "134", "2"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(amount("container_seeds", test=6, prove=120)))
 def test_no_crash_or_rotation_splits_repeats_or_loses_a_record(node: Node, seed: int) -> None:
     rng = random.Random(seed)

@@ -154,6 +154,7 @@ def run(folder: Path, setup: Setup, rng: random.Random) -> tuple[list[str], list
     return job.lines, written
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(amount("rotation_seeds", test=80, prove=5000)))
 def test_each_run_of_a_daily_job_is_read_once_in_any_mode_of_logrotate(tmp_path: Path, seed: int) -> None:
     setup = SETUPS[seed * STRIDE % len(SETUPS)]

@@ -184,6 +184,7 @@ class World:
         return self.log.exists() and self.log.stat().st_size > 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, SEEDS, PIECE))
 def test_the_source_delivers_what_was_written_or_warns(tmp_path: Path, first: int) -> None:
     only_warned = []

@@ -14,6 +14,7 @@ from tests.support.apps.connect_rig import ConnectRig, until
 from tests.support.security.limited_user import team_in
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("topic", ["red.connect-offsets", "connect-offsets"])
 def test_a_source_stays_with_the_topic_that_it_started_with(tmp_path: Path, topic: str) -> None:
     with team_in(tmp_path / "data") as team:

@@ -11,6 +11,7 @@ from tests.support.apps.connect_rig import ConnectRig, until
 from tests.support.apps.connectors import Lines
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("support", ["enabled", "disabled"])
 def test_a_source_goes_on_where_the_last_worker_ended(rig: ConnectRig, support: str) -> None:
     for _ in range(3):
@@ -21,6 +22,7 @@ def test_a_source_goes_on_where_the_last_worker_ended(rig: ConnectRig, support: 
     assert rig.values() == rig.expected()
 
 
+@pytest.mark.slow
 def test_a_failed_task_starts_again_by_itself(rig: ConnectRig) -> None:
     rig.grow(30)
     with rig.worker() as worker:
@@ -30,6 +32,7 @@ def test_a_failed_task_starts_again_by_itself(rig: ConnectRig) -> None:
     assert "the source broke" in task.trace or task.state is TaskState.RUNNING
 
 
+@pytest.mark.slow
 def test_two_workers_with_one_source_double_nothing(rig: ConnectRig) -> None:
     rig.grow(100)
     with rig.worker() as one, rig.worker() as other:

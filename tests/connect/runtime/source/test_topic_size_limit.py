@@ -12,6 +12,7 @@ from moldau.client.admin.admin_client import Admin
 from tests.support.apps.connect_rig import ConnectRig, until
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", ["topic", "hidden", "producer"])
 def test_neither_a_long_line_nor_a_full_batch_stops_the_task(
     rig: ConnectRig, monkeypatch: pytest.MonkeyPatch, limit: str

@@ -54,6 +54,7 @@ def history(chance: random.Random) -> tuple[list[list[SinkRecord]], list[tuple[i
     return logs, sorted(live.items())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_keys_that_change_several_times_leave_no_stale_row(target: Target, seed: int) -> None:
     chance = random.Random(seed)

@@ -176,6 +176,7 @@ def history(chance: random.Random, partitions: int) -> tuple[list[list[SinkRecor
     return logs, sorted(live)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_the_copy_is_equal_in_whichever_order_partitions_are_read(sqlite: Target, seed: int) -> None:
     chance = random.Random(seed)
@@ -244,6 +245,7 @@ def test_a_table_without_a_key_is_emptied_only_if_truncates_are_enabled(sqlite: 
     assert (log.apply(*again), log.counts["unfinished_removals"]) == ([2], 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("state", "count"), [("truncated", 0), ("read", 0), ("read", 2), ("last", 2)])
 def test_a_sink_that_begins_after_the_start_of_a_snapshot_deletes_nothing(
     sqlite: Target, caplog: pytest.LogCaptureFixture, state: str, count: int
@@ -281,6 +283,7 @@ def of_table(name: str, record: SinkRecord) -> SinkRecord:
     return structs.replace(record, value={**record.value, "source": {**record.value["source"], "table": name}})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("other", ["topic", "table", "connector", "earlier release", "router"])
 def test_a_table_with_other_writers_keeps_its_rows(
     sqlite: Target, caplog: pytest.LogCaptureFixture, other: str

@@ -63,6 +63,7 @@ def test_without_the_right_to_evolve_the_message_has_the_renames(target: Target)
     assert copy.rows("a, b") == [("B", "A")] * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "by_hand",
     [["RENAME a TO c"], ["RENAME a TO b"], ["ADD c text"], ["RENAME a TO c", "ADD a text"], []],
@@ -209,6 +210,7 @@ def test_an_unseen_column_that_replaces_a_dropped_one_shows_no_old_values(sqlite
     assert copy.rows() == [(1, None), (2, "new")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(amount("renames", test=3, prove=200)))
 def test_random_migrations_give_the_source_in_any_order_of_partitions(sqlite: Target, seed: int) -> None:
     rng = random.Random(seed)

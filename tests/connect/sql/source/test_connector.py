@@ -81,6 +81,7 @@ def test_timestamp_mode_reads_new_and_changed_rows_once(target: Target) -> None:
     assert read() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rows", ["1", "2", "100"])
 @pytest.mark.parametrize(
     "more",

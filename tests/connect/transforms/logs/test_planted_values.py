@@ -173,6 +173,7 @@ def word(random: Random) -> str:
     return "Q" + "".join(random.choices(string.ascii_letters + string.digits, k=7))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("format_name", FORMATS)
 @pytest.mark.parametrize("source", slow_after_first(SOURCES))
 def test_a_removed_value_is_nowhere_in_the_record(source: Any, format_name: str, tmp_path: Path) -> None:
@@ -194,6 +195,7 @@ def test_a_removed_value_is_nowhere_in_the_record(source: Any, format_name: str,
             assert fast.counts == simple.counts, steps
 
 
+@pytest.mark.slow
 def test_the_shortcuts_miss_no_copy_in_batches_that_have_few() -> None:
     random, masked = Random(7), 0
     steps = [

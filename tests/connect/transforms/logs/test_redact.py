@@ -253,6 +253,7 @@ def test_invalid_redact_settings_are_rejected(own: dict[str, str], name: str) ->
         chain_of("Redact", own)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", BUILT_IN)
 def test_the_prefilter_misses_nothing(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     random = Random(name)

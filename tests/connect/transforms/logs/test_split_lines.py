@@ -63,6 +63,7 @@ def written(
     return [record.value for records, _ in results for record in records]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "own"), STEPS)
 @pytest.mark.parametrize("parser", ["json", "logfmt", "csv"])
 def test_a_source_removes_a_value_before_it_splits(parser: str, kind: str, own: dict[str, str], tmp_path: Path) -> None:
@@ -141,6 +142,7 @@ def test_a_listener_removes_a_value_before_it_splits() -> None:
     assert (b"ZZ" in b"".join(values), b"".join(values).count(b"kept") >= 2000) == (False, True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "own"), STEPS)
 @pytest.mark.parametrize("parser", slow_after_first(["json", "logfmt"]))
 def test_a_value_is_followed_through_the_pieces_of_a_topic(parser: str, kind: str, own: Any, tmp_path: Path) -> None:
@@ -159,6 +161,7 @@ def test_a_value_is_followed_through_the_pieces_of_a_topic(parser: str, kind: st
     assert [value for records, _ in batches for value in records.values] == results
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "own"), [STEPS[0], STEPS[3]])
 def test_a_removed_value_is_in_no_piece_of_a_line_above_the_read_limit(
     kind: str, own: dict[str, str], tmp_path: Path
@@ -195,6 +198,7 @@ def long_lines(kind: str, words: int) -> str:
 KINDS = {"text": {"parser": "auto"}, "cri": {"parser": "auto", "container.format": "cri"}}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("words", [300_000, 600_000])
 @pytest.mark.parametrize("condition", ["severity >= 'error'", "matches(message, 'ERROR|short')"])
@@ -264,6 +268,7 @@ def test_a_line_above_the_limit_is_sent_in_pieces_without_a_filter(tmp_path: Pat
     assert counts == {"long_lines": 2}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("limit", "is_whole"), [(2**22, True), (2**18, False)])
 def test_a_long_quoted_cell_is_filtered_whole_or_warned_of(
     limit: int, is_whole: bool, tmp_path: Path, caplog: pytest.LogCaptureFixture

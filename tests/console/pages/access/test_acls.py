@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.console.pages.conftest import Full
 
 ASKED = "/acls?principal=carol&kind=topic&name=sales&operation="
 
 
+@pytest.mark.slow
 def test_access_is_checked_and_acls_are_created_and_deleted(full: Full) -> None:
     assert "No : the resource has no entries" in full.web.get(f"{ASKED}read").text
     consumer = {"preset": "consumer", "principal": "carol", "name": "sales", "group": "reports"}

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.console.pages.conftest import Full
 from tests.support.apps.connect_rig import until
 from tests.support.console.asgi_client import Web
 
 
+@pytest.mark.slow
 def test_changes_are_listed_and_can_be_filtered(full: Full) -> None:
     full.web.post("/topics", {"name": "audited", "partitions": "1", "replicas": "1"})
     until(lambda: "CreateTopics" in full.web.get("/audit?q=audited").text)

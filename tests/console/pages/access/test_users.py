@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 
+import pytest
+
 from tests.console.pages.conftest import Full
 
 
@@ -19,6 +21,7 @@ def test_a_user_is_created_changed_and_deleted(full: Full) -> None:
     assert full.web.post("/users/delete", {"name": "alice"}).status == 404
 
 
+@pytest.mark.slow
 def test_a_user_needs_a_name_and_a_scram_mechanism(full: Full) -> None:
     assert "needs a name" in full.web.post("/users", {"name": " ", "mechanism": "SCRAM-SHA-512"}).text
     assert "Choose one of" in full.web.post("/users", {"name": "bob", "mechanism": "PLAIN"}).text

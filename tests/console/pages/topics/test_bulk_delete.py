@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.support.console.asgi_client import Web
 
 
+@pytest.mark.slow
 def test_selected_topics_are_shown_before_they_are_deleted(web: Web) -> None:
     names = ["many-1", "many-2", "many-3"]
     for name in names:

@@ -81,6 +81,7 @@ def masked(filled: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[We
         yield started
 
 
+@pytest.mark.slow
 def test_masked_fields_are_on_no_page(masked: Web) -> None:
     everywhere = [
         masked.get(f"/topics/filled/{path}").source

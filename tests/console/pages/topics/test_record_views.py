@@ -154,6 +154,7 @@ def test_subjects_name_their_topics(subject: str, expected: tuple[str, str] | No
     assert topic_of(subject) == expected
 
 
+@pytest.mark.slow
 def test_schemas_topics_and_records_link_to_each_other(full: Full) -> None:
     fill(full, "sales")
     with RegistryClient(full.around.registry) as registry:

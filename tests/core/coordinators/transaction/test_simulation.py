@@ -30,12 +30,14 @@ STEPS = 150
 PLANTED_SEEDS = 400
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("first", SEEDS.pieces())
 def test_transaction_invariants_hold_on_random_schedules(first: int, result: Result) -> None:
     SEEDS.run(first, lambda seed: Simulation(seed).run(STEPS), result)
 
 
+@pytest.mark.slow
 def test_transaction_invariants_hold_when_epochs_run_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(state_machine, "LAST_EPOCH", 3)  # 32766 otherwise: no world lasts that long
     for seed in range(amount("last_epoch_seeds", test=60, prove=10_000)):

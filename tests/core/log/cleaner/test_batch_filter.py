@@ -198,6 +198,7 @@ def test_tombstones_may_stay_for_ever() -> None:
     assert [record.timestamp for record in left.records()] == [NOW, NOW + 1]
 
 
+@pytest.mark.slow
 def test_a_batch_of_more_records_than_are_looked_at_together() -> None:
     count = 2 * CHUNK_RECORDS + 7
     batch = batch_of(0, [(b"%d" % (n % 1000), b"" if n % 3 else None) for n in range(count)], compression="zstd")

@@ -86,6 +86,7 @@ def kill(made: Compactor) -> None:
     made.restart_cleaner()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "stop", slow_after_first([lose_power(None), lose_power(1), kill]), ids=["power", "torn", "kill"]
 )
@@ -117,6 +118,7 @@ def test_compaction_recovers_from_a_crash_at_every_point(stop: Callable[[Compact
         assert left == []
 
 
+@pytest.mark.slow
 def test_compaction_recovers_from_a_second_crash_during_recovery() -> None:
     """Whatever a start does with what it finds may be interrupted too."""
     made, before = filled()

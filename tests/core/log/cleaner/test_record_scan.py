@@ -59,6 +59,7 @@ def test_empty_data_has_no_records() -> None:
     assert list(scan_records(b"", 0)) == []
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(100))
 @given(RECORDS, st.data())
 def test_damaged_records_raise_only_corrupt_data(

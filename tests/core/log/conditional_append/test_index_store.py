@@ -113,6 +113,7 @@ def test_a_replay_ignores_checks() -> None:
     assert leader.appends.index.version(b"a") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("torn", [False, True])
 def test_a_crash_at_any_point_leaves_an_exact_index(torn: bool) -> None:
     for point in count():

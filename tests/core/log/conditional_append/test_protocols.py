@@ -10,6 +10,7 @@ from tests.support.simulation.append_protocols import PROTOCOLS, WRONG, problems
 SCHEDULES = amount("schedules", test=300, prove=3000)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_each_protocol_keeps_its_guarantees_on_random_schedules(protocol: str) -> None:
     assert {seed: found for seed in range(SCHEDULES) if (found := problems(protocol, seed))} == {}

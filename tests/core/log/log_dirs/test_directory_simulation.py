@@ -22,6 +22,7 @@ def run(seed: int) -> None:
         lives.live(TURNS)
 
 
+@pytest.mark.slow
 def test_directories_keep_their_invariants_on_a_few_random_runs() -> None:
     for seed in range(QUICK):
         run(seed)

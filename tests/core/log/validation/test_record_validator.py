@@ -219,6 +219,7 @@ def test_undecodable_data_and_compression_bombs_are_rejected() -> None:
         record_validator.validate_records(KEYED, bomb, NOW, "t-0", 1 << 10)
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(150), deadline=None)
 @given(st.data())
 def test_a_mutated_batch_is_accepted_whole_or_rejected(data: st.DataObject) -> None:

@@ -72,6 +72,7 @@ def test_a_job_recompresses_its_batch() -> None:
     assert RecordBatch(taken).codec == 4
 
 
+@pytest.mark.slow
 def test_a_compression_bomb_is_rejected_as_too_large() -> None:
     bomb = build_batch([Record(0, 5, b"k", bytes(65 << 20))], compression="zstd")
     refused = run_job(ValidationJob(RecordRules(keyed=True), bomb, 6, "t-0"))

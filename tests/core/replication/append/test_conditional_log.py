@@ -43,6 +43,7 @@ def test_a_partition_that_is_taken_over_is_loaded_in_slices(monkeypatch: pytest.
     assert isinstance(appends.append(follows, 2), DuplicateBatch | Refusal)
 
 
+@pytest.mark.slow
 def test_the_index_is_a_function_of_the_log_after_every_step() -> None:
     for seed in range(amount("conditional_log_seeds", test=15, prove=300)):
         Life(seed).run(STEPS)

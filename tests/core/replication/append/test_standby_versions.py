@@ -124,6 +124,7 @@ def entries(log: PartitionLog) -> dict[bytes, tuple[int, int]]:
     return heads(index, "abc")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", slow_after_first(range(amount("standby_seeds", test=4, prove=120))))
 def test_leaders_and_followers_agree_whatever_happens(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(index_store, "FLUSH_ENTRIES", 5)

@@ -154,6 +154,7 @@ def test_credentials_of_a_deleted_tenant_do_not_become_ordinary_ones(
     assert login("gone/app").error_code == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("credential", ["password", "token", "claim", "certificate"])
 def test_credentials_of_a_deleted_tenant_pass_to_a_later_one_only_when_allowed(
     site: Site, issuer: certificates.Site, ports: dict[str, int], credential: str

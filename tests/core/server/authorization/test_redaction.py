@@ -178,12 +178,14 @@ def look(broker: InProcessBroker, keys: set[int], rounds: int) -> tuple[Asked, l
     return asked, list(asked.leaks(apis, HIDDEN, rounds, Random(6)))
 
 
+@pytest.mark.slow
 def test_no_answer_names_what_its_reader_may_not_see(broker: InProcessBroker) -> None:
     asked, leaks = look(broker, set(APIS), amount("curious_rounds", test=8, prove=500))
     assert leaks == []
     assert asked.answers > 1000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["ListGroups", "CreateTopics"])
 def test_names_that_a_guard_misses_are_redacted(broker: InProcessBroker, name: str) -> None:
     """The check itself: a listing without its guard, and the text of a refusal, which no guard looks at."""

@@ -41,6 +41,7 @@ def _quiet() -> Iterator[None]:
     logging.disable(logging.NOTSET)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", SHORT_SEEDS.pieces())
 def test_cluster_invariants_hold_after_one_fault(first: int) -> None:
     SHORT_SEEDS.run(first, partial(run, steps=1))
@@ -65,6 +66,7 @@ def test_a_power_cut_loses_records_if_no_logs_are_compared(monkeypatch: pytest.M
     assert any(re.search("is lost|is gone|is another batch now", problem) for problem in problems)
 
 
+@pytest.mark.slow
 def test_a_seed_gives_the_same_schedule_again() -> None:
     first, again = run(3, steps=1), run(3, steps=1)
     assert first.timeline.events == again.timeline.events

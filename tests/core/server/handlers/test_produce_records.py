@@ -193,6 +193,7 @@ def test_a_changed_codec_applies_to_later_batches(wire: Wire) -> None:
 # -- the process beside the broker
 
 
+@pytest.mark.slow
 def test_a_process_that_is_killed_costs_no_batch(held: Held) -> None:
     topic = new_topic(held.wire, compression_type="zstd")
     pool = held.broker.broker.env.recoder
@@ -214,6 +215,7 @@ def test_a_process_that_is_killed_costs_no_batch(held: Held) -> None:
     assert held.broker.on_loop(lambda: gates.bytes_held) == 0
 
 
+@pytest.mark.slow
 def test_a_batch_that_takes_too_long_is_answered_and_not_appended(held: Held) -> None:
     topic = new_topic(held.wire, compression_type="zstd")
     assert seen(produce(held.wire, topic, batch(LARGE))) == (0, 0, 0)

@@ -44,6 +44,7 @@ def test_usage_limits_and_rejections_are_exported_per_tenant(tmp_path: Path) -> 
     assert page.labels_of("moldau_tenant_suspended") == [{"tenant": "blue"}, {"tenant": "red"}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("settings", "shown", "left_out"),
     [

@@ -40,6 +40,7 @@ def ask_without_reading(server: SessionServer, wire: Wire, wide: Topic) -> int:
     raise AssertionError("it never paused")
 
 
+@pytest.mark.slow
 def test_a_client_that_reads_no_responses_is_paused(server: SessionServer) -> None:
     wire, other = server.connect(), server.connect()
     count = ask_without_reading(server, wire, new_topic(other, 2000))
@@ -52,6 +53,7 @@ def test_a_client_that_reads_no_responses_is_paused(server: SessionServer) -> No
     server.until(lambda: not session._paused)
 
 
+@pytest.mark.slow
 def test_a_client_that_resets_with_unread_responses_is_removed(server: SessionServer) -> None:
     wire, other = server.connect(), server.connect()
     ask_without_reading(server, wire, new_topic(other, 2000))
@@ -60,6 +62,7 @@ def test_a_client_that_resets_with_unread_responses_is_removed(server: SessionSe
     server.until(lambda: server.connections.count == 1)
 
 
+@pytest.mark.slow
 def test_a_slice_of_a_file_is_let_go_with_the_connection(server: SessionServer) -> None:
     wire, writer = server.connect(), server.connect()
     topic = new_topic(writer, max_message_bytes=str(16 << 20))
@@ -177,6 +180,7 @@ def test_a_silent_connection_stays_where_the_operator_wants_it_so(tmp_path: Path
         wire.call(ApiVersionsRequest("test", "1"), ApiVersionsResponse, 3)
 
 
+@pytest.mark.slow
 def test_reading_responses_counts_as_activity(server: SessionServer) -> None:
     wire, other = server.connect(), server.connect()
     ask_without_reading(server, wire, new_topic(other, 2000))
@@ -194,6 +198,7 @@ def test_reading_responses_counts_as_activity(server: SessionServer) -> None:
     assert session.last_active_ms > start
 
 
+@pytest.mark.slow
 def test_a_heavy_request_mutes_its_connection_for_as_long_as_it_took(
     server: SessionServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:

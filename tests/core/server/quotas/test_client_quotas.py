@@ -169,6 +169,7 @@ def test_an_address_counts_however_it_is_written(named: str, host: str) -> None:
     assert all(quotas.may_connect("10.0.0.1", 0) for _ in range(50))
 
 
+@pytest.mark.slow
 def test_clients_with_ever_new_names_take_no_more_memory() -> None:
     quotas = with_quotas({frozenset({("client-id", None)}): {FETCH: 10.0, MUTATION: 1.0}})
     for number in range(METERS_MAX * 2 + 1):

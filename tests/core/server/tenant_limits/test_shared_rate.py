@@ -48,6 +48,7 @@ class Brokers:
         rate.learn(new, [self._reports[each][1] for each in others], self.now_ms)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_the_limit_holds_and_is_reached_wherever_the_load_moves(seed: int) -> None:
     brokers = Brokers(1 + seed % 6, seed)

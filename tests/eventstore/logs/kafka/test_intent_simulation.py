@@ -19,6 +19,7 @@ SKEWED = replace(UNQUEUED, processes=2, callers=1, streams="ab", fault_rate=0.00
 PROTOCOLS = {"queued": QUEUED, "unqueued": UNQUEUED, "fenced": FENCED}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", [3, pytest.param(100, marks=pytest.mark.prove)])
 @pytest.mark.parametrize("scenario", [*PROTOCOLS.values(), SKEWED], ids=[*PROTOCOLS, "skewed"])
 def test_the_invariants_hold_under_faults(scenario: Scenario, seeds: int) -> None:

@@ -139,6 +139,7 @@ def test_an_accepted_schema_validates_every_old_value() -> None:
     assert tried > PAIRS
 
 
+@pytest.mark.slow
 def test_large_unions_are_compared_within_the_work_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each is held against those only that a property does not tell apart."""
     monkeypatch.setattr(limits, "MAX_COMPARISONS", 5_000)

@@ -52,6 +52,7 @@ def test_a_view_returns_windows_and_rows_in_python(driver: TestDriver) -> None:
         driver.app.view("pages")  # type: ignore[attr-defined]
 
 
+@pytest.mark.slow
 def test_of_a_large_table_only_the_rows_that_are_wanted_become_objects(monkeypatch: pytest.MonkeyPatch) -> None:
     app = App("test")
     app.stream("views", value=View).group_by("page").aggregate("t", largest=max("size"))
@@ -108,6 +109,7 @@ def test_tables_and_metrics_are_served_over_http(listener: RestServer) -> None:
     assert b'moldau_streams_records{program="test",topic="views"} 6\n' in ask(listener, "/metrics")[1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "status", "said"),
     [

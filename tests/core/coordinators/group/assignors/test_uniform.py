@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -52,6 +53,7 @@ def check(subscribers: dict[str, AssignorMember], topics: dict[bytes, int], assi
             assert size[name] - smallest <= 1
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(100))
 @given(mixed, mixed, counts, counts)
 def test_assignments_are_complete_balanced_and_stable_after_any_change(
@@ -77,6 +79,7 @@ def test_a_chain_of_overlapping_subscriptions_is_balanced_over_several_rounds() 
     check(subscribers, topics, assign(subscribers, topics))
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(150))
 @given(alike, alike, counts)
 def test_equal_subscriptions_move_as_few_partitions_as_possible(

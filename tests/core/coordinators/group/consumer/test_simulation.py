@@ -23,11 +23,13 @@ SHORT_SEEDS = Seeds("short_consumer_seeds", test=100, prove=100_000, piece=200)
 SHORT_STEPS = 40
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", SEEDS.pieces())
 def test_group_invariants_hold_on_random_schedules(first: int) -> None:
     SEEDS.run(first, simulate)
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(3600)
 @pytest.mark.usefixtures("quiet")
 @pytest.mark.parametrize("first", SHORT_SEEDS.pieces())

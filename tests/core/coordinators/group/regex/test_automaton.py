@@ -33,6 +33,7 @@ def test_the_automaton_matches_the_same_names_as_python_re(pattern: str, names: 
     assert [table.matches(name) for name in names] == [wanted(name) is not None for name in names]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "pattern",
     [

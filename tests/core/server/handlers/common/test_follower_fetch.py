@@ -97,6 +97,7 @@ def _watermark(simulation: Simulation) -> int:
     return partition.high_watermark
 
 
+@pytest.mark.slow
 def test_the_fast_path_responds_like_the_general_path(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(follower_fetch, "COPY_MAX", 300)  # more is too large for it
     taken: list[int] = []
