@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -24,6 +25,9 @@ ROWS_PER_PAGE = 1000
 WIDEST_CELL = 100
 SHORTEST_PATH = 12
 FORMATS = ("table", "json", "ndjson", "name")
+
+# Also line separators, overrides of the text direction and lone surrogates; not the joiners that some scripts need.
+_CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 
 OutputRow = Mapping[str, Any]
 
@@ -91,7 +95,7 @@ def emit_object(form: str, item: OutputRow, text: Callable[[], Iterable[str]]) -
         emit_rows(form, list(item), [item])
     else:
         for line in text():
-            click.echo(line)
+            click.echo("\t".join(map(printable, line.split("\t"))))  # tabs indent schemas and Java's stack traces
 
 
 def table(columns: Sequence[str], rows: Iterable[OutputRow]) -> list[str]:
@@ -145,7 +149,16 @@ def _json(value: object, **options: Any) -> str:
     return text.replace(f'"{mark}', "").replace(f'{mark}"', "")
 
 
+def printable(text: str) -> str:
+    """Escape control characters. Clients choose many names, which must neither add rows nor control the terminal."""
+    return _CONTROL.sub(lambda match: repr(match[0])[1:-1], text)
+
+
 def _cell(value: object) -> str:
+    return printable(_cell_text(value))
+
+
+def _cell_text(value: object) -> str:
     if value is None:
         return "-"
     if isinstance(value, bool):

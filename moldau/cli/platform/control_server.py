@@ -20,6 +20,8 @@ from moldau.cli.platform.supervisor import PlatformSupervisor
 from moldau.client.config import from_java
 from moldau.client.net.tls_files import inline_pem_files
 
+_RENEW_S = 2.0
+
 
 class ControlServer:
     """Serves the platform of the current directory. No request changes anything."""
@@ -44,11 +46,23 @@ class ControlServer:
         except OSError as error:
             self._supervisor.note(f"warning: other commands will not find this platform, and need -b: {error}")
 
+    async def keep_listening(self) -> None:
+        """Run until cancelled. Cleaners of /tmp remove old files, so keep the socket new, and replace a removed one."""
+        while True:
+            await asyncio.sleep(_RENEW_S)
+            if self._path:
+                try:
+                    os.utime(self._path)
+                except OSError:
+                    self.close()
+                    await self.listen()
+
     def close(self) -> None:
         if self._server is not None:
             self._server.close()
         with suppress(OSError):
             os.unlink(self._path)
+        self._path = ""
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
@@ -100,7 +114,8 @@ def _with_absolute_paths(settings: Mapping[str, str]) -> dict[str, str]:
 
 
 def _remove_stale_sockets() -> None:
-    for path in platform_socket.sockets_of(Path()):
+    """Those of all folders, because the folder of a killed platform may never be used again."""
+    for path in platform_socket.sockets_directory().glob("[!.]*"):
         with socket.socket(socket.AF_UNIX) as probe, suppress(OSError):
             probe.setblocking(False)
             try:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 _IN_THE_FILE = {
     "`moldau up` or ": "",
+    "doctor -b HOST:PORT": "doctor",
     "-b HOST:PORT or MOLDAU_BOOTSTRAP selects": "the key bootstrap selects",
     "pass client settings with --command-config FILE": "put the client settings into [client]",
     "in the file of --command-config, a profile, or -X": "in [client], or in the part's section",

@@ -18,7 +18,8 @@ _FLUSH_S = 2.0
 
 
 def without_greetings(lines: Sequence[str]) -> list[str]:
-    return [line for line in lines if not _GREETING.search(line)]
+    """Also drops empty lines, such as the one that a command prints after ^C. The log files keep them."""
+    return [line for line in lines if line and not _GREETING.search(line)]
 
 
 def is_routine(part: str, line: str) -> bool:

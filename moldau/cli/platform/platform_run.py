@@ -99,7 +99,8 @@ class PlatformRun:
         for note in supervisor.platform.notes:
             supervisor.note(note)
         await self._control.listen()
-        await _until_first_ends([self._run_parts(watcher), *([] if self._once else [self._announce_ready()])])
+        jobs = [self._run_parts(watcher), self._control.keep_listening()]
+        await _until_first_ends(jobs if self._once else [*jobs, self._announce_ready()])
 
     async def _run_parts(self, watcher: PlatformWatcher | None) -> None:
         supervisor = self._supervisor
@@ -113,10 +114,10 @@ class PlatformRun:
         await _until_first_ends([*jobs, watchdog(supervisor, once=self._once)])
 
     async def _announce_ready(self) -> None:
-        """Print `ready` when all parts answer at the same time. Until then, name those that do not."""
+        """Print `ready` when no part delays it, after a warning for each part that cannot work yet."""
         announced, due_s = "", time.monotonic() + _WAITING_NOTE_S
         while (
-            late := [part for part in self._supervisor.parts.values() if part.waits_for]
+            late := [part for part in self._supervisor.parts.values() if part.delays_ready]
         ) or not self._is_up.is_set():
             reasons = [f"{part.spec.name} ({part.waits_for})" for part in late if part.state is not PartState.WAITING]
             line = f"waiting for {', '.join(reasons) or 'the cluster'}; {self._addresses()}"
@@ -124,6 +125,9 @@ class PlatformRun:
                 announced, due_s = line, time.monotonic() + _WAITING_NOTE_S
                 self._output.announce(line)
             await asyncio.sleep(_READY_POLL_S)
+        for name, part in self._supervisor.parts.items():
+            if problem := part.waits_for or part.process.problem:
+                self._supervisor.note(f"warning: {name}: {problem}")
         while True:
             if announced != (announced := f"ready: {self._addresses()}"):  # --watch may change them
                 self._output.announce(announced)

@@ -11,7 +11,7 @@ import click
 
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import output_option, timeout_option
-from moldau.cli.common.output import emit_object, emit_rows, message, table
+from moldau.cli.common.output import emit_object, emit_rows, message, printable, table
 from moldau.cli.common.platform_socket import STATUS, RunningPlatform, ask, find_platform, platforms_in
 
 _COLUMNS = ("part", "state", "address", "records", "lag", "errors", "restarts")
@@ -47,7 +47,7 @@ def status(file: Path | None, timeout_s: float, output: str) -> int:
     else:
         emit_object(output, {"file": platform.file or None, **report}, lambda: _lines(report))
     for problem in report["problems"]:
-        message(f"warning: {_printable(problem)}")
+        message(f"warning: {printable(problem)}")
     if not report["ready"]:
         message(f"not all parts are working; their logs are in {report['logs']}")
     return Exit.OK if report["ready"] else Exit.CHECK_FAILED
@@ -63,11 +63,6 @@ def _select(path: Path, timeout_s: float) -> RunningPlatform | None:
 
 def _lines(report: Mapping[str, Any]) -> Iterator[str]:
     rows = [row if row["lag_is_exact"] else {**row, "lag": f"≤{row['lag']}"} for row in report["parts"]]
-    yield from map(_printable, table(_COLUMNS, rows))
+    yield from table(_COLUMNS, rows)
     if errors := [f"  {row['part']}: {row['last_error']}" for row in rows if row["last_error"]]:
-        yield from ("", "Last errors:", *map(_printable, errors))
-
-
-def _printable(text: str) -> str:
-    """An error may quote a record, which must not control the terminal."""
-    return "".join(character if character.isprintable() else " " for character in text)
+        yield from ("", "Last errors:", *errors)

@@ -8,6 +8,10 @@
 If the broker, registry, worker or console fails at its first start, `up` exits with the reason. Otherwise a part that
 ends is restarted, after a delay that doubles with each failure. If the broker's data is deleted or moved, `up` stops.
 
+`ready` is printed when every part answers. These cases cause a warning instead of a delay: a missing input topic or
+database, a connector that has failed or needs more than 30 seconds to start, and a part that has started but was then
+restarted three times. A service with `listener` always delays `ready` until it listens.
+
 Ctrl-C and SIGTERM stop the services and source connectors first. A service and its child processes get SIGTERM. `up`
 then waits for the other parts to catch up, and stops them in reverse order. It does not wait for a part that has
 failed, or whose input another producer keeps writing. Remaining records are processed after the next start.

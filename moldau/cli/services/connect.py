@@ -7,6 +7,7 @@ import signal
 import socket
 import sys
 import threading
+import time
 from collections.abc import Mapping
 from contextlib import AbstractContextManager
 from pathlib import Path
@@ -26,6 +27,7 @@ from moldau.worker.shutdown import ShutdownFlag, shutdown_on_signals, signal_han
 from moldau.worker.user_code import describe_user_error
 
 if TYPE_CHECKING:
+    from moldau.cli.common.readiness import StartProgress
     from moldau.client.config import Connection
     from moldau.connect.cluster.member import ClusterMember
     from moldau.connect.runtime.api.rest import RestApi
@@ -35,6 +37,8 @@ if TYPE_CHECKING:
     from moldau.security.redaction import Redactor
     from moldau.worker.listener import ListenerSecurity
     from moldau.worker.rest_server import RestServer
+
+_CONNECTOR_START_S = 30.0  # a start that takes longer probably waits for another system
 
 
 @click.group()
@@ -114,7 +118,8 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
             if cluster is not None:
                 names = f"those of group {settings.group}" + "".join(f", {name}" for name in worker.connectors)
             message(f"connectors: {names}; status: {listener.url}/connectors; Ctrl-C stops them")
-            notify_waiting(lambda: _unstarted_connectors(worker))
+            deadline = time.monotonic() + _CONNECTOR_START_S
+            notify_waiting(lambda: _start_progress(worker, is_overdue=time.monotonic() > deadline))
             notify_ready()
             worker.wait(stopping.wait)
             failures = worker.failures() if once else []
@@ -133,16 +138,19 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
     return Exit.ERROR if late else Exit.OK
 
 
-def _unstarted_connectors(worker: ConnectWorker) -> str:
-    """Name the connectors that are starting or have failed. A listener's task runs only once its port is open."""
-    from moldau.connect.runtime.tasks import TaskState, summary
+def _start_progress(worker: ConnectWorker, *, is_overdue: bool) -> StartProgress:
+    """Name the connectors that do not work yet. A listener's task runs only once its port is open."""
+    from moldau.cli.common.readiness import StartProgress
+    from moldau.connect.runtime.tasks import TaskState
 
-    reasons = {}
+    starting: dict[str, str] = {}
+    problems: dict[str, str] = {}
     for name, task in worker.local_tasks():
-        if task.state in (TaskState.UNASSIGNED, TaskState.FAILED):
-            failure = task.failure
-            reasons[name] = "is starting" if failure is None else f"has failed: {task.redacted(failure, summary)}"
-    return "; ".join(f"connector {name} {reason}" for name, reason in reasons.items())
+        if (error := task.fatal_error) is not None:
+            problems[name] = f"connector {name}{' has failed' * (task.state is TaskState.FAILED)}: {error.message}"
+        elif task.state is TaskState.UNASSIGNED:
+            (problems if is_overdue else starting)[name] = f"connector {name} is starting"
+    return StartProgress("; ".join(starting.values()), "; ".join(problems.values()))
 
 
 def _print_counts(worker: ConnectWorker) -> None:

@@ -147,3 +147,11 @@ def test_a_very_long_cell_widens_no_column() -> None:
         "x" * 5000 + "  a",
         "y     b",
     ]
+
+
+def test_a_name_can_neither_add_lines_nor_control_the_terminal(capsys: pytest.CaptureFixture[str]) -> None:
+    name, escaped = "ä\n\x1b[2J", r"ä\n\x1b[2J"
+    emit_rows("table", ["name"], [{"name": [name]}])
+    emit_rows("name", ["name"], [{"name": name}])
+    emit_object("table", {}, lambda: [f"\t{name}"])
+    assert capsys.readouterr().out.splitlines() == ["NAME", escaped, escaped, f"\t{escaped}"]

@@ -63,7 +63,7 @@ def test_one_missing_package_reveals_all_missing_extras(monkeypatch):
 
 
 @pytest.mark.slow
-def test_late_parts_are_named_and_all_answer_after_ready(tmp_path, monkeypatch, capsys):
+def test_ready_waits_for_ports_but_only_warns_of_what_the_user_must_provide(tmp_path, monkeypatch, capsys):
     web, syslog = free_port(), free_port()
     file = f"""state = "elsewhere"
         {BROKER}
@@ -79,24 +79,28 @@ def test_late_parts_are_named_and_all_answer_after_ready(tmp_path, monkeypatch, 
         [services.web]
         command = "python web.py {web}"
         listener = {web}
+        [services.failing]
+        command = "sh -c 'test -e database' --port {free_port()}"
     """
     project = Project(tmp_path, file, jobs=COUNTS, web=LATE_SERVER)
     monkeypatch.chdir(tmp_path)
     with project.cleaned_up():
         with socket.create_server(("127.0.0.1", syslog)):
             project.launch()
-            reasons = ("(connector syslog has failed", "streams.counts (waiting for an input", "services.web (nothing")
-            project.wait_for("reasons", lambda: all(reason in project.output for reason in reasons))
+            project.wait_for("the reason", lambda: "services.web (nothing" in project.output)
+            assert "\nready" not in project.output
+            (tmp_path / "go").touch()
+            project.wait_for("ready", lambda: "\nready: " in project.output)
+            socket.create_connection(("127.0.0.1", web)).close()
+            for problem in ("connect: connector syslog has failed", "streams.counts: waiting for", "services.failing"):
+                assert f"warning: {problem}" in project.output
             assert run(["status"]) == Exit.CHECK_FAILED
             assert "topic lines does not exist" in capsys.readouterr().out
-        assert "\nready" not in project.output
-        (tmp_path / "go").touch()
+        (tmp_path / "database").touch()
         assert run(["connector", "restart", "syslog"]) == run(["topic", "create", "lines"]) == Exit.OK
-        project.wait_for("ready", lambda: "\nready: " in project.output)
-        for port in (web, syslog):
-            socket.create_connection(("127.0.0.1", port)).close()
+        project.wait_for("status", lambda: run(["status", "platform.toml"]) == Exit.OK)
+        socket.create_connection(("127.0.0.1", syslog)).close()
         program = json.loads((tmp_path / "elsewhere/addresses.json").read_text())["streams.counts"]
         urllib.request.urlopen(f"{program}/tables/words").close()
-        project.wait_for("status", lambda: run(["status", "platform.toml"]) == Exit.OK)
         project.stop(signal.SIGKILL)
         assert run(["status"]) == Exit.TIMEOUT

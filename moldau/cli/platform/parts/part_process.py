@@ -22,7 +22,7 @@ from pathlib import Path
 import msgspec
 
 from moldau.cli.common.notify_socket import VARIABLE, NotifyListener
-from moldau.cli.common.readiness import WAITING
+from moldau.cli.common.readiness import PROBLEM, WAITING
 from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest, decode, encode
 from moldau.core.base.supervision import ChildProcess
 
@@ -46,6 +46,7 @@ class PartProcess(ChildProcess):
         self.spec = spec
         self.checked: CheckResult | None = None  # the latest
         self.is_ready = False
+        self.problem = ""  # why it cannot work yet, although it answers
         self.waiting = ""  # why it does not answer yet, although it has started
         self.status = ""  # the last one that it has notified
         self.errno = 0  # why its start has failed, if it has notified that
@@ -196,6 +197,7 @@ class PartProcess(ChildProcess):
 
     def _read_notification(self) -> None:
         while notified := self._notifications.receive(0.0):
+            self.problem = notified.get(PROBLEM, self.problem)
             self.waiting = notified.get(WAITING, self.waiting)
             self.is_ready |= "READY" in notified
             self.errno = int(notified["ERRNO"]) if notified.get("ERRNO", "").isdecimal() else self.errno

@@ -15,6 +15,7 @@ from moldau.cli.platform.parts.service_ports import GUESS_TIMEOUT_S, guess_liste
 from moldau.cli.platform.platform_file import SupervisorConfig
 from moldau.core.base.supervision import ProcessSupervisor, RestartBackoff
 
+_RESTARTS_BEFORE_READY = 3
 _PORT_POLL_S = 0.1
 _STABLE_S = 10.0  # a process that has run this long did not fail for the same reason as the one before
 
@@ -78,6 +79,13 @@ class SupervisedPart(ProcessSupervisor):
             return ""
         reason = self.process.waiting if self.state is PartState.RUNNING else STARTING
         return self.error if reason == STARTING and self.error else reason
+
+    @property
+    def delays_ready(self) -> bool:
+        """A part that starts but keeps ending may lack something that a script provides only after `ready`."""
+        must_listen = self.spec.kind is PartKind.SERVICES and bool(self.spec.url)
+        keeps_ending = self.was_ready.is_set() and self.restarts >= _RESTARTS_BEFORE_READY
+        return bool(self.waits_for) and (must_listen or not keeps_ending)
 
     async def run_to_end(self, request: StartRequest) -> int:
         """For --once: run it, without a restart, and return its exit code, which is negative after a signal."""
