@@ -3,10 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from moldau.client.config import Connection
 
 
 class Destinations:
     """Without a worker, no transform renames a topic and all topics are new."""
+
+    def connection(self) -> Connection | None:
+        """Return the worker's connection to its cluster."""
+        return None
 
     def route(self, topic: str) -> str:
         """Return the name that the connector's routers give a topic, as far as it depends only on that name."""

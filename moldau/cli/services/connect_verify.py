@@ -8,12 +8,14 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from moldau.cli.common.errors import TRACEBACK, CliError, Exit, usage_errors
 from moldau.cli.common.output import emit_object, message, table
+from moldau.cli.common.platform_socket import DEFAULT_FILE, platforms_in
 from moldau.cli.services.connect_files import connector_option, files_argument, read_connectors
 from moldau.cli.services.connect_preview import validated_connectors
 from moldau.core.base.errors import ConfigError
@@ -111,7 +113,11 @@ def verify(
         checked.problems = list(map(redact, checked.problems))
     emit_object(output, report.as_json(), lambda: _lines(report))
     if report.result is Result.DIFFERENT:
-        message(f"hint: {verification.repair(settings.client.get('bootstrap.servers'))}")
+        steps = verification.repair(settings.client.get("bootstrap.servers"))
+        for platform in platforms_in(Path.cwd()):
+            if Path(platform.file).name == DEFAULT_FILE:  # with -b, a command would not get the platform's login
+                steps = steps.replace(f" -b {platform.addresses['bootstrap']} ", " ")
+        message(f"hint: {steps}")
         return Exit.ERROR
     return Exit.CHECK_FAILED if report.result is Result.NOT_COMPARED else Exit.OK
 

@@ -3,19 +3,15 @@
 from __future__ import annotations
 
 import shlex
-from typing import TYPE_CHECKING
 
 import click
 from click.core import ParameterSource
-
-if TYPE_CHECKING:
-    from moldau.client.config import Connection
 
 _CONNECTION = ("bootstrap", "profile", "command_config", "timeout_s", "client_settings")
 _NOT_REPEATED = ("rebuild", "rebuild_all", "keep_state")
 
 
-def edit_commands(connection: Connection, section: str = "") -> dict[str, str]:
+def edit_commands(section: str = "") -> dict[str, str]:
     """Return them by their general forms, with the running command's options. `section`: that of `moldau up`."""
     from moldau.streams.editing.errors import KEEP_STATE, REBUILD, RESET
 
@@ -25,7 +21,9 @@ def edit_commands(connection: Connection, section: str = "") -> dict[str, str]:
         return {
             REBUILD: shlex.join(["moldau", "up", "--set", f"{section}.rebuild=true"]),
             KEEP_STATE: shlex.join(["moldau", "up", "--set", f"{section}.keep-state=true"]),
-            RESET: shlex.join(["moldau", "streams", "reset", program, "-b", connection.bootstrap]),
+            RESET: shlex.join(
+                ["moldau", "streams", "reset", program]
+            ),  # with -b, it would not get the platform's login
         }
     options = _given_options(context)
     run = ["moldau", "streams", "run", program, *(word for words in options.values() for word in words)]

@@ -108,7 +108,7 @@ def run(
     child = [sys.executable, "-P", "-m", "moldau.cli.services.stream_child", program]
     pool = ProcessPool(child, processes) if processes > 1 else None
     mode = OnEdit.REBUILD_ALL if rebuild_all else OnEdit.of(rebuild=rebuild, keep_state=keep_state)
-    edits = EditPolicy(OnEdit.WATCH if watched and mode is OnEdit.STOP else mode, edit_commands(connection, section))
+    edits = EditPolicy(OnEdit.WATCH if watched and mode is OnEdit.STOP else mode, edit_commands(section))
     delayed = Event()  # a rebuild or a missing input may take longer than a supervisor waits for a start
     notify_ready_when(lambda: delayed.is_set() or (app.is_running and (pool is None or pool.is_ready)))
     try:
@@ -174,7 +174,7 @@ def diff(program: str, connection: Connection) -> int:
     columns = ("step", "action", "reason")
     emit_rows("table", columns, [dict(zip(columns, row, strict=True)) for row in report.rows])
     for note in report.notes:
-        click.echo(with_commands(note, edit_commands(connection)))
+        click.echo(with_commands(note, edit_commands()))
     return Exit.OK
 
 
@@ -196,7 +196,7 @@ def reset(program: str, connection: Connection, yes: bool) -> int:
     from moldau.streams.state import state_dir
 
     options, connection = split_settings(app_connection(app, connection))
-    confirm(f"Delete the state and committed offsets of {app.name}?", yes=yes)
+    confirm(f"Delete the state and committed offsets of {app.name} on {connection.bootstrap}?", yes=yes)
     cluster = Admin(connection)
     manifest = ManifestTopic(app.name, connection, cluster).read()
     earlier = [] if manifest is None else sorted({*manifest.topics, *manifest.retired})

@@ -1,7 +1,8 @@
 """The capture connectors take the settings of Debezium 3.7.
 
 Lists are comma-separated regular expressions that match whole names, in upper or lower case. A table is `SCHEMA.TABLE`,
-and a column is `SCHEMA.TABLE.COLUMN`. Old names such as `database.server.name` and `table.whitelist` work.
+and a column is `SCHEMA.TABLE.COLUMN`. In MySQL and MariaDB, the database takes the place of the schema. Old names such
+as `database.server.name` and `table.whitelist` work.
 
 Settings that only tune Debezium's queues and threads have no effect. The same holds for names that start
 with `_`, `#`, `//` or `comment`. These are not supported: `slot.drop.on.stop=true`, custom converters, post processors,
@@ -101,7 +102,12 @@ class CaptureSource(SourceConnector):
         "topic.heartbeat.prefix", str, "__debezium-heartbeat", doc="The start of the heartbeat topic's name."
     )
     heartbeat_name = Setting("topic.heartbeat.name", str, None, doc="The whole name of the heartbeat topic.")
-    transaction_suffix = Setting("topic.transaction", str, "transaction", doc="The end of the transaction topic.")
+    transaction_suffix = Setting(
+        "topic.transaction",
+        str,
+        "transaction",
+        doc="The topic for transaction boundaries is named PREFIX, a dot and this text.",
+    )
     table_include = Setting("table.include.list", str, None, doc="Regular expressions of the tables to capture.")
     table_exclude = Setting("table.exclude.list", str, None, doc="Regular expressions of the tables to leave out.")
     ignores_builtin = Setting("table.ignore.builtin", bool, True, doc="Whether system tables are left out.")
@@ -145,13 +151,18 @@ class CaptureSource(SourceConnector):
         list[str],
         ["t"],
         allowed=["c", "u", "d", "t", "none"],
-        doc="The operations to skip: create, update, delete or truncate.",
+        doc="The operations to skip: create, update, delete or truncate. If this is not set, a TRUNCATE still "
+        "empties copies. With an explicit `t`, it does not.",
     )
     skips_unchanged = Setting(
         "skip.messages.without.change", bool, False, doc="Whether an update of no captured column is skipped."
     )
     decimal_mode = Setting(
-        "decimal.handling.mode", str, "precise", allowed=["precise", "double", "string"], doc="The type of decimals."
+        "decimal.handling.mode",
+        str,
+        "precise",
+        allowed=["precise", "double", "string"],
+        doc="Whether decimals are exact decimals, doubles that may lose digits, or text.",
     )
     time_mode = Setting(
         "time.precision.mode",
@@ -165,7 +176,7 @@ class CaptureSource(SourceConnector):
         str,
         "bytes",
         allowed=["bytes", "base64", "base64-url-safe", "hex"],
-        doc="The type of binary values.",
+        doc="Whether binary values stay bytes, or become text in one of these encodings.",
     )
     placeholder = Setting(
         "unavailable.value.placeholder",
@@ -209,16 +220,21 @@ class CaptureSource(SourceConnector):
     )
     signal_table = Setting("signal.data.collection", str, None, doc="The table whose inserted rows are signals.")
     signal_channels = Setting(
-        "signal.enabled.channels", list[str], ["source"], allowed=["source", "kafka"], doc="Where signals are read."
+        "signal.enabled.channels",
+        list[str],
+        ["source"],
+        allowed=["source", "kafka"],
+        doc="Where signals are read: `source` is the signal table, and `kafka` is the signal topic.",
     )
     signal_topic = Setting("signal.kafka.topic", str, None, doc="The topic with signals; PREFIX-signal by default.")
     signal_servers = Setting(
         "signal.kafka.bootstrap.servers",
         str,
         None,
-        doc="The brokers of the signal topic. `signal.consumer.*` has further client settings.",
+        doc="The brokers of the signal topic. `signal.consumer.*` has further client settings. Without both, "
+        "the topic is read with the worker's brokers and login.",
     )
-    signal_poll_ms = Setting("signal.poll.interval.ms", int, 5000, least=1, doc="How often that topic is read.")
+    signal_poll_ms = Setting("signal.poll.interval.ms", int, 5000, least=1, doc="How often the signal topic is read.")
     batch_size = Setting("max.batch.size", int, 2048, least=1, doc="Changes in a batch, at most.")
     yield_timeout_ms = Setting(
         "snapshot.yield.timeout.ms",
@@ -269,8 +285,8 @@ class CaptureSource(SourceConnector):
     def check(self) -> None:
         if not TOPIC_NAME.fullmatch(self.prefix):
             self._problems["topic.prefix"] = "only letters, digits, hyphens, dots and underscores are allowed"
-        if "kafka" in self.signal_channels and not self.signal_servers:
-            self._problems["signal.kafka.bootstrap.servers"] = "the kafka signal channel needs it"
+        if "kafka" in self.signal_channels and not self.signal_servers and under(self._given, _SIGNAL_CONSUMER):
+            self._problems["signal.kafka.bootstrap.servers"] = "signal.consumer.* needs it"
         self.namespaces = self._selection(self.namespace_kind)
         self.tables = self._selection("table")
         self.columns = self._selection("column")

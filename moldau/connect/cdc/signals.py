@@ -106,7 +106,8 @@ class SignalTopic:
         self._offset = stored if isinstance(stored, int) else None
         self._due_s = 0.0
         self._consumer: Consumer | None = None
-        if "kafka" in connector.signal_channels:
+        worker = None if connector.signal_servers else connector.destinations.connection()
+        if "kafka" in connector.signal_channels and (connector.signal_servers or worker):
             settings: dict[str, Any] = {
                 "bootstrap.servers": connector.signal_servers,
                 "group.id": "kafka-signal",
@@ -116,7 +117,7 @@ class SignalTopic:
                 "topic.metadata.refresh.interval.ms": max(1000, connector.signal_poll_ms),  # it may not exist yet
                 "logger": logger,
             }
-            self._consumer = Consumer(settings)
+            self._consumer = Consumer(settings) if worker is None else worker.consumer(settings)
             topic = connector.signal_topic or f"{connector.prefix}-signal"
             self._consumer.assign([TopicPartition(topic, 0, self._offset or OFFSET_BEGINNING)])
 

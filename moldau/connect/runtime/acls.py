@@ -9,7 +9,7 @@
   machines.
 - **A source with `topic.creation.*`** needs `create` on its topics, for the login of `admin.override.*` if that is set.
 - **Change data capture** needs `write on topic prefixed PREFIX`, and `write` on its heartbeat topic. The login of
-  `signal.consumer.*` needs `read` on the signal topic.
+  `signal.consumer.*`, or else that of the worker, needs `read` on the signal topic.
 - **A transform that routes records** needs `write` on every topic that it chooses. This is not checked at startup.
 - **A worker of a Connect cluster** needs its connectors' rights, `read,write,create,describe-configs` on its config and
   status topics, `read on group GROUP` and `write on transactional-id connect-cluster-GROUP`.
@@ -18,9 +18,6 @@ A worker with access to `connect-offsets` uses that topic, unless `offset.storag
 has offsets only in `GROUP-offsets`. Offsets are never copied between topics. Before you revoke that access, read each
 source's offsets with the REST API. Afterwards, set them again while the source is stopped. Otherwise the source logs a
 warning and starts from the beginning.
-
-Implementation:
-The ACLs that a connector's task needs, checked when it starts.
 """
 
 from __future__ import annotations

@@ -51,20 +51,18 @@ def _through_table(capture: CaptureSource, table: tuple[str, str], data: str) ->
 
 def _through_topic(capture: CaptureSource, bootstrap: str | None, signal: str) -> str:
     """A topic needs no right in the source database, and keeps the signal until the connector has restarted."""
-    servers = capture.signal_servers or bootstrap or "HOST:PORT"
+    servers = capture.signal_servers or bootstrap
     topic, lines = capture.signal_topic or f"{capture.prefix}-signal", []
     if "kafka" not in capture.signal_channels:
         topic = capture.signal_topic or f"signals-{capture.prefix}"  # a sink's topics.regex would match the default
-        brokers = "" if capture.signal_servers or bootstrap else " with your brokers' address"
         lines = [
-            f"Add these settings{brokers} to {capture.name}, and restart it:",
+            f"Add these settings to {capture.name}, and restart it:",
             f"  signal.enabled.channels={','.join([*capture.signal_channels, 'kafka'])}",
             f"  signal.kafka.topic={topic}",
-            f"  signal.kafka.bootstrap.servers={servers}",
         ]
-    where = shlex.join([topic, "-b", servers])
+    where = shlex.join([topic, "-b", servers] if servers else [topic])
     lines += [
-        "Run:",
+        "Run:" if servers else "Run in the folder of the running platform, or add -b with the worker's brokers:",
         f"  moldau topic create {where} --if-not-exists",
         f"  printf '%s\\n' {shlex.quote(signal)} | moldau produce {where} -p 0 -k {shlex.quote(capture.prefix)}",
     ]

@@ -19,9 +19,11 @@ from moldau.cli.common.options import connection_options, deferred_connection_op
 from moldau.cli.common.platform_defaults import platform_data_settings
 from moldau.cli.common.rest_options import RestLogin, rest_target
 from moldau.cli.services.connect_preview import worker_connection
+from moldau.cli.services.stream_commands import edit_commands
 from moldau.cli.services.streams import app_connection
 from moldau.client.errors import NotListening
 from moldau.core.base.unix_sockets import socket_directory
+from moldau.streams.editing.errors import RESET
 
 BROKER, REGISTRY, OTHER, DEFAULT = "127.0.0.1:11001", "http://127.0.0.1:11002", "127.0.0.1:11003", "localhost:9092"
 LOGIN = {"security.protocol": "SASL_PLAINTEXT", "sasl.username": "admin", "sasl.password": "secret"}
@@ -177,3 +179,9 @@ def test_of_several_platforms_only_the_default_file_is_chosen(start):
         resolved()
     start()
     assert resolved().bootstrap == BROKER
+
+
+def test_the_reset_that_up_advises_gets_the_login(start):
+    start()
+    advice = resolved("jobs:app", then=lambda _: edit_commands("streams.jobs")[RESET])
+    assert resolved(*advice.split()[3:]).settings.items() >= LOGIN.items()

@@ -30,6 +30,9 @@ class WorkerDestinations(Destinations):
         self._has_written = False  # since the last check
         self._check_due_s = 0.0
 
+    def connection(self) -> Connection:
+        return self._connection
+
     @cached_property
     def _cluster(self) -> Admin:
         return Admin(self._connection)

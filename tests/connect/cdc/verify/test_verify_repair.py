@@ -10,7 +10,8 @@ from moldau.cli.main import run
 from moldau.client.config import Connection
 from tests.connect.cdc.verify.rig import Pair
 from tests.support.apps.connect_rig import ConnectRig
-from tests.support.apps.postgres_capture import Database, Run, summary
+from tests.support.apps.postgres_capture import CONNECTOR_CLASS, Database
+from tests.support.clients.group_members import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -35,7 +36,6 @@ def test_a_job_without_signals_is_repaired_by_the_printed_steps(
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    del rig  # it deletes the topic
     worker = damaged.directory / "worker.properties"
     worker.write_text(f"bootstrap.servers={connection.bootstrap}\n")
     *settings, create, send = steps(damaged, capsys, "--worker", str(worker))
@@ -47,9 +47,15 @@ def test_a_job_without_signals_is_repaired_by_the_printed_steps(
     added = dict(setting.split("=") for setting in settings)
     database = damaged.source.execute.__self__
     assert isinstance(database, Database)
-    with Run(database, added | {"snapshot.mode": "no_data", "signal.poll.interval.ms": "1"}) as capture:
-        capture.until(lambda: capture.records)
-    assert summary(capture.records)[0] == ("r", 1)
+    assert "HOST:PORT" not in "".join(steps(damaged, capsys))
+    capture = {"name": "capture", "connector.class": CONNECTOR_CLASS, **database.settings, **added}
+    capture |= {"snapshot.mode": "no_data", "signal.poll.interval.ms": "1"}
+    capture |= {"key.converter": "JsonConverter", "value.converter": "JsonConverter"}
+    with rig.worker() as running:
+        running.create(capture)
+        wait_until(
+            "the row is read again", lambda: any("db.public.it_s" in task.topics for _, task in running.local_tasks())
+        )
 
 
 @pytest.mark.prove
