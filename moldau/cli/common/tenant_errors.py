@@ -17,6 +17,7 @@ _NOT_FOR_TENANTS = "is not available to a tenant"
 
 def describe_tenant_error(error: BaseException, connection: Connection) -> CliError | None:
     """The error with a hint that fits a tenant's user; None if the usual description does."""
+    from moldau.client.diagnostics.shared_topics import READ_ONLY, share_aware_advice
     from moldau.client.diagnostics.tenant_limits import limit_note
 
     known = describe_error(error)
@@ -25,8 +26,10 @@ def describe_tenant_error(error: BaseException, connection: Connection) -> CliEr
     text = known.message
     if _NOT_FOR_TENANTS in text:
         return CliError(text, code=known.code, hint="no ACL grants this: ask the cluster's operator")
-    if connection.tenant and (_NAMES_THE_LIMIT in text or _SUSPENDED in text):
+    if READ_ONLY in text or (connection.tenant and (_NAMES_THE_LIMIT in text or _SUSPENDED in text)):
         return CliError(text, code=known.code)
+    if known.hint and (advice := share_aware_advice(connection, text, known.hint)) != known.hint:
+        return CliError(text, code=known.code, hint=advice)
     hint = limit_note(connection, text).removesuffix(".")
     if not hint:
         return None

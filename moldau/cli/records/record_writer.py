@@ -17,6 +17,7 @@ from moldau.cli.common.output import ClientErrorPrinter, message
 from moldau.cli.records.restore_target import ANY_PARTITION, RecordOrigin, RestoreTarget, create_as_backed_up, origin_of
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
+from moldau.client.diagnostics.authorization_errors import TOPIC, authorization_error
 from moldau.client.diagnostics.connectivity import FailureWatch
 from moldau.client.errors import UNKNOWN_TOPIC, NotFound
 from moldau.client.net.tls_renewal import TlsWatch
@@ -385,7 +386,7 @@ class CliProducer:
         if self._has_rejected_keyless and self._is_compacted():
             hint = _ADD_KEYS if self._restore is None else _RESTORE_KEYLESS.format(partitions=self._restore.partitions)
             raise CliError(f"topic {self._topic} is compacted, and rejects records without a key", hint=hint)
-        raise KafkaException(self._failed)
+        raise authorization_error(self._failed, "write", TOPIC, self._topic) or KafkaException(self._failed)
 
     def _is_compacted(self) -> bool:
         try:

@@ -31,6 +31,7 @@ from typing import NamedTuple
 
 from moldau.client.admin.metadata import topic_metadata
 from moldau.client.config import Connection
+from moldau.client.diagnostics.shared_topics import share_aware_advice
 from moldau.client.model import is_authorized
 from moldau.client.net.broker_pool import GROUP_KEY, TRANSACTION_KEY, BrokerPool, find_coordinator
 from moldau.core.base.errors import ErrorCode, MoldauError
@@ -76,7 +77,9 @@ def require_permissions(connection: Connection, rights: Sequence[RequiredAcl]) -
 
     missing = sorted(missing_permissions(connection, rights), key=lambda right: not right.is_vital)
     if missing and missing[0].is_vital:
-        raise KafkaException(KafkaError(int(CODES[missing[0].kind]), explanation(connection, missing)))
+        advice, text = _advice(connection, missing), explanation(connection, missing)
+        text = text.removesuffix(advice) + share_aware_advice(connection, text, advice)
+        raise KafkaException(KafkaError(int(CODES[missing[0].kind]), text))
     if missing:
         logger.warning("Starting without %s, which may be needed later. %s", missing[0], _advice(connection, missing))
 

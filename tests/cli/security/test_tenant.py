@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from confluent_kafka import KafkaException
 
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
@@ -20,6 +21,7 @@ from moldau.cli.security import tenant_login
 from moldau.client.admin import tenant_deletion, tenants, users
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection, split_address
+from moldau.client.diagnostics.permission_check import RequiredAcl, require_permissions
 from moldau.client.errors import Unreachable
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ConfigError
@@ -384,3 +386,22 @@ def test_creating_a_tenant_of_a_deleted_name_warns_until_its_logins_are_allowed(
     moldau("apply -f red.toml --yes")
     assert not moldau.json("tenant describe red")["external_logins"]
     assert "external-logins" in moldau("export tenants")
+
+
+@pytest.mark.slow
+def test_no_acl_is_advised_for_a_change_of_a_shared_topic(
+    moldau: Shell, site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    moldau("tenant create red --save red.properties")
+    moldau("topic create blue.orders")
+    moldau("tenant share blue orders --with red")
+    Path("input").write_text("one\n")
+    with open("input") as stdin:
+        monkeypatch.setattr("sys.stdin", stdin)
+        for command in ("produce orders", "topic delete orders --yes"):
+            error = moldau(f"{command} --command-config red.properties", Exit.DENIED)
+            assert "can only be read" in error
+            assert "acl create" not in error
+    red = Connection.build(None, site.root.bootstrap, Path("red.properties").read_text())
+    with pytest.raises(KafkaException, match=r"write on topic orders\. Topic orders is shared"):
+        require_permissions(red, [RequiredAcl("write", "topic", "orders")])
