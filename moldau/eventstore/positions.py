@@ -34,6 +34,8 @@ class Anchor(NamedTuple):
     def of(cls, stored: StoredEvent) -> Anchor:
         """Return the anchor of a record. It leaves out the value, which differs once personal fields are decrypted.
 
+        For internal use.
+
         Args:
             stored: The record.
         """
@@ -45,7 +47,7 @@ class Anchor(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Anchor:
-        """Return the anchor that `str(anchor)` has written.
+        """Return the anchor that `str(anchor)` has written. For internal use.
 
         Args:
             text: The offset, a dot, and both checksums in hex.

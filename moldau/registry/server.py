@@ -8,7 +8,6 @@
 | concurrent requests | 32 |
 | connections | 1000; above 500, each is closed after its next response |
 | client inactivity | 30 s |
-| direct and indirect references of a schema | 1000 |
 
 Without SASL, a request must be addressed to an IP address, the machine's name, or a name given with `--name`. This
 keeps web pages from reaching the registry through a browser. With HTTPS, new connections use a renewed certificate

@@ -14,6 +14,7 @@
 | `connector` | `--worker-group` | `worker_group` | `GROUP-offsets`, and the ids `GROUP-NAME-*` and `GROUP-NAME@*` |
 | `event-store` | `--topic` | `topics` | its topics, its transactional ids, and the groups of its subscriptions |
 
+Only source connectors need `--worker-group`. A worker of a Connect cluster needs more than the role `connector`.
 `--name` defaults to the user's name, and `--worker-group` to `connect`. An event store's topics are `TOPIC`, and
 `TOPIC` followed by `-snapshots`, `-keys`, `-parked`, `-processes` or `-turns`. An operator grants a role to `red/alice`
 with the tenant's own names, such as `orders`.

@@ -15,7 +15,7 @@ the address, as in `https://USER:PASSWORD@HOST`. An `OAUTHBEARER` token is refre
 The Kafka client's CAs are trusted for any registry, unless you set `schema.registry.ssl.ca.location`. Java's
 `schema.registry.ssl.truststore.location` and `schema.registry.ssl.keystore.location` work with PEM files.
 
-There are two differences from Confluent's serializers:
+Moldau differs in these ways from Confluent's serializers:
 
 - With `use.latest.version` or `use.schema.id`, values are encoded and validated with that schema, and not only labelled
   with its id. Neither setting affects reading.

@@ -16,11 +16,14 @@ class MovedClock(SystemClock):
         self._monotonic_ahead_ms = 0
 
     def wall_ms(self) -> int:
-        """Return the wall-clock time in epoch milliseconds, including the moves since the last reset."""
+        """Return the wall-clock time in epoch milliseconds, including the moves since the last reset.
+
+        For internal use.
+        """
         return super().wall_ms() + self._wall_ahead_ms
 
     def monotonic_ms(self) -> int:
-        """Return the monotonic time in milliseconds, including all moves."""
+        """Return the monotonic time in milliseconds, including all moves. For internal use."""
         return super().monotonic_ms() + self._monotonic_ahead_ms
 
     def move(self, ms: int) -> None:

@@ -139,7 +139,9 @@ def diff(connection: Connection, **options: Any) -> int:
 
 @click.command()
 @click.argument("sections", nargs=-1, type=click.Choice(list(SECTIONS)), metavar="[SECTION]...")
-@click.option("--format", "form", type=click.Choice(FORMATS), default="toml", show_default=True)
+@click.option(
+    "--format", "form", type=click.Choice(FORMATS), default="toml", show_default=True, help="The output format."
+)
 @client_overrides
 @connect_option
 @connection_options_without_x

@@ -97,7 +97,14 @@ def validate(**sources: Any) -> int:
 @config.command()
 @click.argument("file", metavar="[FILE]", required=False, type=click.Path(exists=True, dir_okay=False))
 @click.option("--environment", is_flag=True, help="Also read KAFKA_... variables; they override the file.")
-@click.option("--to", "form", type=click.Choice(("toml", "properties")), default="toml", show_default=True)
+@click.option(
+    "--to",
+    "form",
+    type=click.Choice(("toml", "properties")),
+    default="toml",
+    show_default=True,
+    help="The format of the new file.",
+)
 @click.option("--report", is_flag=True, help="Only show how each setting is treated.")
 @output_option
 def migrate(output: str, file: str | None, environment: bool, form: str, report: bool) -> int:

@@ -28,7 +28,9 @@ from moldau.client.diagnostics.connectivity import FailureWatch
 _BATCH = 1000
 _PAYLOAD = 1 << 20
 
-_COUNT = click.option("-n", "--count", type=click.IntRange(min=1), default=1_000_000, show_default=True)
+_COUNT = click.option(
+    "-n", "--count", type=click.IntRange(min=1), default=1_000_000, show_default=True, help="The number of records."
+)
 _SIZE = click.option(
     "-s", "--size", type=click.IntRange(1, 1 << 30), default=100, show_default=True, help="Value size in bytes."
 )
@@ -44,8 +46,16 @@ def bench() -> None:
 @_COUNT
 @_SIZE
 @click.option("-r", "--rate", type=NumberRange(0.001, 1e9), help="Records per second.  [default: unlimited]")
-@click.option("-p", "--partitions", type=PARTITIONS, default=4, show_default=True, help="For the temporary topic.")
-@click.option("--acks", type=click.Choice(["0", "1", "all"]), default="all", show_default=True)
+@click.option(
+    "-p", "--partitions", type=PARTITIONS, default=4, show_default=True, help="Partitions of the temporary topic."
+)
+@click.option(
+    "--acks",
+    type=click.Choice(["0", "1", "all"]),
+    default="all",
+    show_default=True,
+    help="The acknowledgements to wait for.",
+)
 @connection_options
 @output_option
 def produce(connection: Connection, output: str, topic: str | None, **given: Any) -> None:
@@ -80,12 +90,20 @@ def consume(connection: Connection, output: str, topic: str, count: int) -> None
 
 
 @bench.command()
-@click.option("-n", "--count", type=click.IntRange(min=1), default=2000, show_default=True)
+@click.option(
+    "-n", "--count", type=click.IntRange(min=1), default=2000, show_default=True, help="The number of records."
+)
 @_SIZE
 @click.option(
     "-r", "--rate", type=NumberRange(0.001, 1e9), default=200.0, show_default=True, help="Records per second."
 )
-@click.option("--acks", type=click.Choice(["0", "1", "all"]), default="all", show_default=True)
+@click.option(
+    "--acks",
+    type=click.Choice(["0", "1", "all"]),
+    default="all",
+    show_default=True,
+    help="The acknowledgements to wait for.",
+)
 @connection_options
 @output_option
 def latency(connection: Connection, output: str, **given: Any) -> None:

@@ -59,7 +59,13 @@ def _with_log(log: TopicLog, work: Callable[[EventLog], Awaitable[T]]) -> T:
 
 @eventstore.command()
 @click.argument("topic")
-@click.option("--partitions", type=click.IntRange(1, 10_000), default=1, show_default=True, help="Cannot be changed.")
+@click.option(
+    "--partitions",
+    type=click.IntRange(1, 10_000),
+    default=1,
+    show_default=True,
+    help="The number of partitions. It cannot be changed later.",
+)
 @click.option("--replication-factor", type=click.IntRange(1, 32_767), help="Default: up to 3, as the cluster allows.")
 @connection_options
 def create(connection: Connection, topic: str, partitions: int, replication_factor: int | None) -> None:

@@ -16,7 +16,9 @@ from moldau.client.config import Connection
 @click.command()
 @click.argument("topic")
 @click.argument("subjects", metavar="SUBJECT...", nargs=-1, required=True)
-@click.option("--keys", required=True, envvar="MOLDAU_KEYS", help="The SQLAlchemy URL of the key database.")
+@click.option(
+    "--keys", required=True, envvar="MOLDAU_KEYS", help="The SQLAlchemy URL of the key database. [env: MOLDAU_KEYS]"
+)
 @click.option("--key-lost", is_flag=True, help="Record a subject as forgotten although its key is not in the database.")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @connection_options

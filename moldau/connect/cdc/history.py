@@ -6,7 +6,7 @@ the first one into a new topic. The connector only warns and counts `skipped_rer
 
 | `skipped.operations` | TRUNCATE gives | copies lose the rows that are gone |
 |---|---|---|
-| not set | a carrier | yes |
+| not set (unlike an explicit `t`) | a carrier | yes |
 | `none`, or only `c`, `u` | a truncate record | yes; after a truncate with `truncate.enabled` |
 | with `t` | nothing | no |
 | with `d`, without `t` | a truncate record | only after a truncate |

@@ -3,6 +3,8 @@
 When a worker joins, as few tasks as possible move, until the workers' task counts differ by at most one. No other task
 restarts. `scheduled.rebalance.max.delay.ms` is ignored, so the tasks of a restarting worker move away and partly back.
 
+When a source divides its work again, its tasks are stopped and fenced before the new ones start (KIP-618).
+
 Implementation:
 This module does no I/O.
 """

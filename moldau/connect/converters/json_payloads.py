@@ -1,4 +1,4 @@
-"""Values as the JSON of Kafka Connect's converters. Logical types have these forms:
+"""Values are written as the same JSON as in Kafka Connect. Logical types have these forms:
 
     decimal    base64 of the unscaled number, or a JSON number with decimal.format=NUMERIC
     timestamp  milliseconds since 1970      date  days since 1970      time  milliseconds since midnight

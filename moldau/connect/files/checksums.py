@@ -1,7 +1,7 @@
 """A checksum of all that was read shows whether any row of a plain data file has changed.
 
 A changed file is read again from its beginning, unless it only has further rows. While a file above 1 MiB keeps
-growing, the comparisons are 20 ms per MB apart.
+growing, the source waits 20 ms for each MB of the file between two comparisons.
 
 Implementation:
 A log only grows, so its head and its last line identify it. An export can differ from the previous one in any row.

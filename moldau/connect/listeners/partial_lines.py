@@ -1,7 +1,8 @@
 """Docker sends a line above 16 KiB in parts. The listener joins them before the parser and the transforms run.
 
-That also works through Fluentd or Fluent Bit. A joined record has no `partial_*` fields. A piece that could not be
-joined has `partial_ordinal` and `partial_last`, keeps all its text in `message`, and is counted as `incomplete_lines`.
+That also works through Fluentd or Fluent Bit. A chunk with a waiting part is acknowledged when that line is committed.
+A joined record has no `partial_*` fields. A piece that could not be joined has `partial_ordinal` and `partial_last`,
+keeps all its text in `message`, and is counted as `incomplete_lines`.
 
 - Waiting parts are stored as pieces after `container.partial.wait.ms`, at a stop, or if they take more than half of
   `queue.max.bytes`.

@@ -3,9 +3,6 @@
 The task has recovered when it commits past the record that failed, or commits any record if that one is not known. It
 has also recovered after running for `moldau.restart.reset.ms`. Until then, the `trace` in its status shows the failure.
 Progress in other partitions or files does not reset the delay.
-
-Implementation:
-Decides when a restarted task has recovered. Until then its back-off grows, and its status shows the failure.
 """
 
 from __future__ import annotations

@@ -156,7 +156,9 @@ class WorkerSettings:
         "",
         doc="For https: a PEM file with key and certificate, or a directory with tls.key and tls.crt.",
     )
-    certificate_type = Setting("listeners.https.ssl.keystore.type", str, "PEM", allowed=["PEM"], doc="Its format.")
+    certificate_type = Setting(
+        "listeners.https.ssl.keystore.type", str, "PEM", allowed=["PEM"], doc="The format of the key store."
+    )
     key_password = Setting("listeners.https.ssl.key.password", Secret, None, doc="The password of its key.")
     login = Setting("moldau.rest.login", bool, False, doc="Whether REST callers log in as users of the cluster.")
     names = Setting("moldau.rest.names", list[str], [], doc="Host names that REST callers may use without a login.")

@@ -140,7 +140,8 @@ class S3Settings(Connector):
         str,
         None,
         allowed=["keep", "omit"],
-        doc="For a list or object with no value inside in a whole file. By default it is kept, with a warning.",
+        doc="Whether a list or object that has no value inside in a whole file gets a column. By default it does, "
+        "with a warning.",
     )
     parquet_codec = Setting(
         "parquet.codec",
@@ -228,7 +229,9 @@ class S3Settings(Connector):
         "seconds causes a warning.",
     )
 
-    flush_size = Setting("flush.size", int, 100_000, least=1, doc="The records of a topic partition per commit.")
+    flush_size = Setting(
+        "flush.size", int, 100_000, least=1, doc="A topic partition's files are written after this many records."
+    )
     rotate_ms = Setting(
         "rotate.interval.ms",
         int,
@@ -236,7 +239,13 @@ class S3Settings(Connector):
         least=-1,
         doc="The longest span of the records' times in a commit, by `timestamp.extractor`. -1 is no limit.",
     )
-    schedule_ms = Setting("rotate.schedule.interval.ms", int, -1, least=-1, doc="Commit at this period from midnight.")
+    schedule_ms = Setting(
+        "rotate.schedule.interval.ms",
+        int,
+        -1,
+        least=-1,
+        doc="Files are written at each multiple of this period since midnight. -1 turns this off.",
+    )
     flush_ms = Setting(
         "flush.interval.ms",
         int,

@@ -34,14 +34,16 @@ class JdbcSettings(Connector):
         str,
         "always",
         allowed=["always", "never"],
-        doc="With never, names match tables as unquoted names do. Statements always quote them.",
+        doc="With `never`, the database's rule for unquoted names applies, such as lower case in PostgreSQL. "
+        "Statements always quote names.",
     )
     dialect = Setting(
         "dialect.name",
         str,
         "",
         allowed=["", _GENERIC, *(f"{each}DatabaseDialect" for each in _DIALECTS)],
-        doc=f"The dialect follows connection.url. {_GENERIC} applies to a URL with a driver, DIALECT+DRIVER://.",
+        doc="Usually not needed, because connection.url selects the dialect. GenericDatabaseDialect forces the "
+        "generic dialect for a URL of the form DIALECT+DRIVER://.",
     )
     attempts = Setting("connection.attempts", int, 1, least=1, doc="How often to try to connect before the task fails.")
     backoff_ms = Setting("connection.backoff.ms", int, 10_000, least=0, doc="The wait between these attempts, in ms.")

@@ -4,7 +4,7 @@ It matches as soon as the copy has a state that the source had during that time.
 both sides, and no column was wrong throughout. A row that changes only in the source is `different`.
 
 Implementation:
-Decides whether a row that did not match is on its way, changes all the time, or differs. It does no I/O.
+This module does no I/O.
 """
 
 from __future__ import annotations

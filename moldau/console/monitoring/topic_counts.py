@@ -9,9 +9,6 @@ Batches are not fetched without READ on the topic, or after the start of an open
 partition gets an eighth. With 0, nothing is fetched.
 
 A count reflects compaction within a minute. Topics are sorted by their offsets, and not by these counts.
-
-Implementation:
-Counts the records of the topics that a page shows, for one login.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The list of consumer groups shows the lag of each group.
+"""A consumer group's lag is the number of records after its committed offsets.
 
 A committed offset after the end of the log counts as no lag. The console warns of it, because the group may skip
 records. The lag of a sink connector without committed offsets is counted from the oldest record.

@@ -1,5 +1,7 @@
 """Under uWSGI, create the store at import, and start jobs in a function with `@uwsgidecorators.postfork`.
 
+uWSGI forks without telling Python, and a thread that runs at that moment can deadlock the worker.
+
 - In the process that forks, each call opens and closes the store, and `start` raises `RuntimeError`. Finish or close
   iterators before the import ends. None of this applies with `--lazy-apps` or `--py-call-uwsgi-fork-hooks`.
 - Calls work without `--enable-threads`. But `start` then raises `RuntimeError`, because the job would pause between
@@ -9,9 +11,7 @@
   only after `session.timeout.ms`.
 
 Implementation:
-Where uWSGI lets a store's thread run between calls.
-
-uWSGI forks in C, by default without telling Python. If another thread holds or awaits the GIL at that moment, the
+If another thread holds or awaits the GIL when uWSGI forks in C, the
 worker deadlocks before any of our code runs. So no thread may outlive a call in the process that forks.
 """
 

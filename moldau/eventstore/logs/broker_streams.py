@@ -9,6 +9,8 @@
   learns of the change or its lease expires, by default within 2.8 seconds. A `load` or the rejection of a command can
   then rest on an earlier committed state. An append cannot. A store that has used the new leader never returns to the
   old one. Brokers before 0.4 have no lease.
+- The lease follows `moldau.broker.silence.max.ms` and `broker.session.timeout.ms`, so give brokers and controllers the
+  same values. Keep `replica.fetch.wait.max.ms` below a third of the lease.
 - Reads need READ on the topic, and count against the consumer byte rate quota.
 - A store keeps one connection per leader for reads, and up to 16 more for reads that wait for transactions. Further
   waiting reads poll every 20 ms.

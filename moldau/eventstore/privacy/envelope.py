@@ -1,4 +1,4 @@
-"""The encrypted formats. Both describe themselves, so reading them needs no event classes.
+"""Encrypted data describes itself, so reading it needs no event classes.
 
 An event has one entry per subject in its first member, and a placeholder where each value was:
 
@@ -8,6 +8,7 @@ An event has one entry per subject in its first member, and a placeholder where 
 `values` is a nonce of 12 bytes, then AES-256-GCM of the JSON array of the values, padded with spaces to a multiple of
 16 bytes. The stream, the type, the subject, the key id, the paths and the masks are authenticated with it.
 
+Implementation:
 Derived data is a line `{"SUBJECT": KEY_ID, ...}`, a nonce and the ciphertext, under a key that is derived from the keys
 of all its subjects. Without subjects, the data follows the line as it is.
 """

@@ -4,6 +4,8 @@
 processes see them within 5 seconds, or as soon as they read `Forgotten`. Events that they have already fetched stay as
 they are. The subject's snapshots and process states become unreadable, and a rebuilt view sees only masks.
 
+If `forget` is interrupted after its first step, the next store that opens destroys the key.
+
 A store caches keys, and asks the database for changes once a second while it is in use.
 
 - `KeysUnavailable` means that the database failed, or did not respond within `keys_timeout`. A vacuum gets 40 times as

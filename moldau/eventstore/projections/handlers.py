@@ -1,6 +1,7 @@
 """An event goes to the handler of its type, or else of its nearest base class.
 
-`Deleted` and `Forgotten` need their own handlers. Register one batch handler for several types to get longer lists.
+`Deleted` and `Forgotten` need their own handlers. Register one batch handler for several types to get more events in
+each call.
 """
 
 from __future__ import annotations

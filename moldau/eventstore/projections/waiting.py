@@ -3,7 +3,7 @@
 - For a transaction, it returns when all events are in the view.
 - It keeps waiting for a write that is parked, or held by a parked event. Pass the result of `atomically` itself,
   because a position identifies only the last event in each partition.
-- While an older release of your projection runs, it can return for a write that this release has skipped. It keeps
+- While an older release of your projection runs, it can return for a write that the older release has skipped. It keeps
   waiting only for a tagged struct with its own handler, and only if the new release can still go back and apply the
   event.
 - It reads only the database. After a restore, start projections before the programs that wait for them.

@@ -131,6 +131,8 @@ class Subscriber(ABC):
     def check_types(self, store: Store) -> None:
         """Check that there are handlers, and that the store knows their event types. `run` does this too.
 
+        For internal use.
+
         Args:
             store: The store whose events are handled.
 

@@ -1,4 +1,4 @@
-"""A deletion appends a permanent marker, and an entry with up to 54 kB of checksums in the partition's list.
+"""A deletion appends a permanent marker, and up to 54 kB of checksums of the stream's events.
 
 - Writes to the stream raise `StreamDeleted`, even with a repeated id.
 - Readers of all events skip the stream's events that they have not fetched yet. They get one `Deleted` event, whose

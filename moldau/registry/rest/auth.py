@@ -22,7 +22,7 @@ Any other subject uses the ACLs of the topic with the same name, which does not 
   `--command-config` or `-X`.
 
 Implementation:
-`moldau.worker.authentication` checks their logins at the broker.
+`moldau.worker.authentication` checks the callers' logins at the broker.
 """
 
 from __future__ import annotations

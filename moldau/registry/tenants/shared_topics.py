@@ -5,7 +5,7 @@ They can also fetch those schemas by id or GUID. The versions that the schemas r
 records, and subjects in a named context are not shared. The end of a share takes effect with the next request.
 
 Implementation:
-Pure.
+This module does no I/O.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ on the literal `*`. So an operator's deny for `User:red/alice` on `*` stays in f
 reader's name for the topic.
 
 Implementation:
-Pure.
+This module does no I/O.
 """
 
 from __future__ import annotations

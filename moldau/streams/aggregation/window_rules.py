@@ -8,7 +8,8 @@ A window counts as 1 KiB plus 24 bytes for each row, whatever its columns. For h
 by the number of overlapping windows. The actual state may be larger, and is subject to the memory budget.
 
 A tumbling, hopping or calendar window with many groups is emitted and deleted over several commits, while its input is
-paused. Consumers may see some of its results before the rest, but later windows in the program wait for all.
+paused. Consumers may see some of its results before the rest, but later windows in the program wait for all. After a
+crash, the table continues with the next result.
 
 Implementation:
 

@@ -6,8 +6,8 @@ processing time. The results wait in a step named `NAME-final` until their windo
 
 If idleness has closed a window and its result is revised later, the program stops with `ResultRevised`. With
 `dead_letters=` or `errors="skip"`, the step keeps the first result instead. The outdated and the corrected result are
-then counted as `broken`, and become dead letters. A correction with another key, or the pair of an outer join, is
-processed as a new record. With `idle=None`, no result is revised.
+then counted as `broken`, and go to the dead letter topic if there is one. A correction with another key, or the pair of
+an outer join, is processed as a new record. With `idle=None`, no result is revised.
 
 Implementation:
 

@@ -40,10 +40,12 @@ class Context(Protocol[S]):
     """The state, timers and output of the current key, as the functions of `Grouped.process` receive them.
 
     It is valid only during the call. `Context[S]` has a state of type `S`.
+
+    Attributes:
+        state: The key's state, which is None at first. Assign it, or change it in place. None deletes it.
     """
 
     state: S | None
-    """The key's state. Assign it, or change it in place; None deletes it."""
 
     @property
     def key(self) -> Any:

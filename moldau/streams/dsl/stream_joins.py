@@ -3,13 +3,14 @@
 | Argument | The times of a pair | A record is late after | Default `grace` |
 |---|---|---|---|
 | `within=d`, `ttl=d` | differ by at most `d` | its time plus `grace` | `d` |
-| `within=(before, after)` | right minus left is from `-before` to `after` | its time plus `grace` | the larger one |
+| `within=(before, after)` | right is at most `before` earlier, `after` later | its time plus `grace` | the larger |
 | `window=tumbling(size)` | are in one window | the window's end plus `grace` | 0 |
 | `ttl=None` | are not limited, so the state grows forever | never | |
 
-A result has the later of the two times. In a join of a stream with itself, a record also pairs with itself. Either side
-may be the results of a window or a join, and a corrected result then retracts its earlier pairs. An inner join does not
-count records without a partner as dropped. The default name is `LEFT-RIGHT-join`, with a number if that is taken.
+A record is late only if its own partition has passed that time. A result has the later of the two times. In a join of a
+stream with itself, a record also pairs with itself. Either side may be the results of a window or a join, and a
+corrected result then retracts its earlier pairs. An inner join does not count records without a partner as dropped. The
+default name is `LEFT-RIGHT-join`, with a number if that is taken.
 
 `within` and `window` delay the windows after the join by `grace`. `ttl` does so only if results can be retracted.
 

@@ -2,7 +2,7 @@
 
 The join's default name is `TOPIC-join`, with a number if that is taken. It copies the table to `APP-NAME-table`, where
 compaction keeps the history, and repartitions the stream through `APP-NAME-repartition`. Further joins of that table
-without a `name` share the copy. A named join that is added later sees only the rows that are written from then on.
+without a `name` share the copy. A named join has its own copy, so adding one to a deployed program needs a rebuild.
 
 A stream is not repartitioned for a further `join` without `on`. Neither is an input with `partitioned_by_key=True`. Its
 producers must use Java's partitioner, which librdkafka calls `murmur2_random`. If both inputs declare this, they need

@@ -58,7 +58,7 @@ class Window(ABC):
     @property
     @abstractmethod
     def default_keep_ms(self) -> int:
-        """How many milliseconds a closed window can be queried, unless `keep` is given."""
+        """How many milliseconds a closed window can be queried, unless `keep` is given. For internal use."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -75,12 +75,14 @@ class FixedWindow(Window):
     def start(self, timestamp: int) -> int:
         """Return the start of the first window that contains a time. All earlier windows have ended by then.
 
+        For internal use.
+
         Args:
             timestamp: The time in epoch milliseconds.
         """
 
     def end(self, start: int) -> int:
-        """Return the first millisecond after a window.
+        """Return the first millisecond after a window. For internal use.
 
         Args:
             start: The window's start in epoch milliseconds.
@@ -88,7 +90,7 @@ class FixedWindow(Window):
         return start + self.size_ms
 
     def next_start(self, start: int) -> int:
-        """Return the start of the window that follows a window.
+        """Return the start of the window that follows a window. For internal use.
 
         Args:
             start: The window's start in epoch milliseconds.
@@ -96,7 +98,7 @@ class FixedWindow(Window):
         return self.end(start)
 
     def previous_end(self, start: int) -> int:
-        """Return the first millisecond after the window that precedes a window.
+        """Return the first millisecond after the window that precedes a window. For internal use.
 
         Args:
             start: The window's start in epoch milliseconds.
@@ -132,7 +134,7 @@ class Hopping(FixedWindow):
 
     @property
     def overlap(self) -> int:
-        """The maximum number of windows that a record belongs to."""
+        """The maximum number of windows that a record belongs to. For internal use."""
         return -(-self.size_ms // self.every_ms)
 
     def start(self, timestamp: int) -> int:
@@ -186,7 +188,10 @@ class DynamicWindow(Window):
     @property
     @abstractmethod
     def reach_ms(self) -> int:
-        """The last window that a record creates on its own has ended this long after its timestamp."""
+        """The last window that a record creates on its own has ended this long after its timestamp.
+
+        For internal use.
+        """
 
 
 @dataclass(frozen=True, slots=True, repr=False)

@@ -10,7 +10,8 @@ second, and more tasks may move.
 
 Processes cannot run together if they differ in the strategy or in the assigned topic. The later process says why in its
 log and in `/status`, and waits. So such a rolling upgrade completes, but the old processes do all the work until the
-last one stops. Version 0.2 uses `range` and cannot read newer internal records, so keep the default while it runs.
+last one stops. Moldau 0.2 uses `range` and cannot read newer internal records. Keep the default strategy while any
+process of 0.2 runs, so that the new processes wait for it.
 
 Implementation:
 

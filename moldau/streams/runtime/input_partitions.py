@@ -1,7 +1,8 @@
 """When an input topic gains partitions, the program restarts its tasks from the last commit.
 
-A program with state checks before each commit with records, and otherwise every five seconds. Internal topics keep
-their partition counts, and no rebuild is needed.
+A program checks the partition counts every five seconds. With state, it also checks before each commit with records, so
+that no window becomes final without the new partitions. Internal topics keep their partition counts, and no rebuild is
+needed.
 
 `group_by_key` with a plain aggregate, and `partitioned_by_key=True`, rely on the input's partitioning. New partitions
 move keys away from their state, so such a program stops before it commits their records. Group by a field or remove the

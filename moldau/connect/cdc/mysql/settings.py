@@ -69,7 +69,8 @@ class BinlogSettings(CaptureSource):
         None,
         least=1,
         most=2**32 - 1,
-        doc="The connector's id among the server's replicas; by default derived from its name and topic prefix.",
+        doc="The connector's id, which must be unique among the server's replicas. By default it is derived from the "
+        "connector's name and topic prefix.",
     )
     database_include = Setting("database.include.list", str, None, doc="Regular expressions of the databases.")
     database_exclude = Setting("database.exclude.list", str, None, doc="Regular expressions of databases to leave out.")
@@ -96,12 +97,19 @@ class BinlogSettings(CaptureSource):
         doc="none: MySQL's writers are never blocked, but changes at a snapshot's start may also be in its rows. All "
         "other values act as `minimal`.",
     )
-    lock_timeout_ms = Setting("snapshot.lock.timeout.ms", int, 10_000, least=0, doc="How long to wait for that lock.")
+    lock_timeout_ms = Setting(
+        "snapshot.lock.timeout.ms",
+        int,
+        10_000,
+        least=0,
+        doc="How long a snapshot on MySQL keeps trying to get its lock.",
+    )
     requires_replica_updates = Setting(
         "replica.updates.required",
         bool,
         True,
-        doc="Whether a replica must log the changes that it replicates. false: no captured table is replicated.",
+        doc="Whether a replica must log the changes that it replicates. Set `false` only if no captured table is "
+        "replicated.",
     )
     schema_changes = Setting("include.schema.changes", bool, True, doc="Whether DDL is written to the topic PREFIX.")
     includes_query = Setting(
@@ -112,7 +120,11 @@ class BinlogSettings(CaptureSource):
     )
     ignores_gtids = Setting("gtid.ignore.on.recovery", bool, False, doc="Whether to resume by file and position.")
     unsigned_mode = Setting(
-        "bigint.unsigned.handling.mode", str, "long", allowed=["long", "precise"], doc="The type of BIGINT UNSIGNED."
+        "bigint.unsigned.handling.mode",
+        str,
+        "long",
+        allowed=["long", "precise"],
+        doc="Whether BIGINT UNSIGNED becomes an int64, which cannot hold values from 2^63, or an exact decimal.",
     )
     time_mode = Setting(
         "time.precision.mode",
@@ -144,14 +156,19 @@ class BinlogSettings(CaptureSource):
         "only counts `skipped_cascades`.",
     )
     cascade_interval_ms = Setting(
-        "cascade.reread.interval.ms", int, 60_000, least=0, doc="The pause between two such snapshots of a table."
+        "cascade.reread.interval.ms",
+        int,
+        60_000,
+        least=0,
+        doc="The minimum pause before a foreign key's action causes another read of the same table.",
     )
     definitions_bytes_max = Setting(
         "offset.definitions.max.bytes",
         int,
         32_768,
         least=0,
-        doc="The room for the tables' columns in the offset. Without them, more migrations cause a snapshot.",
+        doc="How much of the offset may describe the tables' columns. Beyond it, each rename, drop or MODIFY of a "
+        "column after a restart may cause a snapshot.",
     )
     payload_bytes_max = Setting(
         "binlog.compressed.transaction.max.bytes",

@@ -1,8 +1,8 @@
 """Some events of the binlog cannot become records, and stop the task.
 
 These are a change that was logged as a statement or without all columns, and a rollback of more than `max.batch.size`
-changes. `event.processing.failure.handling.mode` can skip them. The table of a skipped change is then read again, like
-a child table.
+changes. `event.processing.failure.handling.mode` can skip them. The table of a skipped change is then read again, at
+most once per `cascade.reread.interval.ms`.
 
 Changes that MariaDB, or MySQL without GTIDs, left out of its binlog while the task was stopped are not noticed if the
 server's options were corrected before the task's next start.

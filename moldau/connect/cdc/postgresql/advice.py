@@ -8,9 +8,6 @@
 | Azure and others | `wal_level = logical` | `ALTER ROLE capture REPLICATION` |
 
 To capture from a standby (PostgreSQL 16 and later), run the statements on the primary.
-
-Implementation:
-What users are told to do. Managed services have no superuser, so a statement also names the way there.
 """
 
 from __future__ import annotations

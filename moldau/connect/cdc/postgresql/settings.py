@@ -79,7 +79,9 @@ class PostgresSettings(CaptureSource):
         "another plugin needs a new slot.",
     )
     slot = Setting("slot.name", str, "debezium", doc="The replication slot. Each connector needs its own.")
-    slot_failover = Setting("slot.failover", bool, False, doc="Whether a new slot is synchronized to standbys (17+).")
+    slot_failover = Setting(
+        "slot.failover", bool, False, doc="Whether a new slot is synchronized to standbys. It needs PostgreSQL 17."
+    )
     publication = Setting(
         "publication.name",
         str,
@@ -118,10 +120,18 @@ class PostgresSettings(CaptureSource):
     )
     message_exclude = Setting("message.prefix.exclude.list", str, None, doc="The logical messages to leave out.")
     hstore_mode = Setting(
-        "hstore.handling.mode", str, "json", allowed=["json", "map"], doc="The type of hstore values."
+        "hstore.handling.mode",
+        str,
+        "json",
+        allowed=["json", "map"],
+        doc="Whether an hstore value becomes JSON text or a map.",
     )
     interval_mode = Setting(
-        "interval.handling.mode", str, "numeric", allowed=["numeric", "string"], doc="The type of intervals."
+        "interval.handling.mode",
+        str,
+        "numeric",
+        allowed=["numeric", "string"],
+        doc="Whether an interval becomes a number of microseconds, or ISO 8601 text.",
     )
     money_digits = Setting("money.fraction.digits", int, 2, least=0, most=18, doc="The scale of money values.")
     snapshots_generated = Setting(

@@ -1,8 +1,7 @@
-"""The sink task: passes records to the sink, then commits their offsets in the consumer group `connect-NAME`.
+"""A sink task writes records to its target, and then commits their offsets in the consumer group `connect-NAME`.
 
-A sink that stores offsets with its data supplies them on assignment. For other sinks, uncommitted records are
-redelivered after a failure. While the target or the schema registry is unavailable, the task polls paused partitions to
-stay in its group.
+A sink that stores offsets with its data continues from those. Other sinks get the uncommitted records again after a
+failure. While the target or the schema registry is unavailable, the task reads nothing, but stays in its group.
 """
 
 from __future__ import annotations

@@ -10,7 +10,8 @@ Keys and values stay in Debezium's format. The headers are added after the sourc
 - `moldau.binary` has `binary.handling.mode`, unless that is `bytes`. A binary column then gets the decoded bytes.
 - `moldau.texts` has the database's text of values that Debezium's types cannot hold. From PostgreSQL, these are
   intervals with days or months, NaN and infinite decimals, and arrays with several dimensions or other bounds. Only a
-  sink for PostgreSQL uses those. A transform that may change such a field removes its text, and warns.
+  sink for PostgreSQL uses those. From MySQL, they are zero dates, years below 100 and large `BIGINT UNSIGNED` values. A
+  transform that may change such a field removes its text, and warns.
 
 `moldau.types.header=false` turns off all five in a capture connector, and the first three in a SQL sink. Other sinks
 and readers get the nearest value that the format has, such as null for NaN. The source warns once for each such field.

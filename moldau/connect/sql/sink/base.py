@@ -78,7 +78,7 @@ class BaseSqlSink(FingerprintingSink):
         str,
         "insert",
         allowed=("insert", "upsert", "update"),
-        doc="upsert updates the row with the same key, or inserts it; update does only the former.",
+        doc="`upsert` updates the row with the same key, or inserts it. `update` skips a key that has no row.",
     )
     deletes = Setting(
         "delete.enabled",

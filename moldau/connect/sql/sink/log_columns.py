@@ -1,4 +1,4 @@
-"""Log records are fitted to their table, so that no field that a parser writes can stop the sink.
+"""Log records are fitted to their table, because parsers gain fields in new releases.
 
 A log record has the fields `timestamp`, `severity` and `message`, or `timestamp_missing`, or the header
 `moldau.parsed`. A source that parses logs and has transforms adds that header, so transforms may rename or drop any
@@ -18,7 +18,8 @@ These fields are left out too:
 - Fields beyond 1,600 columns in PostgreSQL, 1,017 in MySQL or 2,000 in SQLite. Names with ids, such as `roles.u17`,
   fill a table quickly: remove them with `DropFields`.
 
-Any other record is rejected in these cases. If two names differ only in case, one gets an underscore, as in `Message_`.
+A record that is not a log record is rejected in these cases. If two names differ only in case, one gets an underscore,
+as in `Message_`.
 
 Parsers keep a `time` that is finer than milliseconds. If it has no zone, a column with a zone gets it in the zone that
 the source read `timestamp` in. Other times without a zone, and that of a record without `timestamp`, are in

@@ -5,9 +5,9 @@ violation names the statement that drops the foreign key, and a key change that 
 
 - `ON DELETE` actions do run for tables that have rows and are not copies, together with all foreign keys of that
   delete. For a key change they run only if they reach no copy.
-- With a MySQL source, `ON DELETE` actions also run unless capture reads the child tables again, so with Debezium or
-  `cascade.handling.mode=warn`. They do not run for a key change. They can delete newer rows of a parent that was
-  deleted and inserted again.
+- With a MySQL source, `ON DELETE` actions also run, unless capture reads the child tables again and the sink removes
+  their missing rows. For example, they run with Debezium, or with `cascade.handling.mode=warn`. They do not run for a
+  key change. They can delete newer rows of a parent that was deleted and inserted again.
 - Triggers in PostgreSQL fire, with a warning, and their table's foreign keys are checked and cascade.
   `moldau.replica.mode=always` turns off both, except `ENABLE ALWAYS` triggers.
 - Triggers in MySQL and SQLite fire. Drop those that the source has too.

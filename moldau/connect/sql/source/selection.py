@@ -6,9 +6,6 @@
 - Tables with the same name in different schemas share a topic.
 - Columns added while the source runs appear in the next records.
 - Naming a column that the mode does not use causes a warning.
-
-Implementation:
-Which tables the source reads, and by which columns: Confluent's lists, patterns and mappings.
 """
 
 from __future__ import annotations

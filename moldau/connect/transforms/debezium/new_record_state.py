@@ -206,7 +206,7 @@ class ExtractNewRecordState(ReadsStructs):
 
 
 class UnwrapFromEnvelope(ExtractNewRecordState):
-    """The same under its name before Debezium 0.10, with the settings and defaults of that time."""
+    """`ExtractNewRecordState` as it was before Debezium 0.10. By default, it drops deletes and tombstones."""
 
     drops_tombstones = Setting("drop.tombstones", bool, True, doc="Whether the tombstone after a delete is dropped.")
     drops_deletes = Setting("drop.deletes", bool, None, doc="false is the same as delete.handling.mode=none.")

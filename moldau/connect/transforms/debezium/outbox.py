@@ -64,7 +64,9 @@ class EventRouter(Transform):
     takes_repeated_rows = False
     id_column = Setting("table.field.event.id", str, "id", doc="The column for the header id.")
     key_column = Setting("table.field.event.key", str, None, doc="The column for the key; by default aggregateid.")
-    old_key_column = Setting("table.field.event.payload.id", str, "aggregateid", doc="Its former setting.")
+    old_key_column = Setting(
+        "table.field.event.payload.id", str, "aggregateid", doc="The former setting for `table.field.event.key`."
+    )
     payload_column = Setting("table.field.event.payload", str, "payload", doc="The column for the value.")
     time_column = Setting("table.field.event.timestamp", str, None, doc="The column for the timestamp.")
     version_column = Setting("table.field.event.schema.version", str, None, doc="The column for the schema's version.")
@@ -76,31 +78,56 @@ class EventRouter(Transform):
         doc="More columns, as COLUMN:PLACE or COLUMN:PLACE:NAME. The places are header, envelope and partition.",
     )
     missing = Setting(
-        "table.field.additional.missing", str, None, allowed=["error", "ignore"], doc="What if one does not exist."
+        "table.field.additional.missing",
+        str,
+        None,
+        allowed=["error", "ignore"],
+        doc="What happens if a column of `table.fields.additional.placement` does not exist.",
     )
-    old_missing = Setting("table.fields.additional.error.on.missing", bool, True, doc="Its former setting.")
+    old_missing = Setting(
+        "table.fields.additional.error.on.missing",
+        bool,
+        True,
+        doc="The former setting for `table.field.additional.missing`.",
+    )
     expands = Setting("table.expand.json.payload", bool, False, doc="Whether a JSON payload becomes a struct.")
     nulls = Setting(
         "table.json.payload.null.behavior",
         str,
         "ignore",
         allowed=["ignore", "optional_bytes"],
-        doc="Whether its null fields are left out.",
+        doc="With `ignore`, an expanded payload loses its null fields.",
     )
     empty_arrays = Setting(
         "table.json.payload.empty.array.behavior",
         str,
         "ignore",
         allowed=["ignore", "optional_string"],
-        doc="Whether its empty arrays are left out.",
+        doc="With `ignore`, an expanded payload loses its empty arrays.",
     )
     on_update = Setting(
         "table.op.invalid.behavior", str, None, allowed=_BEHAVIORS, doc="Whether an update is logged or fails."
     )
-    old_on_update = Setting("debezium.op.invalid.behavior", str, "warn", allowed=_BEHAVIORS, doc="Its former setting.")
+    old_on_update = Setting(
+        "debezium.op.invalid.behavior",
+        str,
+        "warn",
+        allowed=_BEHAVIORS,
+        doc="The former setting for `table.op.invalid.behavior`.",
+    )
     route_by = Setting("route.by.field", str, "aggregatetype", doc="The column that decides the topic.")
-    regex = Setting("route.topic.regex", str, "(?<routedByValue>.*)", doc="A regular expression for its value.")
-    replacement = Setting("route.topic.replacement", str, "outbox.event.${routedByValue}", doc="The topic.")
+    regex = Setting(
+        "route.topic.regex",
+        str,
+        "(?<routedByValue>.*)",
+        doc="A regular expression for the value of the column `route.by.field`.",
+    )
+    replacement = Setting(
+        "route.topic.replacement",
+        str,
+        "outbox.event.${routedByValue}",
+        doc="The topic's name, with groups of `route.topic.regex` as ${name}.",
+    )
     tombstones = Setting(
         "route.tombstone.on.empty.payload", bool, False, doc="Whether an empty payload becomes a tombstone."
     )

@@ -26,7 +26,12 @@ class ByLogicalTableRouter(Transform):
     topic_regex = Setting("topic.regex", str, doc="A regular expression for the whole topic name.")
     topic_replacement = Setting("topic.replacement", str, doc="The new name, with groups as $1 or ${name}.")
     is_unique = Setting("key.enforce.uniqueness", bool, True, doc="Whether the key gets a field for the table.")
-    key_field = Setting("key.field.name", str, "__dbz__physicalTableIdentifier", doc="The name of that field.")
+    key_field = Setting(
+        "key.field.name",
+        str,
+        "__dbz__physicalTableIdentifier",
+        doc="The name of the key's field that identifies the table.",
+    )
     key_regex = Setting("key.field.regex", str, "", doc="A regular expression for the former topic name.")
     key_replacement = Setting("key.field.replacement", str, "", doc="The field's value; by default that name.")
     adjustment = Setting(
@@ -93,6 +98,8 @@ class ByLogicalTableRouter(Transform):
 
 
 class ToLogicalTopicRouter(ByLogicalTableRouter):
-    """The same under Debezium's newer name, with another default for the key's field."""
+    """`ByLogicalTableRouter` under Debezium's newer name, with another default for the key's field."""
 
-    key_field = Setting("key.field.name", str, "__dbz__sourceIdentifier", doc="The name of that field.")
+    key_field = Setting(
+        "key.field.name", str, "__dbz__sourceIdentifier", doc="The name of the key's field that identifies the table."
+    )

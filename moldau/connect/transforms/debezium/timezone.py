@@ -26,9 +26,10 @@ _Conversions = Mapping[str, Mapping[str, Callable[[Any], Any]]]  # by the envelo
 
 
 class TimezoneConverter(Transform):
-    """Gives times with a zone the offset of another, and reads timestamps without a zone as times in it.
+    """Converts the times in a change event to or from the zone `converted.timezone`.
 
-    A time with a zone keeps its instant, and a timestamp without one becomes UTC. Keys stay as they are.
+    A time with a zone keeps its instant, and gets that zone's offset. A timestamp without a zone is read as a time in
+    that zone, and becomes UTC. Keys stay as they are.
     """
 
     zone_name = Setting("converted.timezone", str, doc="The zone, such as Europe/Prague or +02:00.")

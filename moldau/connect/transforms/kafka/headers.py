@@ -61,7 +61,7 @@ class HeaderFrom(ReadsStructs):
     It fails on a tombstone. A date before 1970-01-02 is written as its time of day, without a warning.
     """
 
-    fields = Setting("fields", list[str], doc="The fields.")
+    fields = Setting("fields", list[str], doc="The fields to copy or move into headers.")
     headers = Setting("headers", list[str], doc="The header for each of them.")
     operation = Setting("operation", str, allowed=["move", "copy"], doc="Whether the fields are removed.")
 

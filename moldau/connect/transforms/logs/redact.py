@@ -88,7 +88,11 @@ class Redact(MasksCopies, LogTransform):
     """Replaces matches in values and headers. `regex.NAME` adds a pattern."""
 
     patterns = Setting(
-        "patterns", list[str], None, doc=f"Of {', '.join(BUILT_IN)}. Without it and regex.NAME: email,card."
+        "patterns",
+        list[str],
+        None,
+        doc="The built-in patterns to use: email, card, ipv4, ipv6, iban, phone or secret. The default is "
+        "email,card, or none if you set a regex.NAME.",
     )
     fields = Setting(
         "fields",

@@ -1,4 +1,4 @@
-"""These rules complete the removal of a field that a transform drops or masks by name.
+"""When a transform drops or masks a field by name, its value can remain in some places.
 
 - A mask also covers a field or header with the same value. After a drop, such a field stays, with a warning, because it
   is usually the copy that you want to keep. An equal number of fewer than nine characters also stays after `MaskField`.

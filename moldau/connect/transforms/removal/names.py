@@ -6,9 +6,6 @@
 - If a line has its own `file`, `host`, `sender` or common field, the parser names it `file_` and so on. That field
   stays when `file` is removed, with a warning. So does `ssn_3`, a second CSV column named `ssn`. Name both to remove
   both.
-
-Implementation:
-The names that belong to a field of a log record, and where a text has a value under such a name.
 """
 
 from __future__ import annotations

@@ -11,7 +11,7 @@ Kafka's order of precedence applies first to the tenant's quotas, and then to th
 override those defaults, and only its limits bind it. If a quota and a limit both apply, the longer throttle time wins.
 
 Implementation:
-Pure.
+This module does no I/O.
 """
 
 from __future__ import annotations

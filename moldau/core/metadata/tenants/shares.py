@@ -1,8 +1,8 @@
 """A shared topic has one name in each tenant that reads it. That name is reserved while the share lasts.
 
-A share ends with `unshare`, or when the topic or either tenant is deleted. A new topic with the same name is not
-shared. Stream programs that read the topic then stop. Sinks log a warning within a minute, stay `RUNNING`, and resume
-when the topic is shared again.
+A share ends with `unshare`, or when the topic or either tenant is deleted. Stream programs that read the topic then
+stop. Sinks log a warning within a minute, stay `RUNNING`, and resume when the topic is shared again. A new topic with
+the same name is not shared.
 
 Implementation:
 Pure. A tenant's setting `share.ALIAS` names the stored topic of another tenant.

@@ -255,7 +255,7 @@ class BrokerConfig:
         "moldau.recoder.bytes.max",
         64 * MIB,
         at_least=MIB,
-        doc="The maximum number of bytes of batches that wait for these processes. Further batches are rejected with "
+        doc="The maximum number of bytes of batches that wait to be recompressed. Further batches are rejected with "
         "REQUEST_TIMED_OUT.",
     )
     receive_budget_bytes: int = option(

@@ -7,8 +7,8 @@ The process and its timeouts continue afterwards. A state is rebuilt in these ca
 - Its type has a new field, and the state was rebuilt before, because your previous release may have dropped that field.
   Otherwise a new field gets its default.
 
-A rebuild runs the current handlers, so a changed fee changes the state too. If a field changes its meaning but still
-decodes, rename it to cause a rebuild.
+A rebuild runs the current handlers, so an edit to a handler, such as a new fee, also changes the rebuilt state. If a
+field changes its meaning but still decodes, rename it to cause a rebuild.
 
 A rebuild fails if a timeout has lost its handler, or a split event has another number of parts. It skips events without
 a handler and those of deleted streams with a warning, so handlers must accept a state that lacks them. If a handler

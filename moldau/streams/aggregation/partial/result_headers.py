@@ -9,10 +9,6 @@
 
 A key alone does not identify a window's result. So if a filter passed a result and drops its revision, the topic gets
 the earlier result again as a retraction. Steps that group or join the results see each replaced value retracted.
-
-Implementation:
-
-The headers that tell a window's early and corrected results from its first one.
 """
 
 from __future__ import annotations

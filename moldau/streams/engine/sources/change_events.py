@@ -1,6 +1,7 @@
 """Without `timestamp=`, a change event has its time in the database, `source.ts_ms`.
 
-So a connector's lag does not move an event to another window, or to another row in a lookup. There are exceptions:
+So a connector's lag does not move an event to another window, or to another row in a lookup. A lookup still sees only
+the rows that were in the table's topic when its record was fetched. Some events have another time:
 
 - A flattened event has the time at which it was sent, unless the transform has `add.fields=source.ts_ms`.
 - So does a tombstone without a delete event, and a truncate or the end of a snapshot from Moldau's capture.

@@ -1,8 +1,9 @@
 """A snapshot reads all InnoDB tables in one consistent view.
 
-MariaDB needs no lock for it. On MySQL, table locks or else a global read lock block writers while the view is opened. A
-change of a MyISAM table during a snapshot may be in a row and also follow it as an event. If a migration waits for a
-locked table, the snapshot continues in a new view, and counts `interrupted_snapshots`.
+MariaDB needs no lock for it. On MySQL, table locks or else a global read lock block writers while the view is opened.
+Each attempt waits one second for a lock. A change of a MyISAM table during a snapshot may be in a row and also follow
+it as an event. If a migration waits for a locked table, the snapshot continues in a new view, and counts
+`interrupted_snapshots`.
 
 Implementation:
 Opens a snapshot's view at a known place in the binlog. On MySQL, writers are blocked for that moment.

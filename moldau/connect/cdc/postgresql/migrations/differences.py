@@ -18,7 +18,7 @@ It does not read the table again after:
 - `VACUUM FULL` or `CLUSTER`, if one of the table's first 1,000 rows is older than the last check
 
 Implementation:
-Decides from two states of a table whether its rows may have changed without change events. Pure.
+This module does no I/O.
 """
 
 from __future__ import annotations

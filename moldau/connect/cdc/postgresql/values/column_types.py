@@ -6,9 +6,6 @@
 - Where Debezium 3.7 changes a value, Moldau does not: negative scales of `numeric`, the type `name` in the stream,
   dates that are BC or infinite in a snapshot, and an unchanged `bytea` in `base64`, which is the placeholder, not null.
 - The types of PostGIS and pgvector are mapped as Debezium documents them, but are not tested against a server.
-
-Implementation:
-Debezium's type for each of PostgreSQL's, and the parser that gives its value from the column's text.
 """
 
 from __future__ import annotations

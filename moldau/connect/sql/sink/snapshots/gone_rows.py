@@ -1,8 +1,9 @@
 """When capture has read a table again, the sink deletes the rows of the copy that the snapshot did not have.
 
-It waits for the records of all partitions and tasks, deletes in one statement, and logs and counts `removed_rows`. This
-needs upserts, `delete.enabled` and the right to create tables. A table without a key needs `truncate.enabled`, and is
-emptied first. Rows that you have added are deleted too, and so are the rows of detached partitions.
+It waits for the records of all partitions and tasks, deletes in one statement, and logs and counts `removed_rows`. The
+table is never empty meanwhile. This needs upserts, `delete.enabled` and the right to create tables. A table without a
+key needs `truncate.enabled`, and is emptied first. Rows that you have added are deleted too, and so are the rows of
+detached partitions.
 
 Older records that arrive after the snapshot are skipped as `superseded_records`. So are those that arrive during it, if
 their rows have moved to other partitions.
