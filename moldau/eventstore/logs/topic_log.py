@@ -1,5 +1,8 @@
 """A store keeps its events in one topic, which it creates with unlimited retention.
 
+If an existing topic only inherits its retention from the brokers, the store makes it unlimited when it opens. This
+needs the permission `alter-configs`. A retention that is set on the topic itself is kept.
+
 On Apache Kafka, a store rejects a topic that is compacted, or whose first record is not an event. A store warns if
 retention is limited. While a request is in flight, the store refreshes its metadata twice a second, so it finds a new
 leader without waiting for a timeout.
@@ -61,6 +64,7 @@ from moldau.eventstore.logs.log import (
 )
 from moldau.eventstore.logs.loss_watch import LossWatch
 from moldau.eventstore.logs.outages import with_retries
+from moldau.eventstore.logs.retention import keep_events
 from moldau.eventstore.logs.topic_creation import create_topic
 
 CONDITIONS = {CONDITION: KEY_VERSION, "retention.ms": "-1", "retention.bytes": "-1"}
@@ -71,7 +75,7 @@ T = TypeVar("T")
 
 
 class TopicLog:
-    """`partitions` applies when the topic is created. With 0 the topic must already exist.
+    """`partitions` applies when the topic is created. With 0 the topic must already exist, and is not altered.
 
     `operations` are the ACL operations to recommend to a user who may not open the topic.
     """
@@ -156,33 +160,30 @@ class TopicLog:
             configs = {key: value for key, value in self._configs.items() if key != CONDITION}
             await create_topic(topic, self.partitions, factor, {**configs, "cleanup.policy": "delete"})
 
-    async def _settings(self) -> Mapping[str, str]:
-        async def describe() -> Mapping[str, str]:
-            return settings_in(await self._topic.ask_any(settings_request(self._topic.name), DescribeConfigsResponse))
+    async def _describe(self) -> DescribeConfigsResponse:
+        async def describe() -> DescribeConfigsResponse:
+            response = await self._topic.ask_any(settings_request(self._topic.name), DescribeConfigsResponse)
+            settings_in(response)  # raises the response's error here, where it is retried
+            return response
 
         return await self._with_retries(describe)
 
     async def require_own_times(self) -> None:
         """Raises StoreError if the brokers replace the times of records."""
-        if (await self._settings()).get("message.timestamp.type") == "LogAppendTime":
+        if settings_in(await self._describe()).get("message.timestamp.type") == "LogAppendTime":
             raise StoreError(
                 f"The topic {self._topic.name} would replace the original times: set message.timestamp.type=CreateTime"
             )
 
     async def _check_settings(self) -> None:
-        name, values = self._topic.name, await self._settings()
+        response = await self._describe()
+        name, values = self._topic.name, settings_in(response)
         self._is_checked = values.get(CONDITION) == KEY_VERSION
         if not self._is_checked:
             await self._require_event_topic(values)
         self._watch = None if self._is_checked else VersionWatch(name)
-        limits = [f"{key}={values[key]}" for key in ("retention.ms", "retention.bytes") if _is_limited(values.get(key))]
-        if limits and self._configs == CONDITIONS:
-            logger.warning(
-                "The event topic %s has %s: old events will be deleted, and their streams can then no longer be "
-                "loaded. Set retention.ms=-1 and retention.bytes=-1 on the topic",
-                name,
-                " and ".join(limits),
-            )
+        if self._configs == CONDITIONS:
+            await keep_events(self._topic, response, may_alter=self.partitions > 0)
 
     async def _require_event_topic(self, values: Mapping[str, str]) -> None:
         """On Moldau, a topic without conditional append is accepted only if it holds events: it came from Kafka."""
@@ -195,6 +196,12 @@ class TopicLog:
         first = await self._first_record()
         is_foreign = (CONDITION in values and not self._came_from_kafka) if first is None else first.version < 1
         if is_foreign:
+            if first is None:
+                raise StoreError(
+                    f"The topic {name} was not created as an event store and cannot be converted. It is empty: if "
+                    f"nothing else uses it, run `moldau topic delete {name}`, and the store creates it again. If "
+                    f'platform.toml declares the topic, first add "{CONDITION}" = "{KEY_VERSION}" to its config'
+                )
             settings = f"{CONDITION}={KEY_VERSION} and " if CONDITION in values else ""
             raise StoreError(
                 f"The topic {name} was not created as an event store and cannot be converted. Choose another name and "
@@ -334,7 +341,3 @@ class TopicLog:
         finally:
             self._streams.close()
             self._topic.close()
-
-
-def _is_limited(retention: str | None) -> bool:
-    return retention is not None and not retention.startswith("-")

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
+from unittest.mock import AsyncMock
 
 import pytest
 
 from moldau.client.errors import Unreachable
+from moldau.client.events.async_topic import AsyncTopic
 from moldau.eventstore import Conflict, Store, StoreError
 from moldau.eventstore.logs.log import EncodedEvent
 from moldau.eventstore.logs.topic_log import TopicLog
@@ -29,7 +31,7 @@ def test_a_topic_of_another_kind_is_refused(broker: InProcessBroker) -> None:
     make_topic(f"127.0.0.1:{broker.port}", "plain", 1, {})
 
     async def case() -> None:
-        with pytest.raises(StoreError, match="plain was not created as an event store"):
+        with pytest.raises(StoreError, match=r"plain was not created as an event store.*`moldau topic delete plain`"):
             async with Store("plain", EVENTS, bootstrap_servers=f"127.0.0.1:{broker.port}"):
                 pass
 
@@ -147,3 +149,21 @@ def test_a_retention_is_warned_of(
             assert caplog.text.count("old events will be deleted") == warnings
 
     asyncio.run(case())
+
+
+def test_a_store_but_no_tool_removes_the_default_retention(
+    broker: InProcessBroker, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    make_topic(f"127.0.0.1:{broker.port}", "declared", 1, {"moldau.append.condition": "key-version"})
+
+    def warns(*, as_tool: bool) -> bool:
+        caplog.clear()
+        asyncio.run(TopicLog(connection_to(broker.port), "declared", 0 if as_tool else 1).run(AsyncMock()))
+        return "retention.ms=604800000: old events will be deleted" in caplog.text
+
+    assert warns(as_tool=True)
+    with monkeypatch.context() as patch:
+        patch.setattr(AsyncTopic, "ask_controller", AsyncMock(side_effect=Unreachable("no controller")))
+        assert warns(as_tool=False)
+    assert not warns(as_tool=False)
+    assert not warns(as_tool=True)

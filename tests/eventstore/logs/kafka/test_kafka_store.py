@@ -186,6 +186,7 @@ def test_unsuitable_topics_are_rejected_or_warned_about(
 ) -> None:
     for suffix, configs in {"compact": {"cleanup.policy": "compact"}, "default": {}, "other": {}}.items():
         make_topic(store_kafka.bootstrap, f"{topic}-{suffix}", 1, configs)
+    make_topic(store_kafka.bootstrap, f"{topic}-limited", 1, {"retention.ms": "604800000"})
     producer = Producer({"bootstrap.servers": store_kafka.bootstrap})
     producer.produce(f"{topic}-other", b"not an event")
     assert producer.flush(30) == 0
@@ -199,6 +200,8 @@ def test_unsuitable_topics_are_rejected_or_warned_about(
             with pytest.raises(StoreError, match="was not created as an event store"):
                 await opened(stack, store_kafka.port, f"{topic}-other")
             await opened(stack, store_kafka.port, f"{topic}-default")
+            assert "old events will be deleted" not in caplog.text
+            await opened(stack, store_kafka.port, f"{topic}-limited")
             assert "retention.ms=604800000: old events will be deleted" in caplog.text
 
     asyncio.run(case())
