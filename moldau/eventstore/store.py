@@ -12,6 +12,7 @@ from typing import Any, Self, TypeVar
 from uuid import UUID
 
 from moldau.client.config import Connection, from_java
+from moldau.client.default_address import warn_of_default_address
 from moldau.core.protocol.event_records import DELETED_VERSION
 from moldau.eventstore.decider import Decider
 from moldau.eventstore.errors import EventsLost, StoreError, StreamDeleted
@@ -134,8 +135,10 @@ class Store:
         self._conflict_timeout_s = conflict_timeout
         self._command_receipts = command_receipts
         self._cache_bytes = cache_bytes
+        self._uses_default_address = False
         if log is None:
             given = from_java(dict(settings or {}))
+            self._uses_default_address = not (bootstrap_servers or given.get("bootstrap.servers"))
             log = self._topic_log(Connection.build(bootstrap_servers, DEFAULT_SERVER, overrides=given), topic)
         privacy = privacy_for(codec, keys, topic, cache_size=keys_cache_size, timeout_s=keys_timeout)
         self.parts = StoreParts(topic, log, codec, privacy)  # not for users
@@ -179,9 +182,12 @@ class Store:
         if self.parts.is_open:
             raise RuntimeError("the store is already open")
         self.parts.log = self._topic_log(connection, self.topic)
+        self._uses_default_address = False
 
     async def __aenter__(self) -> Self:
         parts = self.parts
+        if self._uses_default_address:
+            warn_of_default_address(f"The store {self.topic}")
         try:
             await parts.log.open()
             if parts.privacy is not None:

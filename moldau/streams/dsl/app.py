@@ -394,9 +394,12 @@ class App:
             return
         require_streams_extra()
         from moldau.client.config import Connection, from_java
+        from moldau.client.default_address import warn_of_default_address
         from moldau.streams.runtime.edits.edit_guard import EditPolicy
         from moldau.streams.runtime.process import run
 
+        if not (self.bootstrap_servers or self.settings.get("bootstrap.servers")):
+            warn_of_default_address(f"The app {self.name}")
         connection = Connection.build(self.bootstrap_servers, DEFAULT_SERVERS, "", from_java(self.settings))
         edits = EditPolicy.of_call(rebuild=rebuild, keep_state=keep_state)
         run(self.plan(), self.attach, connection, http, once=once, edits=edits)
