@@ -27,6 +27,7 @@ def sasl_handshake(ctx: RequestContext, request: SaslHandshakeRequest, version: 
             ctx.services.loop.call_soon(ctx.hang_up, str(error))
         return SaslHandshakeResponse(ErrorCode.ILLEGAL_SASL_STATE, names)
     if not chosen:
-        ctx.services.loop.call_soon(ctx.hang_up, "its SASL mechanism is not enabled")
+        # A client that names no mechanism only asks for the list, as the console does, so nothing is logged.
+        ctx.services.loop.call_soon(ctx.hang_up, "its SASL mechanism is not enabled" if request.mechanism else "")
         return SaslHandshakeResponse(ErrorCode.UNSUPPORTED_SASL_MECHANISM, names)
     return SaslHandshakeResponse(ErrorCode.NONE, names)

@@ -175,6 +175,16 @@ def test_the_list_of_mechanisms_comes_with_a_refusal_too(broker: InProcessBroker
         assert wire.closed_by_broker()
 
 
+@pytest.mark.parametrize("mechanism", ["", "GSSAPI"])
+def test_asking_for_the_mechanisms_is_not_logged_as_a_failure(
+    broker: InProcessBroker, caplog: pytest.LogCaptureFixture, mechanism: str
+) -> None:
+    with caplog.at_level(logging.INFO, "moldau"), broker.connect() as wire:
+        assert "PLAIN" in handshake(wire, mechanism).mechanisms
+        assert wire.closed_by_broker()
+    assert ("mechanism is not enabled" in caplog.text) == bool(mechanism)
+
+
 def test_an_unsupported_api_versions_request_can_be_retried(broker: InProcessBroker) -> None:
     with broker.connect() as wire:
         wire.send_frame(struct.pack(">hhihb", 18, 99, 1, -1, 0))
