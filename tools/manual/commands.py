@@ -18,7 +18,9 @@ def command_reference(root: click.Group) -> str:
     """Return the shared options, and a section for each command."""
     commands = list(_subcommands(click.Context(root, info_name="moldau")))
     counts = Counter(option for context in commands for option in _options(context))
-    shared = [option for option, count in counts.items() if count >= SHARED_BY]
+    # Of two meanings of one flag, the more common one is shared.
+    meanings = dict(option for option, count in reversed(counts.most_common()) if count >= SHARED_BY)
+    shared = sorted(meanings.items())
     parts = ["## Shared options", markdown_table(("Option", "Meaning"), shared)]
     for context in commands:
         command, path, options = context.command, context.command_path, _options(context)

@@ -88,4 +88,4 @@ def _annotation(annotation: Any) -> Any:
 def _default(default: Any) -> Any:
     if default is inspect.Parameter.empty:
         return default
-    return _Source(getattr(default, "__name__", None) or re.sub(r"<.*>", "...", repr(default)))
+    return _Source(getattr(default, "__name__", None) or re.sub(r"<.*>|^Ellipsis$", "...", repr(default)))
