@@ -50,6 +50,8 @@ _K = TypeVar("_K")
 _V = TypeVar("_V")
 _NUMBERS = ("int", "float", "double", "timestamp")
 _NO_EFFECT = "schemas.enable"  # JsonConverter's; many configurations have it, because Confluent's converters allow it
+_PLAIN_KEYS = "If the keys are text, as a stream program writes them by default, set key.converter=StringConverter"
+_PLAIN_VALUES = "Set value.converter to the topic's format, such as JsonConverter"
 
 
 class ConnectReader(NamedTuple):
@@ -160,6 +162,8 @@ class RegistryConverter(Converter, ABC):
             schema, convert = self._readers.get((topic, written.id, name)) or self._reader(topic, written, name)
             return Converted(value if convert is None or value is None else convert(value), schema)
         except (ValueError, ArithmeticError, RecursionError) as error:
+            if wire_format.frame(content) is None:
+                raise ConversionFailed(f"{error}. {_PLAIN_KEYS if self.is_key else _PLAIN_VALUES}") from None
             raise ConversionFailed(str(error)) from None
 
     def _reader(self, topic: str, written: CachedSchema, name: str) -> ConnectReader:
