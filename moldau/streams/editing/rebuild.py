@@ -111,7 +111,7 @@ class Rebuild:
                 gone = self._write(results.gone_rows(topic))
             elif others := sum(1 for _ in results.gone_rows(topic)):
                 logger.warning("%s keeps %d keys that its table does not have, because %s", topic, others, problem)
-            logger.info("rebuild: %s gets %d rows and %d tombstones", topic, changed, gone)
+            logger.info("rebuild: correcting %s: rows %d, tombstones %d", topic, changed, gone)
             partitions = self._storage.extent(topic).partitions
             if any(each.start for each in partitions) and not self._storage.is_only_compacted(topic):
                 logger.warning(
