@@ -26,7 +26,7 @@ def profile() -> None:
 
     Profiles are stored in ~/.config/moldau/config.toml. A file .moldau.toml in the current folder or above it, up to
     the root of the git checkout, takes precedence. Options and variables override a profile. So do the settings in the
-    file of --command-config, except its address.
+    file of --command-config, except its address. A profile has no Connect worker: use --connect or MOLDAU_CONNECT.
     """
 
 
@@ -110,8 +110,9 @@ def create(
 
 
 @profile.command()
-@click.argument("name")
-def use(name: str) -> None:
+@click.argument("name", required=False)
+@click.option("--none", is_flag=True, help="Use no profile, so that commands find the folder's platform again.")
+def use(name: str | None, none: bool) -> None:
     """Make NAME the current profile.
 
     \b
@@ -119,9 +120,14 @@ def use(name: str) -> None:
       moldau profile use staging
     """
     path = profile_files.user_file()
-    profile_files.all_profiles(Path.cwd()).get(name)
+    if none == bool(name):
+        raise CliError("give either a NAME or --none", code=Exit.USAGE)
+    if name:
+        profile_files.all_profiles(Path.cwd()).get(name)
     known = profile_files.read(path)
-    profile_files.write(path, Profiles(name, known.named))
+    profile_files.write(path, Profiles(name or "", known.named))
+    if (current := profile_files.all_profiles(Path.cwd()).current) != (name or ""):
+        message(f"warning: {profile_files.project_file(Path.cwd())} makes {current} the current profile in this folder")
 
 
 @profile.command()

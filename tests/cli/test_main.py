@@ -56,7 +56,14 @@ def test_each_command_is_under_exactly_one_heading() -> None:
 
 @pytest.mark.parametrize(
     ("typed", "meant"),
-    [("topics", "topic"), ("topic lsit", "topic list"), ("user token rnew", "user token renew"), ("ps", "status")],
+    [
+        ("topics", "topic"),
+        ("topic lsit", "topic list"),
+        ("user token rnew", "user token renew"),
+        ("ps", "status"),
+        ("connect list", "connector list"),
+        ("help", "--help"),
+    ],
 )
 def test_a_mistyped_command_gets_a_suggestion(typed: str, meant: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(typed.split()) == Exit.USAGE
@@ -179,3 +186,9 @@ def test_a_reader_that_goes_away_ends_it_quietly() -> None:
     done = subprocess.run(command, stdout=writer, stderr=subprocess.PIPE, timeout=60)
     os.close(writer)
     assert (done.returncode, done.stderr) == (Exit.ERROR, b"")
+
+
+@pytest.mark.parametrize(("typed", "advice"), [("stop", "Ctrl-C"), ("up -d", "foreground"), ("-b 1 topic", "after")])
+def test_habits_from_other_tools_get_advice(typed: str, advice: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(typed.split()) == Exit.USAGE
+    assert advice in capsys.readouterr().err

@@ -148,13 +148,17 @@ def diff(connection: Connection, **options: Any) -> int:
 def export(connection: Connection, sections: tuple[str, ...], form: str, connect: str | None) -> None:
     """Print a cluster's configuration as input for `apply`, without passwords.
 
-    SECTION is tenants, topics, users, acls, quotas or connectors. The default is all of them.
+    SECTION is tenants, topics, users, acls, quotas or connectors. The default is all of them, but connectors only
+    with --connect.
 
     \b
     Example:
       moldau export topics acls > cluster.toml
     """
-    connect = connect or platform_url("connect")
+    if "connectors" in sections:
+        connect = connect or platform_url("connect")
+    elif not sections and not connect and platform_url("connect"):
+        message("connectors are not exported; `moldau export connectors` prints them")
     if "connectors" in sections and connect is None:
         raise CliError("exporting connectors needs --connect URL, the REST API of their worker", code=Exit.USAGE)
     kinds = [kind for section in sections or SECTIONS for kind in SECTIONS[section]]

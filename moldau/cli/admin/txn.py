@@ -99,7 +99,7 @@ def describe(connection: Connection, output: str, transactional_id: str) -> None
 @click.option(
     "--at", "place", metavar="TOPIC:PARTITION:OFFSET", help="A hanging transaction from `txn list --hanging`."
 )
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @connection_options
 def abort(connection: Connection, transactional_id: str | None, place: str | None, yes: bool) -> None:
     """Abort a transaction.

@@ -140,7 +140,11 @@ def connection_options_without_x(command: Callable[..., Any], *, finds_platform:
         use = platform_use()
         use.is_overridden = bool(servers or profile) or chosen != Profile() or names_cluster({**from_file, **pairs})
         if chosen != Profile() and not profile and os.path.isfile(DEFAULT_FILE):
-            message(f"note: this command uses the current profile ({connection.bootstrap}), not {DEFAULT_FILE}")
+            message(
+                f"note: this command uses the current profile ({connection.bootstrap}), not {DEFAULT_FILE}; "
+                "`moldau profile use --none` changes that"
+            )
+        warn_of_overridden_profile("bootstrap", "MOLDAU_BOOTSTRAP", chosen.bootstrap)
         if finds_platform:
             connection = platform_connection(connection)
         try:
@@ -160,6 +164,16 @@ def connection_options_without_x(command: Callable[..., Any], *, finds_platform:
             raise
 
     return with_connection
+
+
+def warn_of_overridden_profile(option: str, variable: str, in_profile: str) -> None:
+    """A forgotten variable wins over a named profile, and the command then reaches another cluster."""
+    context = click.get_current_context()
+    is_from_variable = context.get_parameter_source(option) is ParameterSource.ENVIRONMENT
+    if is_from_variable and in_profile and in_profile != context.params[option]:
+        message(
+            f"warning: {variable} overrides the address of profile {context.params['profile']}; unset it to use that"
+        )
 
 
 def _explain_address(error: Exception, used: str, in_file: str | None, file: str | None) -> None:

@@ -9,19 +9,23 @@
 - `moldau streams` uses the platform for each program in its file, even one that `--without` has left out. Another
   program keeps the address in its code, if it has one.
 - `backup`, `storage info`, `doctor` and `debug bundle` also use the broker's data directory. `serve`, `restore` and
-  `storage format` never do.
+  `storage format` never do. If the platform is stopped, `backup` needs `--data-dir`.
+- If you choose the address of the platform's own broker, `connector` and `schema` still find its worker and registry.
 """
 
 from __future__ import annotations
 
 import os
+import shlex
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
+from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.output import message
 from moldau.cli.common.platform_socket import TIMEOUT_S, RunningPlatform, find_platform
 from moldau.cli.common.profile_files import REGISTRY_VARIABLE
@@ -82,6 +86,23 @@ def running_platform(fallback: str, section: str = "bootstrap") -> RunningPlatfo
         use.note(section, f"note: {platform.name} runs without [{section}], so this command uses {fallback}")
         return None
     return platform
+
+
+def platform_at(servers: str) -> RunningPlatform | None:
+    """Return this folder's platform if `servers`, which the user has chosen, are its brokers."""
+    with suppress(CliError):
+        platform = find_platform(Path.cwd())
+        if isinstance(platform, RunningPlatform) and is_same_cluster(servers, platform.addresses["bootstrap"]):
+            return platform
+    return None
+
+
+def is_same_cluster(servers: str, others: str) -> bool:
+    """Whether two lists of brokers have an address in common. No name is resolved."""
+    from moldau.client.config import with_hosts
+
+    first, second = (with_hosts(text).replace("localhost:", "127.0.0.1:").split(",") for text in (servers, others))
+    return not set(first).isdisjoint(second)
 
 
 def names_cluster(settings: Mapping[str, str]) -> bool:
@@ -151,6 +172,9 @@ def platform_data_settings(own: Mapping[str, str]) -> dict[str, str]:
     variables = (f"{prefix}_{key.upper().replace('.', '_')}" for prefix in ("MOLDAU", "KAFKA") for key in _DATA_KEYS)
     if own.keys() & _DATA_KEYS or any(map(os.environ.get, variables)):
         return {}
+    context = click.get_current_context(silent=True)
+    if context is not None and context.command.name == "backup":
+        _reject_stopped_broker()
     platform = running_platform(default_data_dir(), "broker")
     if platform is None:
         return {}
@@ -158,3 +182,14 @@ def platform_data_settings(own: Mapping[str, str]) -> dict[str, str]:
     settings = {key: ",".join(map(os.path.relpath, paths)) for key, paths in platform.data_dirs.items() if paths}
     platform_use().adopt(platform, f"data directory {settings['log.dirs']}")
     return settings | ({"moldau.metrics.listener": platform.metrics} if platform.metrics else {})
+
+
+def _reject_stopped_broker() -> None:
+    """A backup of the default directory would succeed, and lack the platform's data."""
+    from moldau.cli.platform.platform_file import read_document
+
+    file = find_platform(Path.cwd())
+    if isinstance(file, Path) and isinstance(broker := read_document(file).get("broker"), dict):
+        data = os.path.relpath(file.parent / os.path.expanduser(str(broker.get("data", "data"))))
+        hint = f"name the data to save: --data-dir {shlex.quote(data) if os.path.isdir(data) else 'DIR'}"
+        raise CliError(f"{os.path.relpath(file)} is not running", hint=hint, code=Exit.USAGE)

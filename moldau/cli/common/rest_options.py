@@ -18,15 +18,18 @@ from moldau.cli.common.options import (
     command_config_option,
     timeout_option,
     validate_text_params,
+    warn_of_overridden_profile,
 )
+from moldau.cli.common.output import message
 from moldau.cli.common.platform_defaults import (
     has_own_login,
     names_cluster,
+    platform_at,
     platform_use,
     running_platform,
     without_login,
 )
-from moldau.cli.common.profile_files import VARIABLE, Profile, active_profile
+from moldau.cli.common.profile_files import REGISTRY_VARIABLE, VARIABLE, Profile, active_profile
 from moldau.core.base.properties import parse_properties
 
 LOGIN_HINT = "pass the credentials of a cluster user with --command-config FILE, a profile, or -X"
@@ -74,13 +77,22 @@ def rest_target(login: RestLogin, section: str, default_url: str) -> tuple[str, 
     profile = profile_for(login.url, login.profile)
     own = client_settings(profile, login.command_config, login.settings)
     url = login.url or (profile.registry if section == "registry" else "")
-    is_chosen = url or login.profile or profile != Profile() or names_cluster(own) or os.environ.get("MOLDAU_BOOTSTRAP")
-    platform = None if is_chosen else running_platform(default_url, section)
-    if platform is None:
-        return url or default_url, own
+    if url:
+        if section == "registry":
+            warn_of_overridden_profile("url", REGISTRY_VARIABLE, profile.registry)
+        return url, own
+    servers = os.environ.get("MOLDAU_BOOTSTRAP") or profile.bootstrap or own.get("bootstrap.servers", "")
+    is_chosen = servers or login.profile or profile != Profile() or names_cluster(own)
+    platform = platform_at(servers) if is_chosen else running_platform(default_url, section)
+    if platform is None or section not in platform.addresses:
+        if is_chosen:
+            message(
+                f"note: this command uses {default_url}, whichever cluster that serves; --{section} URL selects another"
+            )
+        return default_url, own
     url = platform.addresses[section]
     platform_use().adopt(platform, f"{section} {re.sub('//[^/]*@', '//', url)}")
-    client = without_login(platform.client, own) if has_own_login(own) else platform.client
+    client = without_login(platform.client, own) if is_chosen or has_own_login(own) else platform.client
     return url, {**client, **own}
 
 

@@ -19,15 +19,36 @@ _SYNONYMS = {
     "start": ("up", "run"),
     "run": ("up",),
     "ps": ("status",),
+    "help": ("--help",),
+    "consumer-groups": ("group",),
+}
+# By the words after `moldau`.
+_ELSEWHERE = {
+    **{f"topic {verb}": verb for verb in ("consume", "produce")},
+    **{f"connect {verb}": f"connector {verb}" for verb in ("list", "status", "create", "delete", "pause", "restart")},
+    **{f"connector {verb}": f"connect {verb}" for verb in ("preview", "verify", "run")},
+}
+_ADVICE = {
+    **dict.fromkeys(("stop", "down", "restart"), "Stop `moldau up` with Ctrl-C in its terminal, or with SIGTERM."),
+    **dict.fromkeys(("up -d", "up --detach"), "`moldau up` runs in the foreground. Use a second terminal, or systemd."),
+    **dict.fromkeys(("-b", "--bootstrap", "--profile"), "Put it after the command."),
+    "logs": "The output of each part of a platform is in .moldau/logs.",
 }
 
 
 def add_suggestion(error: click.UsageError) -> None:
     """Extend the message of an unknown command with the nearest valid one."""
     unknown, context = _UNKNOWN.fullmatch(error.format_message()), error.ctx
-    if unknown is None or context is None or not isinstance(context.command, click.Group):
+    typed = error.option_name if isinstance(error, click.NoSuchOption) else unknown and unknown[1].lower()
+    if not typed or context is None:
         return
-    typed, names = unknown[1].lower(), context.command.list_commands(context)
-    close = [name for name in _SYNONYMS.get(typed, ()) if name in names] or difflib.get_close_matches(typed, names, 1)
-    if close:
-        error.message += f" Did you mean '{context.command_path} {close[0]}'?"
+    words = " ".join([*context.command_path.split()[1:], typed])
+    if words in _ADVICE:
+        error.message = f"{error.message.removesuffix('.')}. {_ADVICE[words]}"
+    elif words in _ELSEWHERE:
+        error.message += f" Did you mean 'moldau {_ELSEWHERE[words]}'?"
+    elif unknown and isinstance(context.command, click.Group):
+        names = [*context.command.list_commands(context), "--help"]
+        synonyms = [name for name in _SYNONYMS.get(typed, ()) if name in names]
+        if close := synonyms or difflib.get_close_matches(typed, names, 1):
+            error.message += f" Did you mean '{context.command_path} {close[0]}'?"

@@ -128,6 +128,8 @@ class PlatformRun:
         for name, part in self._supervisor.parts.items():
             if problem := part.waits_for or part.process.problem:
                 self._supervisor.note(f"warning: {name}: {problem}")
+        if self._view is not None:
+            self._graph = await self._supervisor.sample()  # the last one may still show parts as starting
         while True:
             if announced != (announced := f"ready: {self._addresses()}"):  # --watch may change them
                 self._output.announce(announced)

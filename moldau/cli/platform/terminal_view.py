@@ -22,6 +22,7 @@ from moldau.client.pipeline.model import NodeKind, PipelineGraph, PipelineNode
 LINES_PER_REFRESH_MAX = 200
 
 _ERRORS_SHOWN = 3
+_NOT_WORKING = ("starting", "restarting", "failed", "unreachable")
 _OTHER_LINES = 6 + _ERRORS_SHOWN  # of the view, besides the table's rows
 _ADDRESS_WIDTH = 92  # a narrower terminal omits the addresses
 _COLORS = {"running": "green", "finished": "green", "failed": "red", "restarting": "red", "unreachable": "red"}
@@ -122,6 +123,8 @@ def _latest_error(node: PipelineNode | None) -> str:
 
 def render(headline: str, rows: Sequence[StatusRow], width: int, height: int) -> RenderableType:
     """It fits the terminal: a live view that is taller cannot be redrawn."""
+    if headline.startswith("ready:") and any(row.state in _NOT_WORKING for row in rows):
+        headline = headline.replace("ready", "not all parts are working", 1)
     table = Table(box=None, pad_edge=False, header_style="dim")
     table.add_column("PART", no_wrap=True, max_width=max(12, width // 3))
     table.add_column("STATE", no_wrap=True, min_width=10)

@@ -60,6 +60,10 @@ def up(
     if path is None and (once or watch):
         hint = "`moldau init logs` writes a project with one"
         raise CliError(f"there is no {DEFAULT_FILE} in this directory", hint=hint, code=Exit.USAGE)
+    if path is None:
+        message(f"note: this folder has no {DEFAULT_FILE}, so the default platform starts")
+        if project := next((folder for folder in Path.cwd().parents if os.path.isfile(folder / DEFAULT_FILE)), None):
+            message(f"note: `moldau up {os.path.relpath(project)}` starts the project that this folder is in")
     from moldau.core.server.process.container_init import is_pid_1, with_init
 
     run = partial(_run, path, overrides, without, once, watch)

@@ -13,6 +13,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -82,9 +83,12 @@ class _Wiring:
         specs = {section.name: self._spec(section) for section in sections}  # the broker is the first
         registry = specs[PartKind.REGISTRY].url if PartKind.REGISTRY in specs else self._file.registry_url
         shared = {"MOLDAU_BOOTSTRAP": self._bootstrap, **({"MOLDAU_REGISTRY": registry} if registry else {})}
+        worker = os.environ.get("MOLDAU_CONNECT") or (specs[PartKind.CONNECT].url if PartKind.CONNECT in specs else "")
         for name, spec in specs.items():
             if spec.kind is not PartKind.BROKER:
                 own = {} if spec.kind is PartKind.SERVICES else {"MOLDAU_STATUS_DIR": str(self._file.state / STATUS)}
+                if worker and spec.kind is PartKind.SERVICES:
+                    own["MOLDAU_CONNECT"] = worker
                 specs[name] = replace(spec, environment={**shared, **own, **spec.environment})
         if PartKind.CONSOLE in specs:
             specs[PartKind.CONSOLE] = replace(specs[PartKind.CONSOLE], wiring=_console_flags(specs))

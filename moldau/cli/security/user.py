@@ -124,7 +124,7 @@ def password(connection: Connection, name: str, **source: Any) -> None:
 
 @user.command()
 @click.argument("name")
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @connection_options
 def delete(connection: Connection, name: str, yes: bool) -> None:
     """Delete a user and its delegation tokens, and close its connections. Its ACLs and quotas remain.

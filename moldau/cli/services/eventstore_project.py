@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import time
 import traceback
@@ -56,7 +57,7 @@ def project(
 ) -> None:
     """Run a projection that keeps a SQL view up to date, from one or more stores.
 
-    MODULE is imported from the current directory. The connection options replace the store's own connection. To resume
+    MODULE is imported from the current directory. The store's own address and client settings are ignored. To resume
     an interrupted rebuild, run the command again without --rebuild. A higher version of the projection is built beside
     the live one and then replaces it.
 
@@ -79,6 +80,9 @@ def project(
     status.last_failure = last_failure
     tracer = tracer_from_environment("moldau-eventstore")
     told = _ProgressPrinter()
+    if not (logger := logging.getLogger("moldau.eventstore")).hasHandlers():  # it says when a new version is live
+        logger.addHandler(logging.StreamHandler())
+        logger.setLevel(logging.INFO)
 
     async def work() -> None:
         async with AsyncExitStack() as opened:

@@ -13,8 +13,9 @@ import click
 import msgspec
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
-from moldau.cli.common.options import connection_options, option_group, output_option
+from moldau.cli.common.options import DEFAULT_BOOTSTRAP, connection_options, option_group, output_option
 from moldau.cli.common.output import emit_rows, message
+from moldau.cli.common.platform_defaults import is_same_cluster, platform_use
 from moldau.cli.services.listener_options import listener_options
 from moldau.cli.services.user_objects import find_object
 from moldau.client.config import Connection, split_address
@@ -40,11 +41,19 @@ def find_store(name: str, connection: Connection | None = None) -> Store:
     if not isinstance(found, Store | SyncStore):
         raise CliError(f"{name} is of type {type(found).__name__}, not Store or SyncStore", code=Exit.USAGE)
     if connection is not None:
+        if not platform_use().is_overridden:
+            _warn_of_replaced_address(name, found if isinstance(found, Store) else found._recipe.build(), connection)
         try:
             found.connect(connection)
         except RuntimeError:
             raise CliError(f"{name} was opened by its module's import", hint="move that code into a function") from None
     return found if isinstance(found, Store) else found._recipe.build()
+
+
+def _warn_of_replaced_address(name: str, store: Store, used: Connection) -> None:
+    own = getattr(store.parts.log, "connection", used).bootstrap
+    if not is_same_cluster(own, f"{used.bootstrap},{DEFAULT_BOOTSTRAP}"):
+        message(f"warning: this command uses {used.bootstrap}, not the address in {name}; -b {own} selects that")
 
 
 @click.command()
@@ -67,7 +76,7 @@ def subscribe(
 ) -> None:
     """Run a subscription or a process manager.
 
-    MODULE is imported from the current directory. The connection options replace the stores' own connections. Processes
+    MODULE is imported from the current directory. The stores' own addresses and client settings are ignored. Processes
     that run the same subscription share the store's partitions; with one partition, only one of them works at a time.
 
     \b

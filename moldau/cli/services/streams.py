@@ -180,7 +180,7 @@ def diff(program: str, connection: Connection) -> int:
 
 @streams.command()
 @click.argument("program")
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @deferred_connection_options
 def reset(program: str, connection: Connection, yes: bool) -> int:
     """Delete a program's state and committed offsets.

@@ -11,18 +11,22 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import click
+import msgspec
 import pytest
 
 from moldau.cli.common import platform_socket
-from moldau.cli.common.errors import CliError
+from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import connection_options, deferred_connection_options
 from moldau.cli.common.platform_defaults import platform_data_settings
 from moldau.cli.common.rest_options import RestLogin, rest_target
+from moldau.cli.main import run
+from moldau.cli.services import eventstore_subscriptions
 from moldau.cli.services.connect_preview import worker_connection
 from moldau.cli.services.stream_commands import edit_commands
 from moldau.cli.services.streams import app_connection
 from moldau.client.errors import NotListening
 from moldau.core.base.unix_sockets import socket_directory
+from moldau.eventstore import Store, SyncStore
 from moldau.streams.editing.errors import RESET
 
 BROKER, REGISTRY, OTHER, DEFAULT = "127.0.0.1:11001", "http://127.0.0.1:11002", "127.0.0.1:11003", "localhost:9092"
@@ -185,3 +189,36 @@ def test_the_reset_that_up_advises_gets_the_login(start):
     start()
     advice = resolved("jobs:app", then=lambda _: edit_commands("streams.jobs")[RESET])
     assert resolved(*advice.split()[3:]).settings.items() >= LOGIN.items()
+
+
+def test_the_address_of_the_platforms_broker_leads_to_its_registry(start, monkeypatch):
+    start()
+    monkeypatch.setenv("MOLDAU_BOOTSTRAP", BROKER.replace("127.0.0.1", "localhost"))
+    assert resolved(then=registry()) == (REGISTRY, {"security.protocol": "SASL_PLAINTEXT"})
+
+
+def test_a_profile_can_be_left_and_does_not_lose_silently(start, monkeypatch, capsys):
+    start()
+    for words in (f"create p -b {OTHER}", "use p", "use --none"):
+        assert run(["profile", *words.split()]) == Exit.OK
+    assert resolved().bootstrap == BROKER
+    monkeypatch.setenv("MOLDAU_BOOTSTRAP", BROKER)
+    assert resolved("--profile=p").bootstrap == BROKER
+    assert "MOLDAU_BOOTSTRAP overrides" in capsys.readouterr().err
+
+
+def test_backup_saves_no_other_data_for_a_stopped_platform(start, monkeypatch, capsys):
+    monkeypatch.delenv("MOLDAU_DATA_DIR", raising=False)
+    Path("platform.toml").write_text("[broker]")
+    Path("data").mkdir()
+    assert run(["backup", "copy"]) == Exit.USAGE
+    assert "--data-dir data" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("kind", [Store, SyncStore])
+def test_a_stores_own_address_is_not_replaced_silently(start, monkeypatch, capsys, kind):
+    start()
+    store = kind("accounts", [msgspec.defstruct("Opened", [], tag=True)], bootstrap_servers=OTHER)
+    monkeypatch.setattr(eventstore_subscriptions, "find_object", lambda *_: store)
+    resolved(then=partial(eventstore_subscriptions.find_store, "accounts:store"))
+    assert f"-b {OTHER}" in capsys.readouterr().err

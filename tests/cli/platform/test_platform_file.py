@@ -138,6 +138,7 @@ def test_each_part_gets_the_addresses_of_the_others(ports):
         "projection": [],
     }
     assert platform.specs["services.load"].environment == {
+        "MOLDAU_CONNECT": platform.specs["connect"].url,
         "MOLDAU_BOOTSTRAP": addresses["bootstrap"],
         "MOLDAU_REGISTRY": addresses["registry"],
     }

@@ -74,6 +74,10 @@ def test_ready_waits_for_ports_but_only_warns_of_what_the_user_must_provide(tmp_
         "connector.class" = "SyslogSource"
         listeners = "tcp://127.0.0.1:{syslog}"
         topic = "syslog"
+        [connectors.copy]
+        "connector.class" = "FileStreamSink"
+        topics = "mistyped"
+        file = "copy.txt"
         [streams.counts]
         app = "jobs:app"
         [services.web]
@@ -102,5 +106,6 @@ def test_ready_waits_for_ports_but_only_warns_of_what_the_user_must_provide(tmp_
         socket.create_connection(("127.0.0.1", syslog)).close()
         program = json.loads((tmp_path / "elsewhere/addresses.json").read_text())["streams.counts"]
         urllib.request.urlopen(f"{program}/tables/words").close()
+        project.wait_for("the sink's warning", lambda: "copy: topic mistyped does not exist" in project.output)
         project.stop(signal.SIGKILL)
         assert run(["status"]) == Exit.TIMEOUT

@@ -123,7 +123,7 @@ class SupervisedPart(ProcessSupervisor):
         self.first_attempt.set()
         if self.is_vital and not self.was_ready.is_set():
             return False
-        self._note(f"{self.spec.name} has ended: {self.error}; restarting it in {delay_s:.1f} s")
+        self._note(f"{self.spec.name} has ended: {self.error.removesuffix(';')}; restarting it in {delay_s:.1f} s")
         return True
 
     async def _prepare_restart(self, delay_s: float) -> None:

@@ -420,7 +420,8 @@ class SinkTask:
                 "%s: topic %s was deleted or is no longer shared; waiting for it", self._config.name, message.topic()
             )
         elif error.code() == KafkaError.UNKNOWN_TOPIC_OR_PART:
-            logger.debug("%s: %s", self._config.name, error.str())  # it may be created later
+            # librdkafka reports each missing topic or pattern once. The name may be mistyped.
+            logger.warning("%s: topic %s does not exist yet; waiting for it", self._config.name, message.topic())
         else:
             raise authorization_error(error, "read", GROUP, group_of(self._config.name)) or KafkaException(error)
         return False
