@@ -220,8 +220,27 @@ def test_the_sql_sink_stores_a_table(sink: dict[str, str], by: list[str], tmp_pa
 @pytest.mark.parametrize("names", ["b,a", "a,b,c"])
 def test_the_sql_sink_rejects_key_columns_that_do_not_fit_the_parts(names: str, tmp_path: Path) -> None:
     records = [SourceRecord("t", b'{"a":1,"b":2}', b"[1,2]")]
-    with pytest.raises(BadRecords):
+    with pytest.raises(BadRecords, match="use a new topic and table"):
         write(records, CONFLUENT | {"pk.fields": names}, f"jdbc:sqlite:{tmp_path / 'a.db'}", "counts")
+
+
+@pytest.mark.parametrize(("column", "warns"), [("country", True), ("id", False)])
+def test_the_sql_sink_warns_if_a_whole_key_replaces_one_of_its_parts(
+    column: str, warns: bool, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    records = [SourceRecord("t", b'{"country":"AT","customer":3}', b'["AT",3]')]
+    write(records, CONFLUENT | {"pk.fields": column}, f"jdbc:sqlite:{tmp_path / 'a.db'}", "counts")
+    assert ("gets whole keys" in caplog.text) == warns
+
+
+@pytest.mark.parametrize("column_type", ["real", "numeric"])
+def test_the_sql_sink_keeps_the_order_of_two_spellings_of_a_key(column_type: str, tmp_path: Path) -> None:
+    rows = [(b'{"n":1}', b"21"), (None, b"21"), (b'{"n":2}', b"21.0")]
+    with closing(sqlite3.connect(tmp_path / "a.db")) as database:
+        database.execute(f"CREATE TABLE counts (rate {column_type} PRIMARY KEY, n integer)")
+        records = [SourceRecord("t", value, key) for value, key in rows]
+        write(records, CONFLUENT | {"pk.fields": "rate"}, f"jdbc:sqlite:{tmp_path / 'a.db'}", "counts")
+        assert list(database.execute("SELECT * FROM counts")) == [(21, 2)]
 
 
 def test_the_sql_sink_deletes_a_retracted_window(tmp_path: Path) -> None:

@@ -15,6 +15,7 @@ from moldau.connect.sql.sink.statement_groups import RowChange
 
 KAFKA_COLUMNS = ("__connect_topic", "__connect_partition", "__connect_offset")
 RETRACTION = "moldau.retraction"  # a stream program takes back the result of a window
+_REGROUPED = "If a program's group_by was edited, the topic mixes old and new keys: use a new topic and table"
 _NO_FIELDS = "its value has no fields; is value.converter the one that wrote it?"
 
 _decode_json = msgspec.json.Decoder(float_hook=exact_number).decode
@@ -81,10 +82,27 @@ def _named_parts(options: SinkOptions, key: Any, value: Any) -> dict[str, Any]:
     parts, fields = dict(zip(names, key, strict=False)), value if isinstance(value, dict) else {}
     is_swapped = any(name in fields and fields[name] != part and fields[name] in key for name, part in parts.items())
     if len(names) != len(key):
-        raise ValueError(f"its key has {len(key)} parts: {setting} must name a column for each, in the same order")
+        raise ValueError(
+            f"its key has {len(key)} parts: {setting} must name a column for each, in the same order. {_REGROUPED}"
+        )
     if is_swapped:
-        raise ValueError(f"{setting} names the columns in another order than its key has them")
+        raise ValueError(f"{setting} names the columns in another order than its key has them. {_REGROUPED}")
     return parts
+
+
+def key_replaces_its_part(record: SinkRecord, column: str) -> bool:
+    """Whether the key has several parts, of which the value's field `column` is only one."""
+    key, fields = record.key, record.value
+    if isinstance(key, str) and key.startswith("["):
+        with suppress(msgspec.DecodeError, RecursionError):
+            key = _decode_json(key)
+    return (
+        isinstance(key, list)
+        and len(key) > 1
+        and isinstance(fields, dict)
+        and column in fields
+        and fields[column] in key
+    )
 
 
 def field_schemas(options: SinkOptions, record: SinkRecord, key: Mapping[str, Any]) -> dict[str, Schema]:

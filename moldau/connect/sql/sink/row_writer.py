@@ -37,7 +37,7 @@ from moldau.connect.sql.sink.migrations.target_defaults import TargetDefaults
 from moldau.connect.sql.sink.migrations.widening import Widening
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.replica_mode import ReplicaMode
-from moldau.connect.sql.sink.row_changes import RETRACTION, change_of, field_schemas
+from moldau.connect.sql.sink.row_changes import RETRACTION, change_of, field_schemas, key_replaces_its_part
 from moldau.connect.sql.sink.statement_groups import RowChange
 from moldau.connect.sql.sink.tables import READ_AGAIN, TargetTables, Types
 from moldau.connect.sql.sink.text_keys import TextKeys
@@ -164,6 +164,7 @@ class RowWriter:
         changes = [change_of(options, record) for record in records]
         if not self._replica.is_captured:
             self._warn_of_retractions(name, records, changes)
+            self._warn_of_array_key(name, records)
         if options.pk_mode == "record_value" and not options.pk_fields:
             changes = [self.logs.with_table_key(name, *pair) for pair in zip(changes, records, strict=True)]
         if len({frozenset(fields) for fields in {tuple(change.key) for change in changes}}) == 1:
@@ -188,6 +189,20 @@ class RowWriter:
                 "%s keeps results that a stream program has retracted. To delete those of windows, put window_start "
                 "into the record key and the primary key, and set delete.enabled=true",
                 name,
+            )
+
+    def _warn_of_array_key(self, name: TableName, records: Sequence[SinkRecord]) -> None:
+        """It does not stop, because the tables of earlier releases may have such keys."""
+        options = self._options
+        if options.pk_mode != "record_key" or len(options.pk_fields) != 1:
+            return
+        last = next((record for record in reversed(records) if record.value is not None), None)
+        if last is not None and key_replaces_its_part(last, options.pk_fields[0]):
+            self._reminders.warn(
+                "%s gets whole keys in its column %s, as JSON arrays, because the keys have several parts and %s names "
+                "one column. Name a column for each part, in a new table. If a program's group_by was edited, also use "
+                "a new topic",
+                *(name, options.pk_fields[0], options.names.pk_fields),
             )
 
     def _warn_of_partial_key(self, name: TableName, record: SinkRecord) -> None:
