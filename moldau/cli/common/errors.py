@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from enum import IntEnum
@@ -170,4 +171,10 @@ def needs_diagnosis(error: BaseException) -> bool:
 
 def _from_kafka(code: int, text: str) -> CliError:
     exit_code, hint = _BY_CODE.get(code, (Exit.ERROR, None))
+    if "No provider for SASL mechanism GSSAPI" in text:  # librdkafka's default; it advises recompiling
+        text = "sasl.mechanism is not set, or is GSSAPI, which this build of confluent-kafka lacks"
+        hint = _HINT_CREDENTIALS
+    elif setting := re.search(r"(ssl\.\w+\.location) failed: .*(BIO|system) lib", text):
+        text = f"the file of {setting[1]} cannot be read"
+        hint = "a relative path starts in the current folder, also in a file of settings; use an absolute path"
     return CliError(text, code=exit_code, hint=hint)

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import re
+
+_EDIT_FLAG = re.compile(r"(?<=with )--(rebuild-all)\b|--(rebuild)(?= writes| applies)")
 _IN_THE_FILE = {
     "`moldau up` or ": "",
     "doctor -b HOST:PORT": "doctor",
@@ -19,3 +22,8 @@ def platform_hint(hint: str) -> str:
     for flags, keys in _IN_THE_FILE.items():
         hint = hint.replace(flags, keys)
     return hint
+
+
+def program_advice(line: str, section: str) -> str:
+    """Replace the flags of `moldau streams run` in a stream program's warning."""
+    return _EDIT_FLAG.sub(lambda flag: f"--set {section}.{flag[1] or flag[2]}=true", line)

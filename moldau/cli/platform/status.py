@@ -39,7 +39,7 @@ def status(file: Path | None, timeout_s: float, output: str) -> int:
     report = None if platform is None else ask(platform.socket_path, STATUS, timeout_s)
     if platform is None or report is None:
         command = shlex.join(["moldau", "up", *([str(file)] if file else [])])
-        hint = f"`{command}` starts it; a platform that another user has started is not shown"
+        hint = f"`{command}` starts it; a platform that another user or Moldau 0.3 has started is not shown"
         raise CliError(f"no platform is running from {file or 'this folder'}", hint=hint, code=Exit.TIMEOUT)
     message(f"using {platform.name}: broker {report['bootstrap']}")
     if output in ("ndjson", "name"):

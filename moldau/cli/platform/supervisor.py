@@ -31,7 +31,7 @@ from typing import TYPE_CHECKING, Protocol
 from moldau.cli.common.errors import CliError, Exit, describe_error
 from moldau.cli.common.readiness import SOURCES_STOPPED
 from moldau.cli.platform.drain import pending_nodes
-from moldau.cli.platform.hints import platform_hint
+from moldau.cli.platform.hints import platform_hint, program_advice
 from moldau.cli.platform.missing_extras import extras_hint
 from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec
 from moldau.cli.platform.parts.part_process import PartProcess
@@ -196,6 +196,8 @@ class PlatformSupervisor:
         def on_lines(lines: list[str]) -> None:
             if spec.kind is not PartKind.SERVICES:
                 lines = [platform_hint(line) if line.startswith("hint: ") else line for line in lines]
+            if spec.kind is PartKind.STREAMS:
+                lines = [program_advice(line, spec.name) for line in lines]
             self.state.log(spec.name, lines)
             self._output.write(spec.name, lines)
 

@@ -4,6 +4,9 @@ It follows the file, the modules below its folder that a part has imported, and 
 checks its section and imports its code before the old one stops, so a mistake stops nothing. Changing one connector
 restarts the worker with all connectors. A change that the cluster rejects, such as fewer partitions, is reported, but
 the parts still restart with the new file.
+
+For a service without `once`, it also follows a module that the command names as `-m MODULE` or `MODULE:NAME`, and the
+project's files that their `import` statements name. A service's code is not checked before the restart.
 """
 
 from __future__ import annotations
@@ -68,7 +71,10 @@ class PlatformWatcher:
                 raise
             self._of_failed_check = set(error.files) if isinstance(error, CheckFailed) else set()
             self._changed()
-            self._supervisor.note(f"error: {known.message}\nthe change is not applied; the platform keeps running")
+            hint = f"\nhint: {known.hint}" if known.hint else ""
+            self._supervisor.note(
+                f"error: {known.message}{hint}\nthe change is not applied; the platform keeps running"
+            )
 
     async def _reload(self) -> None:
         supervisor = self._supervisor

@@ -240,6 +240,8 @@ def _why_unconfirmed(header: SnapshotFileHeader, extent: ChangelogExtent, finger
     reason = f"its last record, at offset {offset}, is removed or unknown, so it may predate a restore from a backup"
     if extent.first:  # a joined table's own topic may have a retention: only the snapshot still has those rows
         logger.warning("the snapshot of %s-%d is used although %s; if so, delete it", *place, reason)
+    if not header.last_record:
+        reason = "it lacks the fingerprint of its last record, which is normal after an upgrade"
     return reason if header.offset and not extent.first else ""
 
 

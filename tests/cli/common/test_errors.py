@@ -137,3 +137,14 @@ def test_an_encoding_error_is_a_usage_error() -> None:
 def test_a_cli_error_is_returned_unchanged() -> None:
     error = CliError("x")
     assert describe_error(error) is error
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        ("No provider for SASL mechanism GSSAPI: recompile librdkafka", "sasl.mechanism is not set"),
+        ("ssl.ca.location failed: error:05880020:x509 certificate routines::BIO lib", "ssl.ca.location cannot be read"),
+    ],
+)
+def test_an_incomplete_login_is_explained(text: str, cause: str) -> None:
+    assert cause in str(describe_error(KafkaException(KafkaError(KafkaError._INVALID_ARG, text))))

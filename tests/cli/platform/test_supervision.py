@@ -9,7 +9,7 @@ from rich.console import Console
 
 from moldau.cli.common import errors
 from moldau.cli.platform.drain import pending_nodes
-from moldau.cli.platform.hints import platform_hint
+from moldau.cli.platform.hints import platform_hint, program_advice
 from moldau.cli.platform.once import in_flow_order
 from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec
 from moldau.cli.platform.state_dir import StateDirectory
@@ -95,3 +95,7 @@ def test_no_hint_names_a_flag_that_up_lacks():
     hints = [platform_hint(text) for name, text in vars(errors).items() if name.startswith("_HINT_")]
     assert len(hints) > 10
     assert [each for each in hints if re.search(r"(^| )--?[a-zA-Z]", re.sub("`.*?`", "", each))] == []
+
+
+def test_a_programs_warning_names_an_option_that_up_has() -> None:
+    assert program_advice("start with --rebuild-all.", "streams.a") == "start with --set streams.a.rebuild-all=true."

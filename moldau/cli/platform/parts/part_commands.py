@@ -16,6 +16,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from importlib import import_module
 from importlib.util import find_spec
+from pathlib import Path
 
 import click
 import msgspec
@@ -25,6 +26,7 @@ from moldau.cli.common.data_dir import check_data_dir
 from moldau.cli.common.errors import describe_error
 from moldau.cli.platform.parts.captured_topics import captured_topics
 from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest, split_list
+from moldau.cli.platform.parts.service_code import service_files
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.extras import install_command
 from moldau.worker.user_code import describe_user_error
@@ -278,6 +280,8 @@ def _service(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     if program == "python" and arguments and arguments[0].endswith(".py") and not os.path.isfile(arguments[0]):
         raise _SectionProblems(f"{spec.name}.command: there is no file {arguments[0]}")
     code = [each for each in spec.command if each.endswith(".py") or (each == program and os.sep in each)]
+    if spec.watch and spec.values.get("once", "false") == "false":  # a job that runs again may write its data twice
+        code += map(str, service_files(spec.command, Path.cwd()))
 
     def start(_: StartRequest) -> int:
         signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # Python ignores it, which the command would inherit
