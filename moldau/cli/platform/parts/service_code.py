@@ -1,0 +1,48 @@
+"""Finds the project's Python files that a service's command runs. It reads them, because importing would run them."""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
+from pathlib import Path
+
+_OBJECT = re.compile(r"([\w.]+):[^\W\d].*")  # MODULE:NAME, as uvicorn and gunicorn take it
+
+
+def service_files(command: Sequence[str], folder: Path) -> set[Path]:
+    """Return the scripts and modules that `command` names, and the files below `folder` that they import."""
+    pending = [folder / word for word in command if word.endswith(".py") and (folder / word).is_file()]
+    roots = {folder, *(script.parent for script in pending if script.is_relative_to(folder))}
+    modules = [f"{word}.__main__" for flag, word in pairwise(command) if flag == "-m"]
+    modules += [match[1] for match in map(_OBJECT.fullmatch, command) if match]
+    pending += [file for module in modules for file in _module_files(folder, module)]
+    files: set[Path] = set()
+    while pending:
+        if (file := pending.pop()) not in files:
+            files.add(file)
+            for module, level in _imports(file):
+                for root in file.parents[level - 1 : level] if level else roots:
+                    pending += _module_files(root, module)
+    return files
+
+
+def _module_files(root: Path, module: str) -> Iterator[Path]:
+    """The module's file, and those of its packages."""
+    for name in filter(str.isidentifier, module.split(".")):
+        root /= name
+        yield from filter(Path.is_file, (root.with_suffix(".py"), root / "__init__.py"))
+
+
+def _imports(file: Path) -> Iterator[tuple[str, int]]:
+    """Each name that may be a module, with its number of leading dots."""
+    try:
+        tree = ast.parse(file.read_bytes())
+    except (OSError, SyntaxError, ValueError):  # the service reports it
+        return
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Import):
+            yield from ((alias.name, 0) for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            yield from ((f"{node.module or ''}.{alias.name}", node.level) for alias in node.names)
