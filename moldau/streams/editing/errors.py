@@ -36,7 +36,8 @@ class HistoryMissing(StateMismatch):
             self,
             f"cannot rebuild, because {reason}. Nothing was changed. To go on with the stored state, use "
             f"`{KEEP_STATE}`; a step whose state has another layout then needs a new name, and starts empty. To delete "
-            f"all state and process what the topics still hold, use `{RESET}`",
+            f"all state and process what the topics still hold, use `{RESET}`. If an input is a captured table, then "
+            "have its connector send all rows again, with a snapshot signal",
         )
 
 

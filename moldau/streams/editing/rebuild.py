@@ -106,17 +106,27 @@ class Rebuild:
 
     def _write_outputs(self, results: ReplayResults) -> None:
         for topic in sorted(results.tables):
-            changed, gone = self._write(results.changed_rows(topic)), 0
+            # Tombstones go first: an old and a new key, such as 21 and 21.0, may be the same row for a consumer.
+            gone = 0
             if not (problem := self._why_not_deleted(topic, results)):
                 gone = self._write(results.gone_rows(topic))
             elif others := sum(1 for _ in results.gone_rows(topic)):
                 logger.warning("%s keeps %d keys that its table does not have, because %s", topic, others, problem)
+            changed = self._write(results.changed_rows(topic))
             logger.info("rebuild: correcting %s: rows %d, tombstones %d", topic, changed, gone)
             partitions = self._storage.extent(topic).partitions
+            if gone and len(partitions) > 1 and results.has_new_keys(topic):
+                logger.warning(
+                    "%s has lost keys and gained others, and its partitions are read in any order. If a consumer takes "
+                    "an old and a new key for the same row, as a database does with 21 and 21.0, it may delete that "
+                    "row. In that case, write the table to a new topic",
+                    topic,
+                )
             if any(each.start for each in partitions) and not self._storage.is_only_compacted(topic):
                 logger.warning(
-                    "retention has deleted records of %s. If one of those rows is gone now, it gets no tombstone: fill "
-                    "the topic's consumers again, and give it cleanup.policy=compact",
+                    "retention has deleted records of %s. If one of those rows is gone now, it gets no tombstone and "
+                    "stays in the topic's copies, such as a SQL table. For a correct copy, write to a new topic with "
+                    "cleanup.policy=compact, rebuild, and copy that topic into an empty table",
                     topic,
                 )
         for topic in sorted(self.scope.stream_outputs.intersection(self._comparison.stored.outputs)):

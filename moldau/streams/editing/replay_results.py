@@ -1,4 +1,4 @@
-"""After a rebuild, a table's output gets the rows that differ, and tombstones for the keys that are gone.
+"""After a rebuild, a table's output gets tombstones for the keys that are gone, and then the rows that differ.
 
 They have the present time, and rows from a stored table have no headers. The rebuild finds the old keys in the topic,
 so no other transactional producer may write to it. If a stream of the program does, the rebuild warns and deletes
@@ -118,6 +118,10 @@ class ReplayResults:
         for entry, _ in self._entries(_PLACED, topic):
             if self._store.get(_prefix(_TABLE, topic) + entry[8:]) is None:
                 yield topic, entry[8:], None, None, key_time(entry), None
+
+    def has_new_keys(self, topic: str) -> bool:
+        """Whether the table has a key that its output lacks."""
+        return any(self._store.get(_prefix(_OUTPUT, topic) + key) is None for key, _ in self._entries(_TABLE, topic))
 
     def has_other_key_schemas(self, topic: str) -> bool:
         """Whether a key that is gone starts with another schema id than the table's keys."""

@@ -67,7 +67,7 @@ def test_a_stored_table_replaces_the_history_of_its_topic(cluster) -> None:
     cluster.expire_input()
     cluster.put(e=("x", 1000))
     cluster.run(large(100), OnEdit.REBUILD)
-    assert cluster.output("cents") == [*before, ("x", 200), ("y", None), ("x", 1200)]
+    assert cluster.output("cents") == [*before, ("y", None), ("x", 200), ("x", 1200)]
 
 
 def test_without_the_history_nothing_changes(cluster) -> None:
@@ -105,7 +105,7 @@ def test_no_version_starts_after_an_interrupted_rebuild_until_one_finishes(clust
         cluster.run(totals(), OnEdit.KEEP_STATE)
     cluster.put(e=("x", 1000))
     cluster.run(totals(100), OnEdit.REBUILD)
-    assert cluster.output("n") == [*before, ("x", 1), ("y", None), ("x", 2)]
+    assert cluster.output("n") == [*before, ("y", None), ("x", 1), ("x", 2)]
 
 
 def test_records_on_their_way_get_their_results_once(cluster) -> None:
@@ -162,7 +162,7 @@ def test_rebuilding_all_repairs_state_that_was_kept_by_mistake(cluster) -> None:
     cluster.run(large(0))
     cluster.run(large(100), OnEdit.KEEP_STATE)
     cluster.run(large(100), OnEdit.REBUILD_ALL)
-    assert cluster.output("cents")[-2:] == [("x", 200), ("y", None)]
+    assert cluster.output("cents")[-2:] == [("y", None), ("x", 200)]
 
 
 def test_a_rebuild_fills_a_recreated_output(cluster) -> None:

@@ -400,3 +400,17 @@ def test_a_rebuild_shows_the_errors_of_skipped_records(caplog) -> None:
 
     started(filtered(lambda account: account.cents)).restart(filtered(lambda account: account.cent), rebuild=True)
     assert "AttributeError" in caplog.text
+
+
+@pytest.mark.parametrize("partitions", [1, 3])
+def test_old_spellings_of_keys_are_deleted_first_or_warned_about(partitions: int, caplog) -> None:
+    def by_cents(kind: type) -> App:
+        app, row = App("test"), msgspec.defstruct("Row", [("cents", kind)])
+        app.stream("in", value=row).group_by("cents").aggregate("counts", n=count()).to("out")
+        return app
+
+    driver = started(by_cents(int), partitions)
+    driver.restart(by_cents(float), rebuild=True)
+    assert ("has lost keys and gained others" in caplog.text) == (partitions > 1)
+    if partitions == 1:
+        assert [record.value is None for record in driver.read("out")] == [True] * 4 + [False] * 4
