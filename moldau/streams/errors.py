@@ -63,6 +63,7 @@ class MissingSourceTopic(MoldauError):
     def __init__(self, topic: str, *, may_be_share: bool = False) -> None:
         share = ". If another tenant shared it, ask the cluster's operator to share it again instead"
         advice = f"unless a connector or producer is about to write to it, create it with `moldau topic create {topic}`"
+        advice += f", or with `moldau eventstore create {topic}` if it is an event store's"
         super().__init__(f"topic {topic} does not exist; {advice}{share if may_be_share else ''}")
 
 

@@ -36,7 +36,8 @@ from moldau.eventstore.positions import Position
 
 REBUILDING = ""  # a checkpoint that means: the tables must be recreated
 LOST = "events-lost"
-HOW_TO_REBUILD = "rebuild it with rebuild=True or --rebuild, or without downtime as a higher version"
+REBUILD_COMMAND = "`moldau eventstore project MODULE:PROJECTION MODULE:STORE --database URL --rebuild --once`"
+HOW_TO_REBUILD = f"rebuild it with {REBUILD_COMMAND} or run(rebuild=True), or without downtime as a higher version"
 
 _METADATA = MetaData()
 PROJECTIONS = Table(
