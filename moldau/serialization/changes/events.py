@@ -6,7 +6,7 @@ import base64
 import hashlib
 import uuid
 from bisect import bisect_right
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, NamedTuple
 
@@ -70,6 +70,7 @@ class ChangeEventReader:
     """`fields` select the columns and give their types. With `has_all_columns`, a row also has the others.
 
     `is_table`: earlier rows are kept, so `event` also raises ColumnReplaced.
+    `on_layout` gets the fields that have a column, and all columns, when a row has a new layout.
     """
 
     def __init__(
@@ -80,7 +81,9 @@ class ChangeEventReader:
         *,
         has_all_columns: bool,
         is_table: bool,
+        on_layout: Callable[[Collection[str], Sequence[str]], None] = lambda _fields, _columns: None,
     ) -> None:
+        self._on_layout = on_layout
         self._renames = renames
         self._rename_times = [time for _, _, time in renames]
         self._is_table = is_table
@@ -144,6 +147,7 @@ class ChangeEventReader:
         found = names.of_all(columns) if self._has_all_columns else names.of_fields(self._fields, columns)
         if self._is_table:
             names.check(found)
+        self._on_layout(found, columns)
         return [
             (field, name, conversion(types.of(name), self._fields.get(field, _ANY))) for field, name in found.items()
         ]

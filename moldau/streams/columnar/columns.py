@@ -119,9 +119,13 @@ def to_cell(kind: FieldType, value: Any) -> Any:
 
 
 def _decimal(value: Decimal, scale: int) -> Decimal:
+    if not value.is_finite():
+        raise ValueError(
+            f"holds {value}, but expressions need finite decimals; remove such values first, in a `filter` or `map` "
+            "with a Python function that calls is_finite()"
+        )
     try:
-        if value.is_finite():
-            return value.quantize(_unit(scale), context=_EXACT)
+        return value.quantize(_unit(scale), context=_EXACT)
     except DecimalException:
         pass
     raise ValueError(

@@ -59,6 +59,18 @@ def accepted_names(kind: Any) -> dict[str, mi.Type]:
     return names
 
 
+def defaulted_names(kind: Any) -> set[str]:
+    """The names whose absence from the input gives a field its default. A model's aliased fields are left out."""
+    if accepts_any_name(kind):
+        return set()
+    if is_model(kind):
+        return {
+            name for name, field in kind.model_fields.items() if not (field.is_required() or field.validation_alias)
+        }
+    fields = getattr(mi.type_info(_mirrored(kind, True, ())), "fields", ())
+    return {field.encode_name for field in fields if not field.required}
+
+
 def accepts_any_name(kind: Any) -> bool:
     """Whether a type may also read other names than its `accepted_names`."""
     if not is_model(kind):

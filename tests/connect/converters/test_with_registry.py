@@ -181,7 +181,7 @@ def test_the_number_of_a_dropped_protobuf_field_is_not_used_again(registry: str,
 @pytest.mark.parametrize("kind", ["AVRO", "PROTOBUF"])
 def test_invalid_names_are_scrubbed_on_request(new: New, kind: str) -> None:
     schema = Schema("struct", name="order-lines", fields={"unit price": Schema("int32"), "1st": Schema("int32")})
-    with pytest.raises(UnsupportedSchema, match=r"scrub\.invalid\.names=true makes it unit_price"):
+    with pytest.raises(UnsupportedSchema, match=r"mode=avro.*scrub\.invalid\.names=true makes it unit_price"):
         new(kind).encode({"unit price": 1, "1st": 2}, schema)
     converter = new(kind, scrub_invalid_names="true")
     assert converter.decode(converter.encode({"unit price": 1, "1st": 2}, schema)).value == {"unit_price": 1, "x1st": 2}

@@ -247,7 +247,7 @@ class CapturedTable:
                 raise ConfigError(f"{problem}: {error}") from None
             self._settings.counts["unconverted_values"] += 1
             if self._settings.conversion_failure_mode == "warn":
-                logger.warning("%s: %s and becomes null: %s", self._settings.name, problem, error)
+                logger.warning("%s: %s and becomes null in the event's field: %s", self._settings.name, problem, error)
             return None
         self._context.note_placeholder(self.events)
         return placeholder

@@ -33,7 +33,11 @@ def field_names(names: Iterable[str], scrubs: bool) -> dict[str, str]:
     for name in names:
         written = scrubbed(name)
         if written != name and not scrubs:
-            raise UnsupportedSchema(f"{name!r} is not a valid field name; scrub.invalid.names=true makes it {written}")
+            raise UnsupportedSchema(
+                f"{name!r} is not a valid field name. For a captured column, set field.name.adjustment.mode=avro in "
+                f"the capture connector. Otherwise, scrub.invalid.names=true makes it {written}; for a converter, that "
+                "setting needs the prefix `value.converter.` or `key.converter.`"
+            )
         if written in found:
             raise UnsupportedSchema(f"the fields {found[written]!r} and {name!r} would both be named {written}")
         found[written] = name

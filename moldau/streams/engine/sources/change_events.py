@@ -24,7 +24,7 @@ from __future__ import annotations
 import logging
 import re
 import zlib
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Sequence
 from functools import lru_cache
 from itertools import groupby
 from typing import NamedTuple
@@ -41,7 +41,7 @@ from moldau.serialization.repeated_records import CARRIER
 from moldau.streams.columnar.headers import headers_column, pack_headers, unpack_headers
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken, ValueSerde, format_hint
-from moldau.streams.columnar.struct_mirror import accepted_names, accepts_any_name
+from moldau.streams.columnar.struct_mirror import accepted_names, accepts_any_name, defaulted_names
 from moldau.streams.dsl.topology import REGISTRY_FORMATS, SourceNode, TableSource
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.engine.key_codecs import decoded_key
@@ -102,7 +102,20 @@ class _EventDecoder:
         self._read_key = formats.key_reader(source)
         fields, has_all = accepted_names(row.type), accepts_any_name(row.type)
         read = formats.payload_reader(source.topic, source.format)
-        self._events = ChangeEventReader(read, fields, source.renames, has_all_columns=has_all, is_table=is_table)
+        self._events = ChangeEventReader(
+            read, fields, source.renames, has_all_columns=has_all, is_table=is_table, on_layout=self._warn_of_defaults
+        )
+        self._unreported = defaulted_names(row.type)
+
+    def _warn_of_defaults(self, found: Collection[str], columns: Sequence[str]) -> None:
+        """Warn once for each field, because its default would hide a wrong name."""
+        for field in sorted(self._unreported.difference(found)):
+            self._unreported.remove(field)
+            logger.warning(
+                "%s has rows without the column %s, so that field gets its default. This is expected if the column "
+                "was added later. Otherwise, check the field's name. The columns are: %s",
+                *(self._source.topic, field, ", ".join(columns)),
+            )
 
     def records(self, records: RecordColumns) -> Iterator[_Record]:
         records = framed(records, self._source)

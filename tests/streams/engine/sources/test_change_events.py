@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import timedelta
+from decimal import Decimal
 from random import Random
 from typing import Any
 
@@ -12,7 +13,7 @@ import pytest
 from moldau.serialization.changes.headers import WRITER_HEADER
 from moldau.serialization.changes.snapshot_marks import SnapshotMark, SnapshotState
 from moldau.serialization.repeated_records import CARRIER
-from moldau.streams import App, StateMismatch, TaskFailed
+from moldau.streams import App, StateMismatch, TaskFailed, mean
 from moldau.streams.state.formats import captured_format as stored
 from moldau.streams.testing import TestDriver
 
@@ -341,3 +342,29 @@ def test_a_rebuild_reads_an_added_field_and_repeats_a_truncate() -> None:
     driver.restart(program(Boat), rebuild=True)
     rows = {record.key: record.value and record.decode(Boat) for record in driver.read("out")}
     assert {key: row for key, row in rows.items() if row} == {b"\0\3": Boat("b", "!")}
+
+
+@pytest.mark.parametrize(("column", "warnings"), [("notes", 0), ("note", 1)])
+def test_a_field_without_a_column_is_warned_about_once(
+    column: str, warnings: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    harbour = Harbour("output")
+    harbour.send(1, "r", 0, town="a", **{column: "!"})
+    harbour.send(2, "r", 2, town="a", length=7, **{column: "!"})
+    assert caplog.text.count("boats has rows without the column notes") == warnings
+
+
+def test_the_advice_for_a_decimal_nan_works() -> None:
+    def prices(*, filters: bool) -> TestDriver:
+        app, row = App("prices"), msgspec.defstruct("Row", [("price", Decimal)])
+        rows = app.table("in", value=row, changes="debezium")
+        rows = rows.filter(lambda row: row.price.is_finite()) if filters else rows
+        rows.group_all().aggregate("means", price=mean("price")).to("out")
+        driver = TestDriver(app)
+        for key, price in enumerate(["NaN", "2"]):
+            driver.send("in", {"op": "c", "source": {}, "after": {"price": price}}, key=f'{{"id":{key}}}')
+        return driver
+
+    with pytest.raises(TaskFailed, match=r"holds NaN.*is_finite"):
+        prices(filters=False)
+    assert float(prices(filters=True).read("out")[-1].json()["price"]) == 2
