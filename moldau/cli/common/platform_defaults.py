@@ -29,6 +29,7 @@ from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.output import message
 from moldau.cli.common.platform_socket import TIMEOUT_S, RunningPlatform, find_platform
 from moldau.cli.common.profile_files import REGISTRY_VARIABLE
+from moldau.core.base.errors import ConfigError
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
@@ -186,10 +187,13 @@ def platform_data_settings(own: Mapping[str, str]) -> dict[str, str]:
 
 def _reject_stopped_broker() -> None:
     """A backup of the default directory would succeed, and lack the platform's data."""
-    from moldau.cli.platform.platform_file import read_document
+    from moldau.cli.platform.platform_file import parse_platform, read_document
 
     file = find_platform(Path.cwd())
-    if isinstance(file, Path) and isinstance(broker := read_document(file).get("broker"), dict):
-        data = os.path.relpath(file.parent / os.path.expanduser(str(broker.get("data", "data"))))
+    if isinstance(file, Path) and "broker" in (document := read_document(file)):
+        data = ""
+        with suppress(ConfigError):
+            broker = parse_platform(file.name, {"broker": document["broker"]}, (), os.environ).sections[0].values
+            data = os.path.relpath(file.parent / os.path.expanduser(broker.get("data", "data")))
         hint = f"name the data to save: --data-dir {shlex.quote(data) if os.path.isdir(data) else 'DIR'}"
         raise CliError(f"{os.path.relpath(file)} is not running", hint=hint, code=Exit.USAGE)

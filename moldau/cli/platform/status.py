@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import shlex
+import shutil
+import sys
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -26,7 +28,7 @@ def status(file: Path | None, timeout_s: float, output: str) -> int:
 
     FILE selects another platform file, or its folder. RECORDS is the number of records that a part has processed since
     its process started. LAG is the number that it has yet to process. ERRORS includes skipped and dropped records. The
-    last error of each part follows the table.
+    last error of each part follows the table. A lag with ≤ is an upper bound, as during an open transaction.
 
     Exits with 0 if all parts work, 6 if a part is starting or has failed, and 5 if the platform is not running.
 
@@ -63,6 +65,10 @@ def _select(path: Path, timeout_s: float) -> RunningPlatform | None:
 
 def _lines(report: Mapping[str, Any]) -> Iterator[str]:
     rows = [row if row["lag_is_exact"] else {**row, "lag": f"≤{row['lag']}"} for row in report["parts"]]
-    yield from table(_COLUMNS, rows)
+    lines = table(_COLUMNS, rows)
+    if sys.stdout.isatty() and max(map(len, lines)) > shutil.get_terminal_size().columns:
+        lines = table([column for column in _COLUMNS if column != "address"], rows)
+        lines += ["", *table(("part", "address"), [row for row in rows if row["address"]])]
+    yield from lines
     if errors := [f"  {row['part']}: {row['last_error']}" for row in rows if row["last_error"]]:
         yield from ("", "Last errors:", *errors)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, replace
 from typing import Any
@@ -11,11 +12,13 @@ from moldau.cli.common.readiness import STARTING
 from moldau.cli.platform.parts.messages import PartKind
 from moldau.cli.platform.parts.supervised_part import PartState, SupervisedPart
 from moldau.cli.platform.supervisor import PlatformSupervisor
+from moldau.client.config import split_address
 from moldau.client.pipeline.model import CLUSTER_UNREADABLE, NodeKind, NodeState, PipelineGraph, PipelineNode
 from moldau.core.base.errors import MoldauError
 
 # A connector is paused or stopped only on request.
 _HEALTHY = (NodeState.RUNNING, NodeState.PAUSED, NodeState.STOPPED, PartState.FINISHED)
+_PROBE_S = 5.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +48,13 @@ async def status_report(supervisor: PlatformSupervisor) -> dict[str, Any]:
         if part.spec.kind is PartKind.CONNECT:
             connectors = (node for node in graph.nodes if node.kind in (NodeKind.SOURCE, NodeKind.SINK))
             rows += [row, *(_with_node(PartSummary(f"connectors.{n.name}", n.state), n) for n in connectors)]
+            if is_live and part.state is PartState.RUNNING and not graph.problems:
+                declared = {f"connectors.{name}" for name in (*part.checked.sources, *part.checked.sinks)}
+                rows += [PartSummary(name, "deleted") for name in sorted(declared - {row.part for row in rows})]
             continue
+        is_probed = part.spec.kind in (PartKind.REGISTRY, PartKind.CONSOLE) and part.state is PartState.RUNNING
+        if is_probed and await asyncio.to_thread(_hangs, part.spec.url):
+            row = replace(row, state=NodeState.UNREACHABLE)
         if is_cluster_down and part.spec.kind is PartKind.BROKER and part.state is PartState.RUNNING:
             row = replace(row, state=NodeState.UNREACHABLE)
         for name in nodes.keys() & supervisor.own_nodes(part):
@@ -53,13 +62,27 @@ async def status_report(supervisor: PlatformSupervisor) -> dict[str, Any]:
         if is_live and part.spec.kind is PartKind.SUBSCRIPTIONS and part.state is PartState.RUNNING:
             row = await asyncio.to_thread(_with_subscription_report, row, supervisor.platform.connection.settings)
         rows.append(row)
+    problems = list(graph.problems)
+    if supervisor.rejected_change:
+        problems.append(f"the last change is not applied: {supervisor.rejected_change}")
     return {
         "ready": is_live and not graph.problems and all(row.state in _HEALTHY for row in rows),
         "bootstrap": supervisor.platform.connection.bootstrap,
         "logs": str(supervisor.state.logs),
         "parts": [asdict(row) for row in rows],
-        "problems": graph.problems,
+        "problems": problems,
     }
+
+
+def _hangs(url: str) -> bool:
+    """A working server closes a connection that ends without a request. This needs neither TLS nor a login."""
+    try:
+        with socket.create_connection(split_address(url), _PROBE_S) as probe:
+            probe.shutdown(socket.SHUT_WR)
+            probe.recv(1)
+    except OSError as error:
+        return isinstance(error, TimeoutError)
+    return False
 
 
 def _process_summary(part: SupervisedPart) -> PartSummary:

@@ -88,6 +88,7 @@ class PlatformSupervisor:
         self.platform = platform
         self.parts: dict[str, SupervisedPart] = {}
         self.state = state
+        self.rejected_change = ""  # why --watch has not applied the last edit
         self._output = output
         self._processes: set[PartProcess] = set()
         self._has_started = False

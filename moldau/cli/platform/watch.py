@@ -69,6 +69,7 @@ class PlatformWatcher:
             known = describe_error(error)
             if known is None:
                 raise
+            self._supervisor.rejected_change = " ".join(known.message.split())
             self._of_failed_check = set(error.files) if isinstance(error, CheckFailed) else set()
             self._changed()
             hint = f"\nhint: {known.hint}" if known.hint else ""
@@ -90,6 +91,7 @@ class PlatformWatcher:
 
         kept = {name: old[name] for name in platform.specs if name in old and not is_outdated(name)}
         new = await supervisor.check((spec for name, spec in platform.specs.items() if name not in kept), kept.values())
+        supervisor.rejected_change = ""
         self._unapplied.clear()
         self._of_failed_check.clear()
         gone = [name for name in old if name not in platform.specs]

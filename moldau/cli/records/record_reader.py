@@ -34,6 +34,7 @@ from moldau.core.base.errors import MoldauError
 # The most records per batch, and how long one poll blocks (which also delays Ctrl-C).
 _BATCH = 10_000
 _POLL_S = 0.2
+_LOOKUP_S = 2.0
 _TOPIC_IDS_S = 0.2  # less than librdkafka needs to go on fetching after a topic's id has changed
 # Errors that the client recovers from. max.poll.interval.ms is exceeded when a pager blocks the output.
 _RECOVERABLE = COORDINATOR_NOT_READY | {KafkaError._MAX_POLL_EXCEEDED}
@@ -218,13 +219,22 @@ class CliConsumer:
 
     def _begin(self) -> None:
         keys = [key for topic in self._topics for key in self._keys(self._consumer, topic)]
+        written = self._high_watermarks(keys) if self._stop and self._start.kind is StartKind.BEFORE_END else {}
         bounds = {key: self._bounds(key) for key in keys} if self._stop or self._group is None else {}
         if self._stop:
             self._ends = {key: end for key, (_, end) in bounds.items()}
+        for topic in sorted({key[0] for key, end in written.items() if end > self._ends[key]}):
+            message(f"note: an open transaction hides the latest records of {topic}; `moldau txn list` shows it")
         if self._group is None:
             starts = self._nexts = self._starts(bounds)
             self._open = {key for key in keys if starts[key] < self._ends.get(key, starts[key] + 1)}
         self._assign()
+
+    def _high_watermarks(self, keys: Sequence[Key]) -> Mapping[Key, int]:
+        """Read them before the stable offsets, so that new records cannot look like an open transaction."""
+        with suppress(MoldauError, KafkaException):
+            return Admin(self._connection.with_timeout_at_most(_LOOKUP_S)).offsets(keys, latest=True)
+        return {}
 
     def _assign(self) -> None:
         if self._group is None:

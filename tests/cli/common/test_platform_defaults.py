@@ -209,7 +209,7 @@ def test_a_profile_can_be_left_and_does_not_lose_silently(start, monkeypatch, ca
 
 def test_backup_saves_no_other_data_for_a_stopped_platform(start, monkeypatch, capsys):
     monkeypatch.delenv("MOLDAU_DATA_DIR", raising=False)
-    Path("platform.toml").write_text("[broker]")
+    Path("platform.toml").write_text('broker.data = "${env:UNSET:-data}"')
     Path("data").mkdir()
     assert run(["backup", "copy"]) == Exit.USAGE
     assert "--data-dir data" in capsys.readouterr().err

@@ -9,7 +9,7 @@ import pytest
 
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
-from moldau.cli.platform import missing_extras
+from moldau.cli.platform import missing_extras, status_report
 from moldau.cli.platform.parts.messages import PartKind, PartSpec
 from moldau.cli.platform.parts.service_ports import guess_listener
 from tests.support.apps.platform_project import BROKER, Project
@@ -67,6 +67,8 @@ def test_ready_waits_for_ports_but_only_warns_of_what_the_user_must_provide(tmp_
     web, syslog = free_port(), free_port()
     file = f"""state = "elsewhere"
         {BROKER}
+        [registry]
+        listener = 0
         [connect]
         listener = 0
         "offset.storage.partitions" = 1
@@ -107,5 +109,13 @@ def test_ready_waits_for_ports_but_only_warns_of_what_the_user_must_provide(tmp_
         program = json.loads((tmp_path / "elsewhere/addresses.json").read_text())["streams.counts"]
         urllib.request.urlopen(f"{program}/tables/words").close()
         project.wait_for("the sink's warning", lambda: "copy: topic mistyped does not exist" in project.output)
+        assert run(["connector", "delete", "copy", "--yes"]) == Exit.OK
+        project.wait_for("the deletion", lambda: run(["status"]) and " deleted " in capsys.readouterr().out)
         project.stop(signal.SIGKILL)
         assert run(["status"]) == Exit.TIMEOUT
+
+
+def test_a_server_that_listens_but_does_not_react_hangs(monkeypatch):
+    monkeypatch.setattr(status_report, "_PROBE_S", 0.01)
+    with socket.create_server(("127.0.0.1", 0)) as frozen:
+        assert status_report._hangs(f"http://127.0.0.1:{frozen.getsockname()[1]}")

@@ -133,7 +133,7 @@ def test_a_full_disk_is_logged_and_the_next_snapshot_succeeds(caplog: pytest.Log
         ("a", "b", 0, False, "another record at offset 49"),
         ("a", "b", 10, False, "another record at offset 49"),
         ("a", None, 0, False, "is removed or unknown"),
-        (None, "b", 0, False, "is removed or unknown"),
+        (None, "b", 0, False, "normal after an upgrade"),
         ("a", None, 50, True, "is used although"),
     ],
     ids=["same", "other", "other with retention", "compacted", "saved without", "the log cannot replace it"],
