@@ -1,4 +1,4 @@
-"""Notices a captured row that replaces another, because the target's collation takes their keys for one."""
+"""Notices a row that replaces another, because the target's collation takes their keys for one."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class KeySpellings:
         """Return whether `check` could report anything."""
         return table.name not in self._warned and not {*key_columns}.isdisjoint(self._db.loose_columns(table))
 
-    def check(self, table: SqlTable, key_columns: Sequence[str], keys: Rows) -> None:
+    def check(self, table: SqlTable, key_columns: Sequence[str], keys: Rows, *, is_captured: bool) -> None:
         """Call it with the keys of rows that are about to be upserted."""
         loose = self._db.loose_columns(table)
         places = [at for at, column in enumerate(key_columns) if column in loose]
@@ -41,5 +41,5 @@ class KeySpellings:
                 "one. That is right if the key has only changed its case. If the source has both rows, give the key "
                 "a _bin collation, and %s",
                 *(table.name, ", ".join(map(repr, min(replaced))), ", ".join(key_columns[at] for at in places)),
-                READ_AGAIN,
+                READ_AGAIN if is_captured else "reset the connector's offsets",
             )

@@ -383,14 +383,14 @@ class RowWriter:
             identities = table.identities(*self._keys(table, keys, changes)) if is_keyed else None
             groups = statement_groups.by_key(changes, identities)
         # A sink that deletes has the right to read its keys.
-        checks_spellings = self._replica.is_captured and self._options.insert_mode == "upsert" and self._options.deletes
+        checks_spellings = self._options.insert_mode == "upsert" and self._options.deletes
         for group in groups:
             if group[0].fields is None:
                 self._delete(table, *self._keys(table, keys, group))
             else:
                 rows = [tuple(change.fields.values()) for change in group if change.fields is not None]
                 if checks_spellings and self._spellings.is_needed(table, key_columns):
-                    self._spellings.check(table, *self._keys(table, keys, group))
+                    self._spellings.check(table, *self._keys(table, keys, group), is_captured=self._replica.is_captured)
                 self._write_alike(table, tuple(group[0].fields), rows, key_columns)
 
     def _delete(self, table: SqlTable, key_columns: Sequence[str], keys: _Rows) -> None:

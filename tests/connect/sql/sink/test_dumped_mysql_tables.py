@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.connect import Schema
+from moldau.connect import Schema, SinkRecord
 from moldau.connect.cdc import schemas
 from tests.connect.sql.conftest import Target
 from tests.connect.sql.sink.migrating import FIXED, Copy, change
@@ -81,3 +81,11 @@ def test_the_statement_for_a_column_that_the_sink_cannot_alter_works(mariadb, ro
     copy.obey(copy.stop_message(record))
     copy.put(record)
     assert copy.rows() == [tuple(row.values())]
+
+
+def test_another_spelling_is_also_reported_for_rows_that_were_not_captured(
+    mariadb: Target, caplog: pytest.LogCaptureFixture
+) -> None:
+    mariadb.sql("CREATE TABLE t (id varchar(9) PRIMARY KEY, n int)")
+    Copy(mariadb).put(*(SinkRecord("t", 0, offset, {"id": key}, {"n": 1}) for offset, key in enumerate(["CZ", "cz"])))
+    assert "_bin collation, and reset the connector's offsets" in caplog.text
