@@ -182,6 +182,9 @@ def platform_data_settings(own: Mapping[str, str]) -> dict[str, str]:
     # Relative paths, because a comma in the project's path would split the list.
     settings = {key: ",".join(map(os.path.relpath, paths)) for key, paths in platform.data_dirs.items() if paths}
     platform_use().adopt(platform, f"data directory {settings['log.dirs']}")
+    if platform.brokers > 1:
+        others = f"repeat the command for the others, as with --data-dir {settings['log.dirs']}-2"
+        platform_use().note("brokers", f"warning: this is only the first of {platform.brokers} brokers; {others}")
     return settings | ({"moldau.metrics.listener": platform.metrics} if platform.metrics else {})
 
 

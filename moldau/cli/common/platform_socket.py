@@ -39,6 +39,7 @@ class RunningPlatform:
     programs: Mapping[str, Mapping[str, str]] = field(default_factory=dict, repr=False)  # settings, by MODULE:NAME
     data_dirs: Mapping[str, list[str]] = field(default_factory=dict)  # by the broker's setting
     metrics: str = ""  # the broker's moldau.metrics.listener
+    brokers: int = 0  # `data_dirs` are those of the first
 
     @property
     def name(self) -> str:

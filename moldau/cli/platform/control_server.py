@@ -95,6 +95,7 @@ class ControlServer:
             },
             {"log.dirs": broker.data_dirs, "metadata.log.dir": broker.metadata_dirs},
             broker.metrics,
+            broker.brokers,
         )
 
 

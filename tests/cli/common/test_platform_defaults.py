@@ -56,6 +56,7 @@ def start(tmp_path, monkeypatch):
                 "file": str(tmp_path / file),
                 "addresses": {"bootstrap": BROKER, "broker": BROKER, "registry": REGISTRY},
                 "client": LOGIN,
+                "brokers": 3,
                 "programs": {"jobs:app": {"state.dir": "/state", "sasl.username": "red/jobs"}},
                 "data_dirs": {"log.dirs": [str(tmp_path / "data")]},
             }
@@ -90,6 +91,7 @@ def test_a_command_below_the_folder_uses_the_platform_and_says_so_once(start, mo
     assert capsys.readouterr().err == f"using ../platform.toml: broker {BROKER}\n"
     assert resolved().settings.items() >= {**LOGIN, "bootstrap.servers": BROKER}.items()
     assert resolved(then=lambda _: platform_data_settings({})) == {"log.dirs": "../data"}
+    assert "only the first of 3 brokers" in capsys.readouterr().err
     assert resolved(then=lambda _: platform_data_settings({"log.dirs": "mine"})) == {}
     assert resolved(then=lambda _: os.environ["MOLDAU_REGISTRY"]) == REGISTRY
     assert "MOLDAU_REGISTRY" not in os.environ
