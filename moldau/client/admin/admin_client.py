@@ -43,6 +43,7 @@ from moldau.client.diagnostics.authorization_errors import CLUSTER, GROUP, TOPIC
 from moldau.client.diagnostics.connectivity import FailureWatch
 from moldau.client.errors import COORDINATOR_NOT_READY, UNKNOWN_TOPIC, NotFound, OffsetsUnknown, require_offsets
 from moldau.client.groups import group_admin
+from moldau.client.groups.committed_offsets import fetch_committed
 from moldau.client.model import (
     BrokerNode,
     ConfigDescription,
@@ -325,6 +326,8 @@ class Admin:
         """Every offset the group has committed, and its metadata. `stable` waits for open transactions."""
         asked = ConsumerGroupTopicPartitions(group)
         with explain_authorization("describe", GROUP, group):
+            if can_log_in(self._connection.settings):
+                return fetch_committed(self._connection, group, stable=stable)
             answer = self._with_retries(
                 lambda: self._admin.list_consumer_group_offsets(
                     [asked], require_stable=stable, request_timeout=self._timeout_s

@@ -261,7 +261,8 @@ def test_a_dead_or_unknown_group_is_not_found(fake: FakeAdmin, cluster: Admin) -
         cluster.group("g")
 
 
-def test_committed_omits_partitions_without_an_offset(fake: FakeAdmin, cluster: Admin) -> None:
+def test_committed_omits_partitions_without_an_offset(fake: FakeAdmin, cluster: Admin, monkeypatch) -> None:
+    monkeypatch.setattr(admin_client, "can_log_in", lambda _: False)
     offsets = [TopicPartition("t", 0, 5), TopicPartition("t", 1, -1001)]
     fake.give("list_consumer_group_offsets", {"g": done(SimpleNamespace(topic_partitions=offsets))})
     assert cluster.committed("g") == {("t", 0): 5}
