@@ -1,7 +1,7 @@
 """`python -m tests.manual.run PAGE [-v] [--pictures]`: runs the samples of one page.
 
-The page gets an empty home folder and namespaces of its own. Its samples therefore use the default ports as they
-stand, cannot reach a broker or database on the developer's machine, and leave no process behind.
+The page gets an empty home folder and a network namespace of its own. Its samples therefore use the default ports as
+they stand, and cannot reach a broker or database on the developer's machine.
 """
 
 import argparse
@@ -17,14 +17,14 @@ from tools.manual.pages import ROOT
 
 
 def isolated(*command):
-    """The command in new namespaces. Bash is their first process, because that one has to collect orphans."""
+    """The command in a new network namespace. A mount namespace would keep the disks of other tests in use."""
     user = [] if os.geteuid() == 0 else ["--user", "--map-current-user", "--keep-caps"]
-    script = 'PATH=$PATH:/usr/sbin ip link set lo up && "$@"; exit'
-    return ["unshare", *user, "--net", "--pid", "--mount-proc", "--kill-child", "bash", "-c", script, "-", *command]
+    script = 'PATH=$PATH:/usr/sbin ip link set lo up && exec "$@"'
+    return ["unshare", *user, "--net", "sh", "-c", script, "-", *command]
 
 
 def run_isolated(page, *flags, **popen_arguments):
-    with tempfile.TemporaryDirectory(prefix="moldau-manual-") as folder:
+    with tempfile.TemporaryDirectory(prefix="moldau-manual-", ignore_cleanup_errors=True) as folder:
         home = Path(folder) / "home"
         home.mkdir()
         environment = {
@@ -36,7 +36,12 @@ def run_isolated(page, *flags, **popen_arguments):
             "REPOSITORY": str(ROOT),
         } | {name: os.environ[name] for name in ("SAMPLE_TIMEOUT", "REQUIRE_PEERS") if name in os.environ}
         command = isolated(sys.executable, "-m", "tests.manual.run", str(page), "--inside", *flags)
-        return subprocess.run(command, cwd=ROOT, env=environment, **popen_arguments)
+        with subprocess.Popen(command, cwd=ROOT, env=environment, **popen_arguments) as process:
+            try:
+                output, _ = process.communicate()
+            finally:
+                process.terminate()  # not SIGKILL: it has to stop its commands and servers
+        return subprocess.CompletedProcess(command, process.returncode, output)
 
 
 def follow(page, *, verbose, pictures):
@@ -47,7 +52,9 @@ def follow(page, *, verbose, pictures):
     os.chdir(Path.home())
     sys.path.insert(0, "")
     with ExitStack() as resources:
-        Reader(Shell(Path.home().parent, verbose=verbose), resources, pictures=pictures).follow(page)
+        shell = Shell(Path.home().parent, verbose=verbose)
+        resources.callback(shell.close)
+        Reader(shell, resources, pictures=pictures).follow(page)
     times = os.times()
     print(f"{page.name} passed in {sum(times[:4]):.0f} CPU seconds")
 
@@ -59,9 +66,9 @@ if __name__ == "__main__":
     parser.add_argument("--pictures", action="store_true", help="take the page's pictures of the console again")
     parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     if arguments.inside:
         follow(arguments.page, verbose=arguments.verbose, pictures=arguments.pictures)
     else:
-        signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the namespaces end too
         flags = [word for word in sys.argv[1:] if word.startswith("-")]
         sys.exit(run_isolated(arguments.page.resolve(), *flags).returncode)

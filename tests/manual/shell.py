@@ -76,7 +76,7 @@ class Shell:
 
     def __init__(self, logs: Path, *, verbose=False):
         self.background = []
-        self._logs, self._verbose, self._count = logs, verbose, 0
+        self._logs, self._verbose, self._jobs = logs, verbose, []
 
     def run(self, command, *, fails=False, repeat=False):
         deadline = time.monotonic() + PATIENCE_S
@@ -112,9 +112,16 @@ class Shell:
         assert status in (0, 130, -signal.SIGINT), f"`{job.command.text}` exited with {status} after Ctrl-C"
         self._show(self.background.pop())
 
+    def close(self):
+        """Kill the commands that a failed page has left running."""
+        for job in self._jobs:
+            if job.process.poll() is None:
+                os.killpg(job.process.pid, signal.SIGKILL)
+                job.process.wait()
+
     def _start(self, command):
-        self._count += 1
-        return Job(command, self._logs / f"{self._count}.log")
+        self._jobs.append(Job(command, self._logs / f"{len(self._jobs)}.log"))
+        return self._jobs[-1]
 
     def _show(self, job):
         if self._verbose:
