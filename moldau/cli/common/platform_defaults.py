@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.errors import CliError
 from moldau.cli.common.output import message
 from moldau.cli.common.platform_socket import TIMEOUT_S, RunningPlatform, find_platform
 from moldau.cli.common.profile_files import REGISTRY_VARIABLE
@@ -175,7 +175,7 @@ def platform_data_settings(own: Mapping[str, str]) -> dict[str, str]:
         return {}
     context = click.get_current_context(silent=True)
     if context is not None and context.command.name == "backup":
-        _reject_stopped_broker()
+        _warn_of_stopped_broker()
     platform = running_platform(default_data_dir(), "broker")
     if platform is None:
         return {}
@@ -188,8 +188,8 @@ def platform_data_settings(own: Mapping[str, str]) -> dict[str, str]:
     return settings | ({"moldau.metrics.listener": platform.metrics} if platform.metrics else {})
 
 
-def _reject_stopped_broker() -> None:
-    """A backup of the default directory would succeed, and lack the platform's data."""
+def _warn_of_stopped_broker() -> None:
+    """A backup of the default directory lacks the platform's data. It is no error, because scripts may mean it."""
     from moldau.cli.platform.platform_file import parse_platform, read_document
 
     file = find_platform(Path.cwd())
@@ -198,5 +198,5 @@ def _reject_stopped_broker() -> None:
         with suppress(ConfigError):
             broker = parse_platform(file.name, {"broker": document["broker"]}, (), os.environ).sections[0].values
             data = os.path.relpath(file.parent / os.path.expanduser(broker.get("data", "data")))
-        hint = f"name the data to save: --data-dir {shlex.quote(data) if os.path.isdir(data) else 'DIR'}"
-        raise CliError(f"{os.path.relpath(file)} is not running", hint=hint, code=Exit.USAGE)
+        hint = f"to save it, pass --data-dir {shlex.quote(data) if os.path.isdir(data) else 'DIR'}"
+        message(f"warning: this backup will NOT contain the data of {os.path.relpath(file)}; {hint}")

@@ -27,7 +27,7 @@ async def keep_events(topic: AsyncTopic, settings: DescribeConfigsResponse, *, m
     limits = [config for config in settings.results[0].configs if config.name in _LIMITS and _is_limited(config.value)]
     inherited = [config.name for config in limits if config.config_source in _BROKER_SOURCES]
     if inherited and may_alter and await _set_unlimited(topic, inherited):
-        logger.info("Set %s to -1 on the event topic %s, to keep all events", " and ".join(inherited), topic.name)
+        logger.warning("Set %s to -1 on the event topic %s, to keep all events", " and ".join(inherited), topic.name)
         limits = [config for config in limits if config.name not in inherited]
     if limits:
         logger.warning(
