@@ -54,5 +54,6 @@ def _fetch(connection: Connection, request: OffsetFetchRequest) -> dict[Partitio
         for partition in topic.partitions:
             raise_for_error(partition.error_code)
             if partition.committed_offset >= 0:
-                offsets[topic.name, partition.partition_index] = (partition.committed_offset, partition.metadata or "")
+                metadata = (partition.metadata or "").partition("\0")[0]  # confluent-kafka commits a terminating NUL
+                offsets[topic.name, partition.partition_index] = (partition.committed_offset, metadata)
     return offsets
