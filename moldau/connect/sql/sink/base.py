@@ -329,6 +329,7 @@ class BaseSqlSink(FingerprintingSink):
             return
         with self._as_bad_records(records):
             unfinished.close()
+        self._warn_of_new_tables(records)
         self._offsets.known.update(after)
         self._rejections = 0
         self._writer.gone.committed()
@@ -339,6 +340,23 @@ class BaseSqlSink(FingerprintingSink):
         self._report_changed_values()
         if self._writer.rows.logs.own.has_met_constraint or self._writer.rows.has_met_captured_rows:
             self._offsets.note_age(is_new=self._options.is_new)
+
+    def _warn_of_new_tables(self, records: Sequence[SinkRecord]) -> None:
+        """Call it before the known offsets move. Records that are routed, as by date, may need new tables any time."""
+        tables = self._writer.tables
+        created, tables.new_tables = tables.new_tables, set()
+        if not created or tables.by_source:
+            return
+        is_fixed = "${topic}" not in self._options.table_format
+        topics = {record.origin.topic for record in records if is_fixed or record.topic == record.origin.topic}
+        for topic in sorted(topics & {place.topic for place, offset in self._offsets.known.items() if offset}):
+            if (name := tables.name_for(topic)) in created:
+                logger.warning(
+                    "%s has created the table %s, but continues at its stored offsets, so the table lacks the earlier "
+                    "records of %s. To write them, stop the connector, empty the table, reset the offsets of that "
+                    "topic (see `moldau connector offsets --help`), and resume",
+                    *(self.name, name, topic),
+                )
 
     def _report_changed_values(self) -> None:
         for warnings, omitted in (

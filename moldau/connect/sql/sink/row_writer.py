@@ -287,6 +287,8 @@ class RowWriter:
                 *(name, records[0].offset, records[0].origin.topic, READ_AGAIN),
             )
         table = self._tables.fitted(name, required, keys, types_of, fill)
+        if self._replica.is_captured:  # the warning above covers it
+            self._tables.new_tables.discard(name)
         if not captured and (times := self.logs.zoneless_times(table, fields, values_of)):
             changes = [self.logs.with_zones(*pair, times) for pair in zip(changes, records, strict=True)]
         has_captured_rows = self._replica.is_captured or self._is_flattened

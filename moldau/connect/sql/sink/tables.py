@@ -63,6 +63,7 @@ def format_problem(table_format: str) -> str | None:
 class TargetTables:
     def __init__(self, database: Database, options: SinkOptions) -> None:
         self.has_altered = False  # whether the transaction has created or widened a table
+        self.new_tables: set[TableName] = set()  # that `fitted` began to create; whoever reports one removes it
         self.by_source = "${source." in options.table_format
         self.alterations = alterations_for(database)
         self._source_fields = list(filter(None, _PLACEHOLDER.findall(options.table_format)))
@@ -195,6 +196,7 @@ class TargetTables:
                 fill(wider, list(types))
 
         if table is None:
+            self.new_tables.add(name)
             return self.created(name, columns, list(map(self.identifier, keys)))
         return self._altered(name, columns, widen)
 
