@@ -80,6 +80,10 @@ _SLASHES = (
     "%s: the slashes of multiline.start=%s match slashes in a line. If they are delimiters, as in Fluent Bit, remove "
     "them. Otherwise write the first one as [/] to avoid this warning."
 )
+_COPIED = (
+    "%s: %s begins with the lines that were read from %s, but is another file, so they are sent again. "
+    "If you copied a project, delete the copy's data and results and start it again, or move the original instead."
+)
 _REREAD = (
     "%s: %s begins like the file that it replaced, but is read from its start, so lines may be repeated. "
     "If it is a copy, rename it into place when it is complete, or raise files.copy.wait.ms."
@@ -370,6 +374,9 @@ class FileSource(FileSettings, SourceConnector):
             path, is_sure = notices.split_lines.popitem()
             self.counts.update(["split_lines"] if is_sure else [])
             self._warn_once(_SPLIT_LINE if is_sure else _OPEN_LINE, path)
+        while notices.copied:
+            path, original = notices.copied.popitem()
+            self._warn_once(_COPIED, path, printable(original))
         while notices.long_lines:
             self._note_too_long(notices.long_lines.pop(), is_line=True)
         for counter, message, paths in (

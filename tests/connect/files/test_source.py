@@ -460,3 +460,16 @@ def test_only_repeatedly_slow_scans_of_many_files_delay_the_next(
             found += [each.value for each in batch.records]
     source.stop()
     assert (found.count("new") < 4) == pauses
+
+
+@pytest.mark.parametrize(("text", "followed", "warnings"), [("one", "b", 1), ("two", "b", 0), ("one", "*", 0)])
+def test_a_copied_folder_is_read_again_with_a_warning(
+    tmp_path: Path, text: str, followed: str, warnings: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    topics = MemoryTopics()
+    for folder, line, pattern in (("a", "one", "a"), ("b", text, followed)):
+        (tmp_path / folder).mkdir()
+        (tmp_path / folder / "app.log").write_text(f"{line}\n")
+        assert read(topics, file=f"{tmp_path}/{pattern}/app.log") == [line]
+    assert read(topics, file=f"{tmp_path}/{followed}/app.log") == []
+    assert caplog.text.count(f"were read from {tmp_path}/a/app.log") == warnings

@@ -61,6 +61,7 @@ class Notices:
     split_lines: dict[str, bool] = field(default_factory=dict)  # files of which a line came too early, and if surely
     long_lines: list[str] = field(default_factory=list)  # the file of each line that is returned in pieces
     reread: list[str] = field(default_factory=list)  # files that begin like their predecessor but are read whole
+    copied: dict[str, str] = field(default_factory=dict)  # files that are read again, and their earlier paths
     doubtful_copies: list[str] = field(default_factory=list)  # rotations that were taken for the start of a later file
 
 

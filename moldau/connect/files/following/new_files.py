@@ -19,7 +19,7 @@ from moldau.connect.files.file_system import FileId, FileStat
 from moldau.connect.files.following.follow_context import IDLE_MS, FollowContext
 from moldau.connect.files.following.line_reader import LineReader
 from moldau.connect.files.following.trackers import TrackedFile, open_with_stat
-from moldau.connect.files.generations import HEAD_BYTES, has_head
+from moldau.connect.files.generations import HEAD_BYTES, SHORTEST_HEAD, has_head
 from moldau.connect.files.gzip_files import GZIP
 from moldau.connect.files.rotations.listings import DirectoryListings
 from moldau.connect.files.rotations.repeats import prefix_size
@@ -117,6 +117,28 @@ class NewFiles:
                 with suppress(OSError):  # a search reports it
                     if is_known and not listings.has_rotations(log) and prefix_size(context.files, newest, log):
                         self._finder.olddirs[key] = log
+
+    def note_copied_files(self) -> None:
+        """Report the new files whose content was read in another folder, under a path that is no longer followed."""
+        context, generations = self._context, self._context.generations
+        earlier: dict[str, list[str]] = {}  # generations by their file's name
+        for key, names in generations.by_key.items():
+            if key not in self._finder.matched and not context.trackers.of(key):
+                earlier.setdefault(os.path.basename(key), []).append(next(reversed(names)))
+        for tracker in context.trackers.by_id.values():
+            namesakes = earlier.get(os.path.basename(tracker.path))
+            if not namesakes or tracker.generation or tracker.skip_to or tracker.key in generations.by_key:
+                continue
+            with suppress(OSError):  # the first read reports it
+                handle = context.files.open(tracker.path)
+                try:
+                    held = generations.held_by(namesakes[-_MAX_NAMESAKES:], handle)
+                finally:
+                    context.files.close(handle)
+                for position in map(generations.positions.__getitem__, held):
+                    # A short file that was deleted may have had only a header, which its successors repeat.
+                    if position.end >= SHORTEST_HEAD or context.plain_files.stat(position.key).size:
+                        context.notices.copied[tracker.path] = position.key
 
     def forget_copies_except(self, present: Container[FileId]) -> None:
         self._copies = {file_id: since_ms for file_id, since_ms in self._copies.items() if file_id in present}

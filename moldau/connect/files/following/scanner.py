@@ -83,6 +83,8 @@ class FileScanner:
             claim_copies(self._new_files.search_context, untracked, matched)
         for path in sorted(new, key=lambda path: original_path(path) != path):  # a log before its copies
             self._new_files.follow(path)
+        if context.clock.is_first_scan:
+            self._new_files.note_copied_files()
         for key in sorted(self._orphans.take_keys(listings) - changed) if changes is None else ():
             self._search(key, listings, retry=False, is_final=True)
         for file_id, path in places.items():
