@@ -73,6 +73,7 @@ class Rebuild:
             progress = replay.run(
                 history, comparison.progress, closed_windows(scope.stream_outputs, comparison, storage)
             )
+            replay.engine.missing_fields.report(has_seen_all=True)
             results = replay.results
             if ANY_TOPIC in scope.table_outputs:
                 results.tables |= storage.routed_topics() - scope.graph.sinks.keys()

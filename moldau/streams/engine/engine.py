@@ -29,6 +29,7 @@ from moldau.streams.engine.error_handling import DroppedRecords, ErrorPolicy, Or
 from moldau.streams.engine.frontiers import Frontiers, frontiers_of
 from moldau.streams.engine.join_tables import JoinTables, TableCopier, table_shape
 from moldau.streams.engine.joins import StreamTableJoin
+from moldau.streams.engine.missing_fields import MissingFields
 from moldau.streams.engine.operator_task import OperatorTask
 from moldau.streams.engine.recent_drops import RecentDrops
 from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepartitioner
@@ -78,6 +79,7 @@ class StreamEngine:
         self.write = write
         self.dropped: Counter[str] = Counter()
         self.recent_drops = RecentDrops()
+        self.missing_fields = MissingFields()
         self.origins: OriginMarker | None = None  # for dead letters; a worker sets it
         self.fed: Counter[str] = Counter()  # records, by topic
         self.tables: dict[tuple[str, int], TablePartition] = {}
@@ -225,6 +227,7 @@ class StreamEngine:
             if had_time and not budget.has_time:  # the others come first next time
                 self._tasks = {other: each for other, each in self._tasks.items() if other != place} | {place: task}
         self.join_tables.commit()
+        self.missing_fields.report()
         self.memory.check()
 
     def committed(self) -> None:
@@ -284,7 +287,7 @@ class StreamEngine:
 
     def _flow(self, root: Step, topic: str, partition: int, time: int, logs: Logs) -> Subtopology:
         write = self.write if early_interval_of(root) is None else early_writer(self.write, self.clock)
-        flow = Subtopology(root, write, self._policy(root), self.formats)
+        flow = Subtopology(root, write, self._policy(root), self.formats, self.missing_fields)
         self._flows.setdefault((topic, partition), {})[root] = flow
         place = (partition, self.partitions[topic])
         for plan in self.plan.tables.values():

@@ -63,6 +63,7 @@ from moldau.streams.engine.error_handling import (
 )
 from moldau.streams.engine.join_tables import TableCopier
 from moldau.streams.engine.joins import StreamTableJoin
+from moldau.streams.engine.missing_fields import MissingFields
 from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepartitioner
 from moldau.streams.engine.repeated_rows import TableRows, repeated_kinds, without
 from moldau.streams.engine.shuffle import ShuffleWriter
@@ -94,7 +95,10 @@ Target = AggregateRepartitioner | TablePartition | JoinRepartitioner | StreamTab
 class Subtopology:
     """The steps after a source, a join, a table or an operator, up to the next repartitioning."""
 
-    def __init__(self, root: Step, write: RecordWriter, policy: ErrorPolicy, formats: TopicFormats) -> None:
+    def __init__(
+        self, root: Step, write: RecordWriter, policy: ErrorPolicy, formats: TopicFormats, missing_fields: MissingFields
+    ) -> None:
+        self._missing_fields = missing_fields
         self.formats = formats
         self.root = root
         self.policy = policy
@@ -133,6 +137,7 @@ class Subtopology:
             target.commit(progress, now_ms)
 
     def _forward(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
+        self._missing_fields.look_at(step, batch)
         target = self._targets[id(step)]
         if isinstance(target, StreamTableJoin):
             for matched in target.matched(batch, rejections):

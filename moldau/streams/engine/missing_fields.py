@@ -1,0 +1,106 @@
+"""Warns of a field that an aggregation reads from dicts, but that no record has. Its sum would silently be 0.
+
+A field may be optional, so a few records without it are a reason to warn only if they have a nearly equal name.
+"""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import dataclass, field
+from difflib import SequenceMatcher
+from itertools import islice
+from typing import Any
+
+from moldau.streams.columnar.batch import ColumnBatch
+from moldau.streams.dsl.topology import AggregationNode, InputNode, Step
+from moldau.streams.dsl.values.expressions import FieldExpr, fields_of
+from moldau.streams.dsl.values.field_types import RECORD_MARK
+
+logger = logging.getLogger("moldau.streams")
+
+_ENOUGH_RECORDS = 1000
+_NAMES_MAX = 200
+_SIMILARITY_MIN = 0.82  # "amount" and "account" have 0.77
+
+
+@dataclass
+class _FieldSearch:
+    aggregation: str
+    name: str
+    is_optional: bool
+    read_names: set[str]  # by the aggregation, so they are no corrections of `name`
+    records: int = 0
+    other_names: set[str] = field(default_factory=set)
+    correction: str | None = None
+
+    def finds(self, values: list[Any]) -> bool:
+        """Return whether one of the values has the field. Of a path, only the first part is checked."""
+        first = self.name.partition(".")[0]
+        for value in values:
+            if not isinstance(value, dict):
+                continue
+            if self.name in value or first in value:
+                return True
+            self.records += 1
+            for name in islice(value.keys() - self.other_names, _NAMES_MAX - len(self.other_names)):
+                self.other_names.add(name)
+                if isinstance(name, str) and name not in self.read_names and _is_similar(first, name):
+                    self.correction = name
+        return False
+
+    def warn(self) -> None:
+        logger.warning(
+            "the aggregation %s reads the field %r, which none of %d records had, so it counts as null. %s",
+            *(self.aggregation, self.name, self.records),
+            f"Did you mean {self.correction!r}?"
+            if self.correction
+            else "Check its name, unless the field is rare or new",
+        )
+
+
+class MissingFields:
+    """Looks at the first records of each aggregation, in all tasks of an engine."""
+
+    def __init__(self) -> None:
+        self._searches: dict[Step, list[_FieldSearch]] = {}
+
+    def look_at(self, step: Step, batch: ColumnBatch) -> None:
+        """Note the fields of a batch that reaches a stateful step."""
+        if step not in self._searches:
+            self._searches[step] = _searches_for(step)
+        if self._searches[step] and batch.has_rows:
+            values = batch.selected()
+            self._searches[step] = [search for search in self._searches[step] if not search.finds(values)]
+
+    def report(self, *, has_seen_all: bool = False) -> None:
+        """Warn once for each field. `has_seen_all`: the records were the whole history."""
+        for searches in self._searches.values():
+            for search in list(searches):
+                if search.correction or search.records >= (1 if has_seen_all else _ENOUGH_RECORDS):
+                    searches.remove(search)
+                    if search.correction or not search.is_optional:
+                        search.warn()
+
+
+def _searches_for(step: Step) -> list[_FieldSearch]:
+    node = getattr(step.what.operator.what, "aggregation", None) if isinstance(step.what, InputNode) else step.what
+    if not isinstance(node, AggregationNode) or not node.of.schema.is_open:
+        return []
+    schema = node.of.schema
+    names = {column: ".".join(schema.split(column)[0]) for column in node.columns if not column.startswith(RECORD_MARK)}
+    # A count, a condition or a larger expression may be meant for a field that is rare.
+    required = {
+        names.get(column)
+        for aggregate in node.aggregates.values()
+        if isinstance(aggregate.of, FieldExpr) and aggregate.where is None and aggregate.kind != "count"
+        for column in fields_of(aggregate.of)
+    }
+    read = set(names.values())
+    return [_FieldSearch(node.name, name, name not in required, read) for name in sorted(read - schema.keys())]
+
+
+def _is_similar(name: str, other: str) -> bool:
+    name, other = name.casefold(), other.casefold()
+    if abs(len(name) - len(other)) > 1:
+        return False
+    return sorted(name) == sorted(other) or SequenceMatcher(None, name, other).ratio() >= _SIMILARITY_MIN
