@@ -41,6 +41,7 @@ from moldau.streams.runtime.assignors import TaskAssignor, checked_strategy
 from moldau.streams.runtime.config import split_settings
 from moldau.streams.runtime.edits.edit_guard import EditGuard, EditPolicy
 from moldau.streams.runtime.internal_topics import delete_retention_ms, prepare_topics, require_inputs, topic_ids
+from moldau.streams.runtime.output_partitions import OutputPartitionWatch, has_moved_rows
 from moldau.streams.runtime.output_retention import RetentionWatch
 from moldau.streams.runtime.process_identity import ProcessIdentity
 from moldau.streams.runtime.registry_gate import RegistryGate
@@ -85,6 +86,11 @@ class StreamWorker:
         wait_s = self.options.registry_wait_ms / 1000 if once else math.inf
         self._registry = RegistryGate(plan, connection, stopping, wait_s)
         self.edits = EditGuard(plan, self.connection, self.options, stopping, self._registry, edits or EditPolicy())
+        self._output_partitions = OutputPartitionWatch(
+            self.edits.table_outputs,
+            lambda topics: self._quick_admin.partition_counts(topics),
+            partial(has_moved_rows, replace(self.connection, timeout_s=_DIAGNOSIS_S)),
+        )
         self._stopping = stopping
         self._directory = self.options.directory(plan.app, tenant=self.connection.tenant)
         self._snapshots = StateSnapshotManager(
@@ -235,6 +241,7 @@ class StreamWorker:
                 self.retried_error = None
             if self.session is not None:
                 self._retention.check(self.session.writer.take_timestamps(), time.time_ns() // 1_000_000)
+            self._output_partitions.check(time.monotonic())
 
         while not self._stopping.is_requested:
             news = self._refusals.findings
@@ -242,6 +249,7 @@ class StreamWorker:
                 cluster = Admin(self.connection)
                 if not (self._await_inputs(cluster) and self.edits.prepare(cluster, self._user_loop, self.delayed)):
                     break
+                self._output_partitions.check(time.monotonic())
                 session, engine = self._new_session(cluster, identity)
                 session.run(engine, committed)
                 self._snapshots.take(engine.states, last=True)

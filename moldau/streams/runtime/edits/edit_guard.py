@@ -70,6 +70,12 @@ class EditGuard:
         self.progress: RestoreProgress | None = None
         self.on_accepted: Callable[[], None] | None = None
 
+    @property
+    def table_outputs(self) -> list[str]:
+        """The declared topics to which the program writes tables."""
+        graph = self._editor.graph
+        return [topic for topic in graph.sinks if topic != ANY_TOPIC and graph.table_sinks(topic)]
+
     def prepare(self, cluster: Admin, user_loop: UserLoop, delayed: Event) -> bool:
         """Before each session. A replay sets `delayed`. Returns False after a stop request. Raises StateMismatch."""
         options, formats = self._options, self._registry.formats

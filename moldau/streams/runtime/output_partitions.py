@@ -1,0 +1,84 @@
+"""Warns if added partitions have left a table's old rows in other partitions of its output than their updates.
+
+No partition count is stored. The evidence is a sample of the topic's oldest records, so the program must be allowed to
+read the topic. The sample is taken at the start, and again when the topic has grown.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable, Collection, Iterable, Mapping
+
+from confluent_kafka import KafkaException
+
+from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader
+from moldau.client.diagnostics.permission_check import TOPIC, RequiredAcl, missing_permissions
+from moldau.client.model import EARLIEST, LATEST
+from moldau.core.base.errors import MoldauError
+from moldau.core.protocol.partitioner import partition_of
+
+logger = logging.getLogger("moldau.streams")
+
+_INTERVAL_S = 10.0
+_RETRY_S = 60.0  # a failed check has delayed the program
+_READ_S = 0.5
+_SAMPLE_BYTES = 1 << 16
+
+
+class OutputPartitionWatch:
+    """`has_moved` takes a topic and its partition count, as `has_moved_rows` does."""
+
+    def __init__(
+        self,
+        topics: Iterable[str],
+        counts: Callable[[Collection[str]], Mapping[str, int]],
+        has_moved: Callable[[str, int], bool],
+    ) -> None:
+        self._checked = dict.fromkeys(topics, 1)  # the partition count at the last sample
+        self._counts = counts
+        self._has_moved = has_moved
+        self._due_s = -math.inf
+
+    def check(self, now_s: float) -> None:
+        if not self._checked or now_s < self._due_s:
+            return
+        self._due_s = now_s + _INTERVAL_S
+        try:
+            counts = self._counts(list(self._checked))
+        except (KafkaException, MoldauError) as error:
+            logger.debug("cannot look up the partitions of the output topics: %s", error)
+            self._due_s = now_s + _RETRY_S
+            return
+        for topic, count in counts.items():
+            if count > self._checked[topic] and self._has_moved(topic, count):
+                logger.warning(
+                    "%s has gained partitions, so a table's old rows are in other partitions than their updates. A "
+                    "sink that lags or reads the topic again may apply an old row last. Write the table to a new "
+                    "topic, and start the program with --rebuild",
+                    topic,
+                )
+            self._checked[topic] = count
+
+
+def has_moved_rows(connection: Connection, topic: str, partitions: int) -> bool:
+    """Return whether one of the topic's oldest rows is outside its key's partition; False if it cannot be read."""
+    rows: dict[tuple[int, bytes], bool] = {}
+    try:
+        if missing_permissions(connection, [RequiredAcl("read", TOPIC, topic)]):  # a denied fetch would be audited
+            return False
+        with BulkReader(connection, max_bytes=_SAMPLE_BYTES, max_wait_ms=10) as reader:
+            places = [(topic, number) for number in range(partitions)]
+            starts, ends = reader.offsets(places, EARLIEST), reader.offsets(places, LATEST, refresh=False)
+            # Added partitions have the highest numbers.
+            oldest = next((place for place in places if starts[place] < ends[place]), None)
+            if oldest is None:
+                return False
+            reader.seek({oldest: starts[oldest]})
+            for part in reader.read(_READ_S):
+                own = part._replace(batches=[batch for batch in part.batches if batch.is_transactional])
+                rows |= {(part.partition, row.key): row.value is not None for row in own.records() if row.key}
+    except (KafkaException, MoldauError) as error:
+        logger.debug("cannot read the oldest records of %s: %s", topic, error)
+    return any(exists and partition_of(key, partitions) != number for (number, key), exists in rows.items())
