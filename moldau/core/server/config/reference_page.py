@@ -99,7 +99,7 @@ def _default(option: Option) -> str:
 
 def _valid(option: Option) -> str:
     if option.choices:
-        return ", ".join(f"`{choice}`" for choice in option.choices)
+        return ", ".join(f"`{choice}`" if choice else "empty" for choice in option.choices)
     lowest, highest = option.at_least, option.at_most
     if highest in (SHORT_MAX, INT_MAX, LONG_MAX):
         highest = None
