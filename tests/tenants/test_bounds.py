@@ -20,6 +20,7 @@ from moldau.client.admin import tenants
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics.tenant_limits import limit_note
+from moldau.connect.runtime.offsets.offset_store import ensure_offsets_topic
 from moldau.console.forms import produce_form
 from moldau.core.base.errors import KafkaError
 from moldau.eventstore import Recorded, Snapshots, Store, StoreError, Subscription
@@ -202,6 +203,12 @@ def test_connectors_run_within_bounds_and_name_their_limit(
             wait_until("it fails", lambda: "FAILED" in worker.states(name))
             response = worker("GET", f"/connectors/{name}/status")
         assert f"limited by {setting}=0" in str(response)
+
+
+def test_an_offsets_topic_beyond_the_limit_names_its_setting(site: Site, red: Connection) -> None:
+    limit(site, {"max.partitions": "10"})
+    with pytest.raises(KafkaException, match=r"topic offsets .*offset.storage.partitions=25.*max.partitions=10"):
+        ensure_offsets_topic(Admin(red), "offsets", 25, -1)
 
 
 def test_the_event_store_shortens_only_the_retention_of_snapshots(site: Site, red: Connection) -> None:

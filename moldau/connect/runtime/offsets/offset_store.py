@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from typing import Any
 
 import msgspec
+from confluent_kafka import KafkaError, KafkaException
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
@@ -26,7 +27,16 @@ _LONGEST_WAIT_S = 120.0  # for other connectors' open transactions to end
 def ensure_offsets_topic(cluster: Admin, name: str, partitions: int, replicas: int) -> None:
     """Create the topic, or check that it is compacted. Raises ConfigError, KafkaException."""
     if not cluster.has_topic(name):
-        cluster.create_unless_exists(name, partitions, replicas, COMPACTED)
+        try:
+            cluster.create_unless_exists(name, partitions, replicas, COMPACTED)
+        except KafkaException as error:
+            cause = error.args[0]
+            if cause.code() != KafkaError.POLICY_VIOLATION:
+                raise
+            text = (
+                f"cannot create the topic {name} with the worker's offset.storage.partitions={partitions} (1 is enough)"
+            )
+            raise KafkaException(KafkaError(cause.code(), f"{text}: {cause.str().removesuffix('.')}")) from None
     else:
         cluster.require_compacted(name, "source offsets would be lost unless offset.storage.topic names another topic")
 
