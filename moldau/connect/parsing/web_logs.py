@@ -1,6 +1,10 @@
 """`nginx` and `apache` read error logs, and access logs in the common or combined format.
 
-A virtual host may come first. In a list of addresses, the first is `client` and the others are `proxies`.
+An access log's line has the text fields `client`, `user`, `method`, `path`, `protocol`, `referrer` and `agent`, and the
+integers `status` and `size`. `path` includes the query string. All text fields except `client` can be null, as `method`
+and `path` are for a malformed request. Further text at the end of the line is `rest`.
+
+A virtual `host` may come first. In a list of addresses, the first is `client` and the others are `proxies`.
 """
 
 from __future__ import annotations
