@@ -6,6 +6,7 @@ from pathlib import Path
 
 from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.files import File, Files
+from mkdocs.structure.pages import Page
 
 ROOT = Path(__file__).parents[2]
 
@@ -18,6 +19,8 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
     return files
 
 
-def on_page_markdown(markdown: str, **_: object) -> str:
-    """Point links to the changelog at its page."""
+def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
+    """Point links to the changelog at its page, and rank the internals last in searches."""
+    if page.file.src_uri.startswith("internals/"):
+        page.meta["search"] = {"boost": 0.01}
     return markdown.replace("../CHANGELOG.md", "changelog.md")
