@@ -79,6 +79,8 @@ def running_platform(fallback: str, section: str = "bootstrap") -> RunningPlatfo
     if isinstance(platform, Path):
         folder = os.path.relpath(platform.parent)
         use.hint = f"`moldau up{'' if folder == '.' else f' {folder}'}` starts the platform; keep it running"
+        if section == "bootstrap" and (options := _cluster_options(platform)):
+            use.hint = f"to reach the cluster of {platform.name}, pass {options}"
         use.note("stopped", f"note: {os.path.relpath(platform)} is not running, so this command uses {fallback}")
         return None
     if platform is not None and section not in platform.addresses:
@@ -87,6 +89,26 @@ def running_platform(fallback: str, section: str = "bootstrap") -> RunningPlatfo
         use.note(section, f"note: {platform.name} runs without [{section}], so this command uses {fallback}")
         return None
     return platform
+
+
+def _cluster_options(file: Path) -> str:
+    """Return the options for the existing cluster that a platform file names without variables, if it does."""
+    from moldau.cli.platform.platform_file import read_document
+
+    try:
+        document = read_document(file)
+    except ConfigError:
+        return ""
+    options = []
+    match document:
+        case {"broker": {"bootstrap": str(servers)}} | {"bootstrap": str(servers)} if servers:
+            options += ["--bootstrap", servers]
+        case {"broker": _}:
+            return ""
+    match document:
+        case {"client": {"config": str(config)}}:
+            options += ["--command-config", os.path.relpath(file.parent / os.path.expanduser(config))]
+    return "" if any("${" in option for option in options) else shlex.join(options)
 
 
 def platform_at(servers: str) -> RunningPlatform | None:
@@ -193,7 +215,12 @@ def _warn_of_stopped_broker() -> None:
     from moldau.cli.platform.platform_file import parse_platform, read_document
 
     file = find_platform(Path.cwd())
-    if isinstance(file, Path) and "broker" in (document := read_document(file)):
+    is_remote = isinstance(file, RunningPlatform) and "broker" not in file.addresses
+    if is_remote or (isinstance(file, Path) and _cluster_options(file)):
+        message(
+            "warning: this backup may NOT contain this platform's data; back up the nodes of the cluster that it uses"
+        )
+    elif isinstance(file, Path) and "broker" in (document := read_document(file)):
         data = ""
         with suppress(ConfigError):
             broker = parse_platform(file.name, {"broker": document["broker"]}, (), os.environ).sections[0].values

@@ -152,6 +152,32 @@ def test_a_killed_platform_is_reported_as_stopped(start, capsys):
     assert "platform.toml is not running" in capsys.readouterr().err
 
 
+@pytest.mark.parametrize(
+    ("text", "hint"),
+    [
+        ('client.config = "web.properties"', "pass --command-config web.properties"),
+        (f'bootstrap = "{OTHER}"', f"pass --bootstrap {OTHER}"),
+        ('client.config = "web.properties"\n[broker]', "`moldau up` starts"),
+    ],
+)
+def test_a_stopped_platform_names_the_options_for_its_existing_cluster(start, text, hint):
+    def refuse(connection):
+        raise NotListening(connection.bootstrap)
+
+    Path("platform.toml").write_text(text)
+    with pytest.raises(CliError) as raised:
+        resolved(then=refuse)
+    assert hint in raised.value.hint
+
+
+def test_backup_warns_that_it_does_not_save_an_existing_cluster(start, monkeypatch, capsys, tmp_path):
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    monkeypatch.delenv("MOLDAU_DATA_DIR", raising=False)
+    Path("platform.toml").write_text('client.config = "web.properties"')
+    run(["backup", "copy"])
+    assert "back up the nodes" in capsys.readouterr().err
+
+
 def test_a_suspended_platform_is_an_error(start):
     with socket.socket(socket.AF_UNIX) as silent:
         silent.bind(f"{platform_socket.sockets_directory()}/{platform_socket.socket_prefix(Path())}0")
