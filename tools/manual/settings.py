@@ -41,6 +41,8 @@ def _value(value: object) -> str:
         value = ",".join(value)
     elif isinstance(value, bool):
         value = str(value).lower()
+    elif value == "|":  # no spelling in a table's code span works both on GitHub and in the site
+        return "|"
     return "" if value in (None, "") else f"`{value}`".replace("\n", r"\n").replace("\t", r"\t")
 
 
