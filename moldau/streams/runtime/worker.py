@@ -30,7 +30,9 @@ from moldau.core.base.backoff import Backoff
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.serialization.copy_origin import OriginMarker
 from moldau.streams.dsl.plan import ExecutionPlan
+from moldau.streams.dsl.topology import LateNode
 from moldau.streams.engine.engine import Partition, StreamEngine
+from moldau.streams.engine.error_handling import LATE
 from moldau.streams.engine.recent_drops import RecentDrops
 from moldau.streams.engine.stream_time import EngineClock
 from moldau.streams.engine.user_loop import UserLoop
@@ -100,6 +102,8 @@ class StreamWorker:
         )
         self.delayed = Event()  # set if the start takes long, because an input is missing or state is rebuilt
         self._once = once
+        # With `once`, the summary reports late records.
+        self._warns_of_late = not once and not any(isinstance(step.what, LateNode) for step in plan.steps)
         self.ends_itself = True  # with `once`; else its owner watches `WorkerSession.activity`
         self._tracer = tracer_from_environment(plan.app)
         self._refusals = RejectedRecords()
@@ -232,6 +236,15 @@ class StreamWorker:
         self.engine = engine
         return session, engine
 
+    def _warn_of_late(self, count: int) -> None:
+        if count and self._warns_of_late:
+            self._warns_of_late = False
+            logger.warning(
+                "%s drops late records (%d so far), because their windows had closed. Raise grace=, or group by the "
+                "time instead of using a window, as for several log files. This is logged only once",
+                *(self._plan.app, count),
+            )
+
     def _run(self, identity: ProcessIdentity) -> None:
         backoff = Backoff(_FIRST_WAIT_S, _LONGEST_WAIT_S)
 
@@ -241,6 +254,7 @@ class StreamWorker:
                 self.retried_error = None
             if self.session is not None:
                 self._retention.check(self.session.writer.take_timestamps(), time.time_ns() // 1_000_000)
+                self._warn_of_late(self.session.dropped.get(LATE, 0))
             self._output_partitions.check(time.monotonic())
 
         while not self._stopping.is_requested:

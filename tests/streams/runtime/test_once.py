@@ -78,3 +78,17 @@ def test_it_ends_with_a_summary_of_its_dropped_records(
         "test: records read 4 (views: 4), written 0, dropped 3 (broken: 1, late: 2)",
         "test: records read 0, written 0, dropped 0",
     ]
+
+
+@pytest.mark.parametrize(("once", "keeps_late", "warnings"), [(False, False, 1), (False, True, 0), (True, False, 0)])
+def test_a_run_without_a_summary_warns_once_of_late_records(
+    once: bool, keeps_late: bool, warnings: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    app = App("test")
+    counts = app.stream("views").group_by("page").window(tumbling(timedelta(minutes=1))).aggregate("counts", n=count())
+    if keeps_late:
+        counts.late.to("late")
+    worker = StreamWorker(app.plan(), Connection("", {}), ShutdownFlag(), once=once)
+    for dropped in range(3):
+        worker._warn_of_late(dropped)
+    assert caplog.text.count("drops late records") == caplog.text.count("(1 so far)") == warnings
