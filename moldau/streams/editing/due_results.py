@@ -74,9 +74,22 @@ def inexact_results(topic: str, comparison: Comparison) -> str:
             continue
         if _has_other_sessions(step, comparison):
             return f"the sessions of {step.label} that were open may overlap written ones, or lack their results"
+        if _has_other_windows(step, comparison):
+            early = "" if group.early_ms is None else f"the early results of {step.label} stay, and "
+            return (
+                f"{early}the new windows of {step.label} may overlap the written ones, so that records count twice. "
+                "For consistent results, write to a new topic and rebuild"
+            )
         if group.early_ms is not None:
             return f"the early results of {step.label} stay, also for windows and groups that no longer exist"
     return ""
+
+
+def _has_other_windows(step: Step, comparison: Comparison) -> bool:
+    group, old = grouping_of(step), comparison.stored.stages.get(step.label)
+    # A renamed step may continue any stored one. An empty shape is unknown.
+    shapes = [stage.shape for stage in ([old] if old else comparison.stored.stages.values()) if stage.shape]
+    return group is not None and bool(shapes) and not any(repr(group.window) in shape for shape in shapes)
 
 
 def _has_other_sessions(step: Step, comparison: Comparison) -> bool:
