@@ -43,7 +43,7 @@ def changes_lost(settings: PostgresSettings, why: str, *, is_slot_invalid: bool 
     return (
         f"{why}. The changes since the stored offset cannot be read. Set snapshot.mode=when_needed: the connector then "
         f"reads all tables again, and Moldau's SQL sink removes the rows that are gone. Or {drop}stop the connector, "
-        f"empty any copy of its tables, and reset its offsets (DELETE /connectors/{settings.name}/offsets)"
+        f"empty any copy of its tables, and reset its offsets (`moldau connector offsets {settings.name} --reset`)"
     )
 
 

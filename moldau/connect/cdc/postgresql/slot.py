@@ -93,7 +93,8 @@ def why_lost(slot: Slot | None, lsn: int, *, is_ours: bool) -> str | None:
     if (slot.confirmed if is_ours else slot.restart) > lsn:
         return (
             f"is at {format_lsn(slot.confirmed)}, after the stored offset {format_lsn(lsn)}: "
-            "it was created again, or something else has read from it"
+            "it was created again, or something else has read from it, or the broker was restored from a backup. "
+            "After a restore, also empty the SQL tables of stream programs' results, and reset their sinks"
         )
     return None
 
