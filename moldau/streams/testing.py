@@ -341,6 +341,11 @@ class TestDriver:
             return value.encode() if isinstance(value, str) else to_json(value)
         form, declared = self._declared[topic]
         if isinstance(value, dict):
+            if declared.type is bytes:  # a captured table
+                raise TypeError(
+                    f"cannot write a dict to {topic} as {form}, because it has no schema: send the row as an "
+                    "instance of its class, or None to delete it"
+                )
             value = msgspec.convert(value, StructMirror(declared.type, is_read=True).struct)
         key = topic, type(value)
         if key not in self._encoders:

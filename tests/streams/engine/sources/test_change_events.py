@@ -368,3 +368,14 @@ def test_the_advice_for_a_decimal_nan_works() -> None:
     with pytest.raises(TaskFailed, match=r"holds NaN.*is_finite"):
         prices(filters=False)
     assert float(prices(filters=True).read("out")[-1].json()["price"]) == 2
+
+
+def test_the_advice_for_a_dict_in_an_avro_topic_works() -> None:
+    app, row = App("prices"), msgspec.defstruct("Row", [("price", int)])
+    app.table("in", value=row, changes="debezium", format="avro").to("out", format="json")
+    driver = TestDriver(app)
+    with pytest.raises(TypeError, match=r"dict to in as avro.*instance of its class"):
+        driver.send("in", {"op": "c", "source": {}, "after": {"price": 1}}, key='{"id":1}')
+    for value in (row(1), None):
+        driver.send("in", value, key='{"id":1}')
+    assert [record.value for record in driver.read("out")] == [b'{"price":1}', None]
