@@ -29,7 +29,8 @@ _ELSEWHERE = {
     **{f"connector {verb}": f"connect {verb}" for verb in ("preview", "verify", "run")},
 }
 _ADVICE = {
-    **dict.fromkeys(("stop", "down", "restart"), "Stop `moldau up` with Ctrl-C in its terminal, or with SIGTERM."),
+    **dict.fromkeys(("stop", "down"), "Stop `moldau up` with Ctrl-C in its terminal, or with SIGTERM."),
+    "restart": "Stop `moldau up` with Ctrl-C, and start it again. For a connector, use `moldau connector restart`.",
     **dict.fromkeys(("up -d", "up --detach"), "`moldau up` runs in the foreground. Use a second terminal, or systemd."),
     **dict.fromkeys(("-b", "--bootstrap", "--profile"), "Put it after the command."),
     "logs": "The output of each part of a platform is in .moldau/logs.",

@@ -30,11 +30,12 @@ import polars as pl
 from polars.exceptions import PanicException
 
 from moldau.client.pipeline.model import RecordPosition
+from moldau.serialization.changes.headers import WRITER_HEADER
 from moldau.serialization.copy_origin import OriginMarker
 from moldau.streams.columnar.batch import ORIGIN, ColumnBatch
 from moldau.streams.columnar.headers import unpack_headers
 from moldau.streams.columnar.serde import Broken
-from moldau.streams.dsl.topology import SourceNode
+from moldau.streams.dsl.topology import JSON, SourceNode
 from moldau.streams.engine.recent_drops import RecentDrops
 from moldau.streams.engine.stream_time import EngineClock
 from moldau.streams.errors import TaskFailed, Unwritable
@@ -59,6 +60,7 @@ RECORD_ERRORS = cast(tuple[type[Exception], ...], (Exception, PanicException, Ca
 
 _HINT = '; errors="skip" skips such records, dead_letters="TOPIC" keeps them'
 _CHANGES_HINT = '; the record is a change event, so read its topic with changes="debezium"'
+_CAPTURE_HINT = '; if the topic has change events, read it with changes="debezium"'
 _ENVELOPE_FIELDS = (b'"after":', b'"op":', b'"source":')
 _ERRORS = "__streams.errors."
 _EXAMPLES = RECENT_MAX // 2  # from one batch
@@ -119,8 +121,8 @@ class ErrorPolicy:
     def fail(self, record: OriginalRecord, error: Exception) -> None:
         """Raises TaskFailed unless the stream tolerates errors."""
         if not self.source.tolerant:
-            lacks_changes = not self.source.changes and isinstance(error, Broken) and _is_change_event(record)
-            raise _task_failed(record, describe_failure(error) + (_CHANGES_HINT * lacks_changes) + _HINT) from error
+            hint = _changes_hint(record, self.source) if isinstance(error, Broken) and not self.source.changes else ""
+            raise _task_failed(record, describe_failure(error) + hint + _HINT) from error
         kind, text, stack = type(error).__name__, error_text(error), ""
         example = text if isinstance(error, Broken) else f"{kind}: {text}"
         if failure := user_failure(error):
@@ -232,9 +234,11 @@ def reported_row(frame: pl.DataFrame, at: int = 0) -> dict[str, Any]:
     return row
 
 
-def _is_change_event(record: OriginalRecord) -> bool:
-    """Whether the value looks like Debezium's envelope in JSON."""
-    return all(field in (record.value or b"") for field in _ENVELOPE_FIELDS)
+def _changes_hint(record: OriginalRecord, source: SourceNode) -> str:
+    """Debezium's envelope is visible in JSON. In a binary format, only a header suggests it."""
+    if all(field in (record.value or b"") for field in _ENVELOPE_FIELDS):
+        return _CHANGES_HINT
+    return _CAPTURE_HINT if source.format != JSON and WRITER_HEADER.encode() in (record.headers or b"") else ""
 
 
 def _error_headers(told: dict[str, str]) -> Headers:

@@ -379,3 +379,11 @@ def test_the_advice_for_a_dict_in_an_avro_topic_works() -> None:
     for value in (row(1), None):
         driver.send("in", value, key='{"id":1}')
     assert [record.value for record in driver.read("out")] == [b'{"price":1}', None]
+
+
+def test_captured_avro_that_is_read_as_plain_rows_names_the_option() -> None:
+    app = App("prices")
+    app.table("in", value=msgspec.defstruct("Row", [("price", int)]), format="avro").to("out")
+    event = msgspec.defstruct("Envelope", [("op", str)])("c")
+    with pytest.raises(TaskFailed, match='changes="debezium"'):
+        TestDriver(app).send("in", event, key="1", headers={WRITER_HEADER: "shop"})
