@@ -18,11 +18,15 @@ from contextlib import suppress
 from importlib.util import cache_from_source
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from moldau.cli.common.errors import CliError, describe_error
+from moldau.cli.platform.parts.messages import PartSpec
 from moldau.cli.platform.supervisor import CheckFailed, PlatformSupervisor
 from moldau.cli.platform.wiring import WiredPlatform
 
 _POLL_S = 0.25
+_KEEP_STATE = "keep-state"
 
 _Version = tuple[int, int, int] | None
 
@@ -77,6 +81,15 @@ class PlatformWatcher:
                 f"error: {known.message}{hint}\nthe change is not applied; the platform keeps running"
             )
 
+    def _without_used_option(self, spec: PartSpec) -> PartSpec:
+        """`keep-state` accepts the edit that it was set for. Once the program has started, later edits are rebuilt."""
+        if _KEEP_STATE not in spec.values or (part := self._supervisor.parts.get(spec.name)) is None:
+            return spec
+        was_set = self._supervisor.platform.specs[spec.name].values.get(_KEEP_STATE) == spec.values[_KEEP_STATE]
+        if was_set and (part.was_ready.is_set() or _KEEP_STATE not in part.spec.values):
+            return replace(spec, values={key: value for key, value in spec.values.items() if key != _KEEP_STATE})
+        return spec
+
     async def _reload(self) -> None:
         supervisor = self._supervisor
         platform = self._load()
@@ -84,13 +97,14 @@ class PlatformWatcher:
             raise CliError(f"{platform.file.name}: state: it cannot change while the platform runs")
         _remove_bytecode(self._unapplied)
         old = supervisor.parts
+        specs = {name: self._without_used_option(spec) for name, spec in platform.specs.items()}
 
         def is_outdated(name: str) -> bool:
             files = {*old[name].checked.files, *(old[name].process.checked or old[name].checked).files}
-            return old[name].spec != platform.specs[name] or not self._unapplied.isdisjoint(files)
+            return old[name].spec not in (platform.specs[name], specs[name]) or not self._unapplied.isdisjoint(files)
 
         kept = {name: old[name] for name in platform.specs if name in old and not is_outdated(name)}
-        new = await supervisor.check((spec for name, spec in platform.specs.items() if name not in kept), kept.values())
+        new = await supervisor.check((spec for name, spec in specs.items() if name not in kept), kept.values())
         supervisor.rejected_change = ""
         self._unapplied.clear()
         self._of_failed_check.clear()
