@@ -44,7 +44,7 @@ async def watch(log: EventLog, topic: str, reader: str, report: OutageListener) 
     """Ask the partitions in turn, until cancelled."""
     for partition in itertools.cycle(range(log.partitions)):
         await asyncio.sleep(CHECK_EVERY_S)
-        response, checks = asyncio.create_task(_wait_for_leader(log, partition)), 0
+        response, checks = asyncio.create_task(_wait_for_leader(log, partition, asyncio.current_task())), 0
         try:
             while not (await asyncio.wait([response], timeout=CHECK_EVERY_S))[0]:
                 checks += 1
@@ -59,8 +59,9 @@ async def watch(log: EventLog, topic: str, reader: str, report: OutageListener) 
             logger.warning("%s: the cluster responds again", reader)
 
 
-async def _wait_for_leader(log: EventLog, partition: int) -> None:
-    while True:
+async def _wait_for_leader(log: EventLog, partition: int, watcher: asyncio.Task[None] | None) -> None:
+    # The watcher's cancellation arrives here a loop iteration later, when a request would reconnect a closed log.
+    while watcher is None or not watcher.cancelling():
         try:
             await log.end(partition)
         except MoldauError as error:
