@@ -1,4 +1,4 @@
-"""Which address and login a command gets in the folder of a platform. A small server stands in for `moldau up`."""
+"""Which address and login a command gets in the folder of a platform. A small server simulates `moldau up`."""
 
 import json
 import os
