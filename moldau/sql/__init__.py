@@ -1,0 +1,1 @@
+"""SQL queries over the stored records of topics."""

@@ -1,0 +1,1 @@
+"""Resolves the names of a query, and turns its clauses into a tree of nodes."""

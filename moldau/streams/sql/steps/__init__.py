@@ -1,0 +1,1 @@
+"""Adds the DSL steps for each kind of node."""

@@ -1,0 +1,1 @@
+"""Parses SQL with sqlglot. Stored and continuous queries share this package."""

@@ -1,0 +1,55 @@
+"""The error for SQL that cannot be run. Does not import sqlglot."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from sqlglot import exp
+
+_EXCERPT_WIDTH = 100
+
+
+class SqlError(ValueError):
+    """A SQL statement is not valid or not supported. The message shows the place.
+
+    Args:
+        reason: The cause, and the next step.
+        at: The part of the statement, or its index in the text.
+
+    Attributes:
+        reason: The message without the place.
+        line: The line, counted from 1, or None if it is not known.
+        column: The column, counted from 1, or None if it is not known.
+    """
+
+    def __init__(self, reason: str, at: exp.Expr | int | None = None) -> None:
+        super().__init__(reason)
+        self.reason = reason
+        self.index = at if at is None or isinstance(at, int) else start_of(at)
+        self.line: int | None = None
+        self.column: int | None = None
+
+
+def start_of(node: exp.Expr) -> int | None:
+    """Return the index in the text at which a node starts. For a generated node, that of the nearest parsed one."""
+    starts: list[int] = [each.meta["start"] for each in node.walk() if "start" in each.meta]
+    if starts or node.parent is None:
+        return min(starts, default=None)
+    return start_of(node.parent)
+
+
+def line_and_column(text: str, index: int) -> tuple[int, int]:
+    return text.count("\n", 0, index) + 1, index - text.rfind("\n", 0, index)
+
+
+def located(error: SqlError, text: str, file: str = "", default_index: int = 0) -> SqlError:
+    """Add the line, the column and an excerpt of `text` to an error that has none yet."""
+    if error.line is None:
+        line, column = line_and_column(text, min(default_index if error.index is None else error.index, len(text)))
+        skipped = max(0, column - _EXCERPT_WIDTH * 3 // 4)
+        excerpt = text.split("\n")[line - 1][skipped : skipped + _EXCERPT_WIDTH].replace("\t", " ").rstrip()
+        place = f"{file}, line {line}, column {column}".removeprefix(", ")
+        error.line, error.column = line, column
+        error.args = (f"{place}: {error.reason}\n  {excerpt}\n  {'^':>{column - skipped}}",)
+    return error

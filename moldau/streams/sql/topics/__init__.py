@@ -1,0 +1,1 @@
+"""Reads declared tables from topics, and writes views to topics."""

@@ -1,0 +1,1 @@
+"""SQL types and scalar expressions, and their counterparts in the DSL."""
