@@ -43,6 +43,15 @@ def notify_interrupted() -> None:
     service_manager().send(INTERRUPTED)
 
 
+def notify_problem(problem: str) -> None:
+    _notify_reason(PROBLEM, problem)
+
+
+def _notify_reason(name: str, text: str) -> None:
+    line = " ".join(text.split())[:_REASON_MAX].encode(errors="replace").decode()
+    service_manager().send(f"{name}={line}")
+
+
 def notify_waiting(progress: Callable[[], StartProgress]) -> None:
     """Report each change of `progress` in the background, until it is empty. Call this before `notify_ready`.
 
@@ -56,9 +65,8 @@ def notify_waiting(progress: Callable[[], StartProgress]) -> None:
             time.sleep(_WAITING_POLL_S)
             with suppress(RuntimeError):  # another thread has changed a collection that `progress` was reading
                 if reported != (reported := progress()):
-                    for name, text in ((PROBLEM, reported.problem), (WAITING, reported.waiting)):
-                        line = " ".join(text.split())[:_REASON_MAX].encode(errors="replace").decode()
-                        service_manager().send(f"{name}={line}")
+                    notify_problem(reported.problem)
+                    _notify_reason(WAITING, reported.waiting)
 
     if service_manager().is_connected:
         service_manager().send(f"{WAITING}={STARTING}")

@@ -14,9 +14,10 @@ from pathlib import Path
 from moldau.cli.common import platform_socket
 from moldau.cli.common.platform_defaults import LOGIN_PREFIXES
 from moldau.cli.common.platform_socket import DESCRIBE, STATUS, TIMEOUT_S, RunningPlatform
-from moldau.cli.platform.parts.messages import CheckResult, PartKind
+from moldau.cli.platform.parts.messages import CheckResult, PartKind, program_of
 from moldau.cli.platform.status_report import status_report
 from moldau.cli.platform.supervisor import PlatformSupervisor
+from moldau.cli.sql.files import program_id
 from moldau.client.config import from_java
 from moldau.client.net.tls_files import inline_pem_files
 
@@ -89,7 +90,7 @@ class ControlServer:
             _with_absolute_paths(client),
             inline_pem_files(client),
             {
-                section.values["app"]: _program_settings(section.values, file.state)
+                program_id(program_of(section.values)): _program_settings(section.values, file.state)
                 for section in (*file.omitted, *file.sections)
                 if section.kind is PartKind.STREAMS
             },

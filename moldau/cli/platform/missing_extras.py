@@ -12,6 +12,7 @@ from moldau.core.base.extras import install_command
 # The modules that show whether an extra is installed.
 _MODULES = {
     "streams": ("polars", "pyarrow", "numpy"),
+    "sql": ("duckdb", "sqlglot", "polars", "pyarrow", "numpy"),
     "connect": ("sqlalchemy", "psycopg"),
     "eventstore": ("sqlalchemy",),
     "console": ("jinja2",),
@@ -48,5 +49,7 @@ def extras_hint(specs: Iterable[PartSpec], problems: Sequence[str]) -> str | Non
 def _needed(spec: PartSpec) -> Iterator[str]:
     if spec.kind in _BY_KIND and not (spec.once and spec.kind is PartKind.CONSOLE):
         yield _BY_KIND[spec.kind]
+    if spec.kind is PartKind.STREAMS and "sql" in spec.values:
+        yield "sql"
     values = [value for settings in (spec.values, *spec.connectors.values()) for value in settings.values()]
     yield from (extra for extra, pattern in _BY_VALUE.items() if any(re.search(pattern, value) for value in values))

@@ -7,7 +7,7 @@
 | `[registry]` | `listener`, or `url` to use an existing registry instead of starting one |
 | `[connect]` | `listener`, any worker setting; `"config.storage.topic"` joins a cluster of workers |
 | `[connectors.NAME]` | the connector's settings |
-| `[streams.NAME]` | `app`, `listener`, `processes`, the program's settings |
+| `[streams.NAME]` | `app` or `sql` (a file), `listener`, `processes`, the program's settings |
 | `[projections.NAME]` | `projection`, `store`, `database` (a SQLAlchemy URL), `listener` |
 | `[subscriptions.NAME]` | `subscription` (or a process manager), `store`, `target` (other stores), `listener` |
 | `[console]` | `listener` |
@@ -19,7 +19,7 @@
   `bootstrap = "HOST:PORT"` selects an existing cluster, and `[broker]` is then ignored. Without `bootstrap` and
   `[broker]`, the cluster is the `bootstrap.servers` of `[client]`.
 - Paths and modules are relative to the file. Python objects are named as `"MODULE:NAME"`. Different programs need
-  different `App` names.
+  different `App` names. A SQL program has the name of its file, without `.sql`.
 - A part also takes the options of the command that runs it, without the dashes, such as `certificate`, `masking` or
   `skip-deleted = true`. Client settings in its section override `[client]`, so a part can have its own user.
 - A projection's section takes one store, and has no key `rebuild`. Use `moldau eventstore project` for those cases.
@@ -46,6 +46,7 @@ from pathlib import Path
 from typing import Any
 
 from moldau.cli.platform.parts.messages import PartKind
+from moldau.cli.sql.files import is_sql_file
 from moldau.client.config import from_java, split_address, with_hosts
 from moldau.client.declarative import native_format
 from moldau.client.declarative.documents import documents, text_of, texts
@@ -300,6 +301,12 @@ def _named_section(name: str, kind: PartKind, own: str, content: Mapping[str, An
     if kind is PartKind.SERVICES:
         return _service(name, section, content)
     values = texts(content, f"{name}: {section}")
+    if kind is PartKind.STREAMS and "sql" in values:
+        if "app" in values:
+            raise InvalidPlatform(name, f"{section}.sql", "a section has either app or sql; give each its own section")
+        if not is_sql_file(values["sql"]):
+            raise InvalidPlatform(name, f"{section}.sql", 'must name a .sql file; an example is sql = "shop.sql"')
+        return PartSection(kind, section, values)
     for key, example in _REQUIRED[kind].items():
         if not values.get(key):
             raise InvalidPlatform(name, f"{section}.{key}", f'is missing; an example is {key} = "{example}"')

@@ -33,7 +33,7 @@ from moldau.cli.common.readiness import SOURCES_STOPPED
 from moldau.cli.platform.drain import pending_nodes
 from moldau.cli.platform.hints import platform_hint, program_advice
 from moldau.cli.platform.missing_extras import extras_hint
-from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec
+from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, program_of
 from moldau.cli.platform.parts.part_process import PartProcess
 from moldau.cli.platform.parts.supervised_part import PartState, SupervisedPart
 from moldau.cli.platform.state_dir import STATUS, StateDirectory
@@ -69,7 +69,14 @@ def name_conflicts(parts: Iterable[tuple[PartSpec, CheckResult]]) -> Iterator[st
         if not checked.application:
             continue
         owner = owners.setdefault(checked.application, spec)
-        if owner.values["app"] != spec.values["app"]:
+        if program_of(owner.values) == program_of(spec.values):
+            continue
+        if "sql" in spec.values:
+            yield (
+                f"{spec.name}.sql: the program of {owner.name} is also named {checked.application}; "
+                "the file's name is the program's consumer group, so rename the file"
+            )
+        else:
             yield (
                 f"{spec.name}.app: {owner.name} also has App({checked.application!r}); "
                 "the name is a program's consumer group, so give each program its own"

@@ -13,6 +13,7 @@ from moldau.cli.common.options import DEFAULT_BOOTSTRAP
 from moldau.cli.common.output import message
 from moldau.cli.services.program_connection import program_connection
 from moldau.cli.services.user_objects import find_object
+from moldau.cli.sql.files import is_sql_file
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
@@ -21,6 +22,8 @@ if TYPE_CHECKING:
 
 def is_faust_app(program: str) -> bool:
     """Imports MODULE:NAME. Raises CliError."""
+    if is_sql_file(program):
+        return False
     found = find_object(program, object)
     return "faust" in sys.modules and isinstance(found, sys.modules["faust"].App)
 

@@ -10,6 +10,7 @@ import click
 
 from moldau.cli.common.output import message
 from moldau.cli.common.platform_defaults import connect_to, running_platform
+from moldau.cli.sql.files import program_id
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
@@ -25,7 +26,7 @@ def program_connection(chosen: Connection, servers: str | None, settings: Mappin
     if platform is None:
         return None
     context = click.get_current_context()
-    program = context.params["program"]
+    program = program_id(context.params["program"])
     if servers and program not in platform.programs:
         message(f"note: {program} is not in {platform.name}, so this command uses its own address, {servers}")
         return None

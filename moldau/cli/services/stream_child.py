@@ -1,4 +1,4 @@
-"""A further process of `moldau streams run --processes N`. Arguments: MODULE:NAME, and the socket to its parent."""
+"""A further process of `moldau streams run --processes N`. Arguments: PROGRAM, and the socket to its parent."""
 
 from __future__ import annotations
 
@@ -10,6 +10,8 @@ def main(program: str, descriptor: str) -> int:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # until it runs; the parent gets a Ctrl-C too, and stops it
     from moldau.cli.common.errors import describe_error
     from moldau.cli.services.streams import load
+    from moldau.cli.sql.files import is_sql_file
+    from moldau.cli.sql.programs import load_sql
     from moldau.streams.runtime.process import run
     from moldau.streams.runtime.process_pool import ParentLink
     from moldau.worker.failures import fatal_error
@@ -19,7 +21,8 @@ def main(program: str, descriptor: str) -> int:
     except EOFError:
         return 0
     try:
-        app, spec = load(program), parent.spec
+        spec = parent.spec
+        app = load_sql(program, spec.connection.settings, quiet=True) if is_sql_file(program) else load(program)
         run(app.plan(), app.attach, spec.connection, spec.http, once=spec.once, security=spec.security, parent=parent)
     except Exception as error:  # noqa: BLE001 - the parent reports it
         known = describe_error(error)

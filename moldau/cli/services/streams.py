@@ -17,6 +17,8 @@ from moldau.cli.services.listener_options import listener_options
 from moldau.cli.services.program_connection import program_connection
 from moldau.cli.services.stream_commands import edit_commands
 from moldau.cli.services.user_objects import find_object
+from moldau.cli.sql.files import is_sql_file
+from moldau.cli.sql.programs import load_sql, load_when_registered
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
@@ -28,7 +30,7 @@ _PROCESSES_MAX = 256
 
 @click.group()
 def streams() -> None:
-    """Run, describe and reset stream programs. PROGRAM is MODULE:NAME, where NAME is the module's App."""
+    """Run, describe and reset stream programs. PROGRAM is a .sql file, or MODULE:NAME of an App."""
 
 
 @streams.command()
@@ -69,8 +71,9 @@ def run(
     Several instances, on any machines, share the partitions. PROGRAM may also be a faust.App.
 
     \b
-    Example:
+    Examples:
       moldau streams run pages:app -b localhost:9092
+      moldau streams run shop.sql
     """
     from moldau.client.config import split_address
     from moldau.client.pipeline.reports import ProgramReport
@@ -94,7 +97,7 @@ def run(
                     "--processes does not apply to a faust.App: start the command once for each worker"
                 )
             return run_faust(program, connection, http, security, once=once)
-        app = load(program)
+        app, connection = load_connected(program, connection, waits=not once)
         require_streams_extra()
         plan = app.plan()
     from moldau.cli.common.readiness import notify_interrupted, notify_ready_when, notify_until_running
@@ -103,7 +106,6 @@ def run(
     from moldau.streams.runtime.process import run as run_app
     from moldau.streams.runtime.process_pool import ProcessPool
 
-    connection = app_connection(app, connection)
     message(f"{app.name} runs on {connection.bootstrap}; Ctrl-C stops it")
     child = [sys.executable, "-P", "-m", "moldau.cli.services.stream_child", program]
     pool = ProcessPool(child, processes) if processes > 1 else None
@@ -140,11 +142,16 @@ def run(
     default="text",
     help="The kind of drawing.  [default: text]",
 )
-def describe(program: str, output: str) -> int:
-    """Draw a program's topology."""
+@deferred_connection_options
+def describe(program: str, output: str, connection: Connection) -> int:
+    """Draw a program's topology.
+
+    It needs no broker. A SQL file whose columns come from the schema registry needs that registry.
+    """
     from moldau.streams.dsl.drawing import DRAWINGS
 
-    click.echo(DRAWINGS[output](load(program).plan()))
+    app = load_connected(program, connection)[0] if is_sql_file(program) else load(program)
+    click.echo(DRAWINGS[output](app.plan()))
     return Exit.OK
 
 
@@ -158,7 +165,7 @@ def diff(program: str, connection: Connection) -> int:
     """
     from moldau.streams.errors import require_streams_extra
 
-    app = load(program)
+    app, connection = load_connected(program, connection)
     require_streams_extra()
     from moldau.client.admin.admin_client import Admin
     from moldau.streams.editing.editor import ProgramEditor
@@ -168,7 +175,7 @@ def diff(program: str, connection: Connection) -> int:
     from moldau.streams.runtime.edits.cluster_storage import ClusterStorage
     from moldau.worker.shutdown import ShutdownFlag
 
-    plan, (_, connection) = app.plan(), split_settings(app_connection(app, connection))
+    plan, (_, connection) = app.plan(), split_settings(connection)
     storage = ClusterStorage(plan, connection, Admin(connection), ShutdownFlag())
     report = edit_report(ProgramEditor(plan).compare(storage), storage)
     columns = ("step", "action", "reason")
@@ -187,7 +194,7 @@ def reset(program: str, connection: Connection, yes: bool) -> int:
 
     Its next run starts where auto.offset.reset says, by default at the beginning of the input topics.
     """
-    app = load(program)
+    app, connection = load_connected(program, connection)
     from moldau.client.admin.admin_client import Admin
     from moldau.core.base.files import OsFiles
     from moldau.streams.runtime import internal_topics
@@ -195,7 +202,7 @@ def reset(program: str, connection: Connection, yes: bool) -> int:
     from moldau.streams.runtime.edits.manifest_topic import ManifestTopic
     from moldau.streams.state import state_dir
 
-    options, connection = split_settings(app_connection(app, connection))
+    options, connection = split_settings(connection)
     confirm(f"Delete the state and committed offsets of {app.name} on {connection.bootstrap}?", yes=yes)
     cluster = Admin(connection)
     manifest = ManifestTopic(app.name, connection, cluster).read()
@@ -205,6 +212,15 @@ def reset(program: str, connection: Connection, yes: bool) -> int:
     if state_dir.remove(directory := options.directory(app.name, tenant=connection.tenant), OsFiles()):
         message(f"deleted the snapshots in {directory}")
     return Exit.OK
+
+
+def load_connected(program: str, chosen: Connection, *, waits: bool = False) -> tuple[App, Connection]:
+    """Return the App and its connection. Python code may name the cluster, while SQL may need its registry first."""
+    if is_sql_file(program):
+        connection = program_connection(chosen, None, {}) or chosen
+        return (load_when_registered if waits else load_sql)(program, connection.settings), connection
+    app = load(program)
+    return app, app_connection(app, chosen)
 
 
 def app_connection(app: App, chosen: Connection) -> Connection:

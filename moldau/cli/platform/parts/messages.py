@@ -12,6 +12,8 @@ The process that checks is the one that runs, so nothing is imported twice. No s
 from __future__ import annotations
 
 import json
+import os
+from collections.abc import Mapping
 from enum import StrEnum
 from typing import TypeVar
 
@@ -87,6 +89,11 @@ def encode(message: msgspec.Struct) -> bytes:
 
 def decode(line: bytes, kind: type[M]) -> M:
     return msgspec.convert(json.loads(line), kind)
+
+
+def program_of(values: Mapping[str, str]) -> str:
+    """The PROGRAM of `moldau streams` that a section of a stream program names."""
+    return values.get("app") or os.path.normpath(os.path.expanduser(values["sql"]))
 
 
 def split_list(text: str) -> list[str]:

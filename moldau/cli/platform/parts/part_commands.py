@@ -17,6 +17,7 @@ from contextlib import contextmanager
 from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 import msgspec
@@ -25,11 +26,15 @@ from moldau.cli import main as command_line
 from moldau.cli.common.data_dir import check_data_dir
 from moldau.cli.common.errors import describe_error
 from moldau.cli.platform.parts.captured_topics import captured_topics
-from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest, split_list
+from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest, program_of, split_list
 from moldau.cli.platform.parts.service_code import service_files
+from moldau.cli.sql.files import is_sql_file, read_script
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.extras import install_command
 from moldau.worker.user_code import describe_user_error
+
+if TYPE_CHECKING:
+    from moldau.streams import App
 
 PartRunner = Callable[[StartRequest], int]
 
@@ -47,7 +52,11 @@ def prepare(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
         with _blaming(spec.name):
             return _PREPARERS[spec.kind](spec)
     except _SectionProblems as error:
-        return CheckResult(problems=list(error.args), files=_files_in_traceback(error)), lambda _: 1
+        return _failed_check(error), lambda _: 1
+
+
+def _failed_check(error: _SectionProblems) -> CheckResult:
+    return CheckResult(problems=list(error.args), files=_files_in_traceback(error))
 
 
 def _files_in_traceback(error: BaseException | None) -> list[str]:
@@ -200,7 +209,7 @@ def _streams(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     from moldau.streams.errors import require_streams_extra
     from moldau.streams.runtime.config import split_settings
 
-    program = spec.values["app"]
+    program = program_of(spec.values)
     wiring = {
         "http": [spec.listener],
         "section": [spec.name],
@@ -208,24 +217,49 @@ def _streams(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
         **_login_flag(spec),
     }
     wiring["rebuild"] = [spec.values.get("rebuild", "false")]  # unlike a projection's, it happens once for each edit
-    flags, settings = _flags(spec, run, wiring, taken=["app", "rebuild"], arguments=[program])
+    flags, settings = _flags(spec, run, wiring, taken=["app", "sql", "rebuild"], arguments=[program])
     with _blaming(f"{spec.name}.app"):
         is_faust = is_faust_app(program)
     if is_faust:
         inputs, name = check_faust(program, settings, once=spec.once)
         return CheckResult(inputs=inputs, application=name), _runner(run, [*flags, program], spec, settings)
-    require_streams_extra()
-    with _blaming(f"{spec.name}.app"):
-        app = load(program)
-        plan = app.plan()
+    if is_sql_file(program):
+        found, has_state_dir = _check_sql(spec, program, settings), False
+        if found.problems:
+            return found, lambda _: 1
+    else:
+        require_streams_extra()
+        with _blaming(f"{spec.name}.app"):
+            app = load(program)
+            found, has_state_dir = _check_app(app), "state.dir" in app.settings
     import_module("moldau.streams.runtime.process")
-    if "state.dir" not in app.settings:
+    if not has_state_dir:
         settings.setdefault("state.dir", os.path.join(spec.state, "streams"))
     _check_client_settings(spec, split_settings(Connection("", settings))[1].settings)
+    return found, _runner(run, [*flags, program], spec, settings)
+
+
+def _check_app(app: App) -> CheckResult:
+    plan = app.plan()
     outputs = [*plan.outputs, *plan.dead_letters]
     inputs = [*plan.sources, *(join.what.table.topic for join in plan.joins.values())]
-    found = CheckResult(inputs=inputs, outputs=outputs, application=app.name)
-    return found, _runner(run, [*flags, program], spec, settings)
+    return CheckResult(inputs=inputs, outputs=outputs, application=app.name)
+
+
+def _check_sql(spec: PartSpec, path: str, settings: Mapping[str, str]) -> CheckResult:
+    """Parts are checked before the registry starts, so queries over its columns may be checked only at their start."""
+    from moldau.cli.sql.programs import SchemaMissing, declared_topics, load_sql, program_name
+
+    try:
+        with _blaming(f"{spec.name}.sql"):
+            try:
+                result = _check_app(load_sql(path, {**spec.client, **settings}, quiet=True))
+            except SchemaMissing:
+                inputs, outputs = declared_topics(read_script(path))
+                result = CheckResult(inputs=inputs, outputs=outputs, application=program_name(path))
+    except _SectionProblems as error:
+        result = _failed_check(error)
+    return msgspec.structs.replace(result, files=[os.path.abspath(path), *result.files])
 
 
 def _projection(spec: PartSpec) -> tuple[CheckResult, PartRunner]:

@@ -1,0 +1,1 @@
+"""`moldau sql`, and SQL files as stream programs."""

@@ -1,0 +1,49 @@
+"""Reads the SQL files that commands name."""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.platform.missing_extras import not_installed
+from moldau.core.base.extras import install_command
+from moldau.core.base.text import decode_text
+
+
+def is_sql_file(program: str) -> bool:
+    """Whether PROGRAM is a file. The MODULE:NAME of a Python program may end with `.sql` too."""
+    return program.lower().endswith(".sql") and (":" not in program or os.path.isfile(program))
+
+
+def program_id(program: str) -> str:
+    """Return one text for all spellings of a PROGRAM, from whichever folder."""
+    return os.path.abspath(program) if is_sql_file(program) else program
+
+
+def read_script(path: str) -> str:
+    """Return the text of a file, and let its CREATE FUNCTION import the modules beside it. Raises CliError."""
+    try:
+        content = Path(path).read_bytes()
+    except OSError as error:
+        raise CliError(f"{path}: {error.strerror}", code=Exit.USAGE) from None
+    search_modules_in(os.curdir, os.path.dirname(path))
+    return decode_script(content, path)
+
+
+def decode_script(content: bytes, name: str) -> str:
+    text = decode_text(content, name).removesuffix("\x1a")  # DOS tools end a file with Ctrl-Z
+    return text if "\n" in text else text.replace("\r", "\n")
+
+
+def search_modules_in(*folders: str) -> None:
+    """They come last, so that a file such as `numbers.py` cannot replace a module that DuckDB imports later."""
+    for folder in map(os.path.abspath, folders):
+        if folder not in sys.path:
+            sys.path.append(folder)
+
+
+def require_sql_extra() -> None:
+    if not_installed(["sql"]):
+        raise CliError(f"SQL needs the extra sql, which is not installed: {install_command('sql')}")
