@@ -1,8 +1,14 @@
-"""Group keys and their partitions for whole columns, with the results of `key_of` and `partition_of`."""
+r"""Group keys and their partitions for whole columns, with the results of `key_of` and `partition_of`.
+
+Where null is a group, a key of several fields has JSON's null. A key of one field is `\N` for null, as in PostgreSQL's
+text format, and a value that consists of backslashes and a final `N` gets one more backslash.
+"""
 
 from __future__ import annotations
 
 import math
+import re
+from collections.abc import Sequence
 from typing import Any
 
 import numpy as np
@@ -12,14 +18,47 @@ import polars as pl
 from moldau.core.protocol.partitioner import partition_of
 from moldau.streams.columnar.serde import key_of
 
+NULL_GROUP = rb"\N"
+
+_LIKE_NULL = re.compile(rb"\\+N")
 _SEED = np.uint32(0x9747B28C)
 _M = np.uint32(0x5BD1E995)
 _ESCAPED = r'["\\\x00-\x1f]'  # in JSON
 _KEYS_MIN = 64  # fewer keys of one length are hashed faster one by one
 
 
-def group_keys(groups: pl.DataFrame) -> pl.Series:
-    """The key of each row; null if one of its values is."""
+def group_key(values: Sequence[Any], *, nulls: bool) -> bytes:
+    """Return the key of one group. `nulls`: whether null is a group."""
+    if not nulls or len(values) > 1:
+        return key_of(values)
+    return NULL_GROUP if values[0] is None else _escaped(key_of(values))
+
+
+def plain_key(key: bytes) -> bytes | None:
+    """Return what `key_of` writes for the one field of a key that may be null, or None for null."""
+    return None if key == NULL_GROUP else key[1:] if _LIKE_NULL.fullmatch(key) else key
+
+
+def _escaped(key: bytes) -> bytes:
+    return b"\\" + key if _LIKE_NULL.fullmatch(key) else key
+
+
+def group_keys(groups: pl.DataFrame, *, nulls: bool = False) -> pl.Series:
+    """Return the key of each row. Without `nulls`, it is null if one of the row's values is."""
+    keys = _keys_without_nulls(groups)
+    if not nulls:
+        return keys
+    if groups.width == 1:
+        if groups.dtypes[0] in (pl.String, pl.Binary) and keys.bin.ends_with(NULL_GROUP).any():
+            keys = pl.Series([key and _escaped(key) for key in keys], dtype=pl.Binary)
+        return keys.fill_null(NULL_GROUP) if keys.null_count() else keys
+    if not keys.null_count():
+        return keys
+    rows = pl.DataFrame(list(map(canonical_column, groups.filter(keys.is_null())))).iter_rows()
+    return pl.Series([key or key_of(next(rows)) for key in keys.to_list()], dtype=pl.Binary)
+
+
+def _keys_without_nulls(groups: pl.DataFrame) -> pl.Series:
     if groups.width == 1 and groups.dtypes[0] in (pl.String, pl.Binary):
         return groups.to_series().cast(pl.Binary)
     if all(dtype == pl.Int64 for dtype in groups.dtypes):

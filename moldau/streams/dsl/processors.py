@@ -146,6 +146,8 @@ def add_processor(
     if len({tuple(group.kinds.values()) for _, group in groups}) > 1:
         found = " and ".join(_key_types(group.kinds) for _, group in groups)
         raise TypeError(f"{name}: cogroup needs keys of the same type, not {found}")
+    if any(group.has_nulls for _, group in groups):
+        raise ValueError(f"{name}: a processor cannot take with_nulls(); group by col(...).fill_null(...) instead")
     if any(group.window is not None for _, group in groups):
         raise ValueError(f"{name}: process takes no window; use a timer")
     ttl_ms = None if ttl is None else milliseconds(ttl, "ttl", 1)

@@ -55,7 +55,7 @@ class StoredAggregationNode(OperatorNode):
     @property
     def shape(self) -> str:
         what = self.aggregation
-        groups = ", ".join(f"{name}: {kind.value}" for name, kind in what.group.kinds.items())
+        groups = what.group.shape
         by = ", ".join(map(repr, what.group.by.values())) or "key"
         # The type of a list of records may change, as long as it can read the stored ones.
         kinds = {
@@ -100,7 +100,8 @@ def stored_aggregation(source: Step, what: AggregationNode, row: ValueType) -> S
     node = StoredAggregationNode(what.name, what, row, source.is_updating, source.has_event_time, source.becomes_final)
     is_timed = window is not None and not window.by_clock
     by = list(what.group.by.values())
-    step = add_operator(node, row, [OperatorInput(source, by, what.fields, is_timed=is_timed)], is_updating=True)
+    sent = OperatorInput(source, by, what.fields, is_timed=is_timed, groups_nulls=what.group.has_nulls)
+    step = add_operator(node, row, [sent], is_updating=True)
     step.has_event_time = step.becomes_final = window is not None
     step.is_table = window is None
     return step

@@ -233,11 +233,11 @@ class _Builder:
         if isinstance(what, AggregationNode):
             what = StoredAggregationNode(what.name, what, step.value, source.is_updating, source.has_event_time, False)
         rows = Versions(source, False, True) if source.has_event_time else self.versions(source, Backdating.NONE)
-        by = list(what.aggregation.group.by.values())
+        by, nulls = list(what.aggregation.group.by.values()), what.aggregation.group.has_nulls
         if rows.has_spans:
             node = GroupVersionsNode(self._next_name(), what, **self._options(backdating, rows))
-            return _with_spans(node, step, [OperatorInput(rows.step, by)])
-        sent = OperatorInput(rows.step, by, what.aggregation.fields, keeps_null_keys=True)
+            return _with_spans(node, step, [OperatorInput(rows.step, by, groups_nulls=nulls)])
+        sent = OperatorInput(rows.step, by, what.aggregation.fields, keeps_null_keys=True, groups_nulls=nulls)
         return rows._replace(step=_table(RowVersionsNode(self._next_name(), step, what), step, [sent]))
 
     def _keyed(self, rows: Versions, backdating: Backdating) -> Versions:

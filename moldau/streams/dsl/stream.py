@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import typing
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from datetime import timedelta
 from functools import cached_property
 from typing import Any, Unpack
@@ -393,7 +394,7 @@ class Stream:
     def group_by(self, /, *fields: str, **named: str | Expr) -> Grouped:
         """Group the records by fields or expressions, for an aggregation or a processor.
 
-        A record is dropped and counted if one of its group's values is null.
+        A record is dropped and counted if one of its group's values is null, unless `Grouped.with_nulls` follows.
 
         Args:
             *fields: The names of the fields to group by. They become fields of an aggregation's results.
@@ -682,6 +683,31 @@ class Grouped:
         self._step = step
         self._register = register
         self._group = group
+
+    def with_nulls(self) -> Grouped:
+        r"""Treat null as a group like any other, as SQL does, instead of dropping its records.
+
+        The key of a group with one field is `\N` for null. A text that consists of backslashes and a final `N` gets one
+        more backslash. The key of a group with several fields is a JSON array, with `null` for null.
+
+        Returns:
+            The grouped records.
+
+        Raises:
+            ValueError: The records are grouped by `group_by_key`.
+
+        Example:
+            >>> app = App("shop")
+            >>> orders = app.stream("orders", value=dict)
+            >>> orders.group_by("coupon").with_nulls().aggregate("coupons", n=count()).to("coupons")
+            >>> driver = TestDriver(app)
+            >>> driver.send("orders", {"cents": 250})
+            >>> driver.read("coupons")[-1].json()
+            {'coupon': None, 'n': 1}
+        """
+        if not self._group.by:
+            raise ValueError("with_nulls() needs the fields of group_by(), but the records are grouped by key")
+        return Grouped(self._step, self._register, replace(self._group, has_nulls=True))
 
     def window(
         self,

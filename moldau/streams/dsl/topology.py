@@ -172,6 +172,14 @@ class Grouping:
     early_ms: int | None = None  # the time between results of an open window; 0: after every update
     ttl_ms: int | None = None  # without windows: how long a row lives after its last update
     emits_each: bool = False  # a result for every record, not one for each commit; with windows, `early_ms` is 0
+    has_nulls: bool = False  # null is a group
+    has_initial_row: bool = False  # a total has its row before the first record
+
+    @property
+    def shape(self) -> str:
+        """The groups' types, for the shape of stored state."""
+        suffix = " or null" if self.has_nulls else ""
+        return ", ".join(f"{name}: {kind.value}{suffix}" for name, kind in self.kinds.items())
 
     @property
     def fixed_window(self) -> FixedWindow:
@@ -335,6 +343,7 @@ class InputNode:
     wanted: InputFields
     keeps_null_keys: bool
     is_timed: bool
+    groups_nulls: bool = False
 
     @property
     def awaits_table(self) -> bool:
@@ -354,6 +363,7 @@ class OperatorInput(NamedTuple):
     """`by`: the group key; by default the record key. `fields`: the columns that the operator gets; None: whole values.
 
     `keeps_null_keys`: a record without a group key is not dropped. `is_timed`: one from the future is dropped.
+    `groups_nulls`: a null in `by` is a value like any other; see `columnar/keys.py`.
     """
 
     step: Step
@@ -361,6 +371,7 @@ class OperatorInput(NamedTuple):
     fields: InputFields = None
     keeps_null_keys: bool = False
     is_timed: bool = True
+    groups_nulls: bool = False
 
 
 TopologyNode = (

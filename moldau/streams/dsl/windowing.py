@@ -52,7 +52,7 @@ class DynamicWindowNode(OperatorNode):
     @property
     def shape(self) -> str:
         what = self.aggregation
-        groups = ", ".join(f"{name}: {kind.value}" for name, kind in what.group.kinds.items())
+        groups = what.group.shape
         by = ", ".join(map(repr, what.group.by.values())) or "key"
         columns = ", ".join(f"{name}={each!r}" for name, each in what.aggregates.items())
         held = f"a reduced {what.of.type.__name__}" if what.reduces else columns
@@ -150,7 +150,13 @@ def window_step(source: Step, what: AggregationNode, value: ValueType) -> Step:
     if source.is_updating:
         raise ValueError(f"{what.name} cannot put updated results into {window!r}: write them into a topic first")
     node = (SessionNode if isinstance(window, Session) else SlidingNode)(what.name, what)
-    sent = OperatorInput(source, list(what.group.by.values()), what.fields, is_timed=not window.by_clock)
+    sent = OperatorInput(
+        source,
+        list(what.group.by.values()),
+        what.fields,
+        is_timed=not window.by_clock,
+        groups_nulls=what.group.has_nulls,
+    )
     step = add_operator(node, value, [sent], is_updating=True)
     step.has_event_time = step.becomes_final = True
     return step

@@ -129,7 +129,9 @@ class AggregateRepartitioner:
             self._send_records(parts)
             return
         parts = parts.cast(self.aggregator.repartition_schema)  # type: ignore[arg-type]
-        for target, some in part_chunks.by_partition(parts, self.aggregator.group, self._targets):
+        for target, some in part_chunks.by_partition(
+            parts, self.aggregator.group, self._targets, nulls=self.aggregator.has_nulls
+        ):
             if target >= 0 and (chunk := part_chunks.encode_chunk(some)) is not None:
                 with suppress(Unwritable):  # the topic may accept smaller records
                     self._write(self._topic, part_chunks.CHUNK_KEY, chunk, None, target)

@@ -155,7 +155,7 @@ class ShuffleWriter:
 
     def _rows(self, batch: ColumnBatch) -> pl.DataFrame:
         frame = batch.with_fields(self._fields)
-        keys = group_keys(evaluated(frame, self._by)) if self._by else frame[KEY]
+        keys = group_keys(evaluated(frame, self._by), nulls=self._what.groups_nulls) if self._by else frame[KEY]
         added = [keys.alias(GROUP_KEY)]
         if self._what.fields is None:
             added.append(self._values(batch).alias(VALUE))

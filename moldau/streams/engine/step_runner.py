@@ -261,7 +261,7 @@ def result_batch(results: pl.DataFrame, table: Step, now: int) -> ColumnBatch:
     """A table's results as records: the key is the group, the timestamp the window's last millisecond."""
     what = table.what
     assert isinstance(what, AggregationNode)
-    keys = group_keys(results.select(list(what.group.kinds)))
+    keys = group_keys(results.select(list(what.group.kinds)), nulls=what.group.has_nulls)
     times = pl.Series(results[WINDOW_END] - 1 if what.group.window is not None else [now] * len(keys), dtype=pl.Int64)
     own = [
         keys.alias(KEY),

@@ -61,7 +61,7 @@ class AggregateView:
 
     def group_pages(self, windows: Sequence[int], after: bytes = b"") -> Iterator[tuple[pl.DataFrame, bytes]]:
         """The rows of several windows in the order of their groups; see `ordered_groups`."""
-        return group_pages([self._windows[window] for window in windows], self._aggregator.group, after)
+        return group_pages([self._windows[window] for window in windows], self._aggregator, after)
 
     def pane_pages(self, window: int) -> Iterator[pl.DataFrame]:
         """Like `slices`, but they are small, and the iterator may be kept across commits."""
@@ -97,9 +97,12 @@ class AggregateView:
         below = _less(high) if stop else pl.lit(True)
         wanted = below & ~_less(low)
         is_sorted = is_sortable([self._empty.schema[name] for name in names])
+        # Unlike `sort`, `bottom_k` puts nulls last.
+        nulls_first = [part for name in names for part in (pl.col(name).is_not_null(), pl.col(name))]
+        order = nulls_first if self._aggregator.has_nulls else names
         found = self._empty
         for frame in layers.copy(spilled=not is_sorted).slices(wanted):
-            found = pl.concat([found, frame]).bottom_k(most, by=names)
+            found = pl.concat([found, frame]).bottom_k(most, by=order)
         taken = 0
         for stored, current in layers.spilled_from(low if start else None) if is_sorted else ():
             found = pl.concat([found, current.filter(wanted)])
@@ -117,7 +120,8 @@ class AggregateView:
             )
         except (TypeError, ValueError, OverflowError, pl.exceptions.PolarsError):
             return None
-        return None if any(column.null_count() for column in key) else key
+        nulls = sum(value is None for value in values) if self._aggregator.has_nulls else 0
+        return None if sum(column.null_count() for column in key) > nulls else key
 
 
 class AggregateStore(AggregateView):
@@ -263,11 +267,11 @@ class AggregateStore(AggregateView):
 
 
 def _less(bound: pl.DataFrame) -> pl.Expr:
-    """Whether the first columns of a row sort before the one row of `bound`."""
+    """Whether the first columns of a row sort before the one row of `bound`. Null sorts first."""
     less = pl.lit(False)
     for column in reversed(bound.get_columns()):
         own, value = pl.col(column.name), pl.lit(column).first()
-        less = (own < value) | ((own == value) & less)
+        less = (own < value).fill_null(not column.null_count()) | (own.eq_missing(value) & less)
     return less
 
 

@@ -58,7 +58,7 @@ class _Layer:
             while (there := after > first + len(places)).any():  # other keys with the same hash
                 places.append(first[there] + len(places))
             rows = rows[order[np.concatenate(places)]]
-        return rows.join(by, on=self._keys, how="semi")
+        return rows.join(by, on=self._keys, how="semi", nulls_equal=True)
 
 
 def _hashes(rows: pl.DataFrame, keys: Sequence[str]) -> pl.Series:
@@ -85,7 +85,7 @@ class LayeredFrame:
 
         A polars call costs as much as a thousand rows, and usually the same few keys change repeatedly.
         """
-        recent = self._recent.join(by, on=self._keys, how="semi") if self._recent.height else self._recent
+        recent = self._recent_rows(by)
         merged = merge([self._with_older(recent, by), by])
         if recent.height == self._recent.height:
             self._recent = merged
@@ -98,8 +98,12 @@ class LayeredFrame:
 
     def get(self, by: pl.DataFrame) -> pl.DataFrame:
         """The rows with the keys of `by`."""
-        recent = self._recent.join(by, on=self._keys, how="semi") if self._recent.height else self._recent
+        recent = self._recent_rows(by)
         return self._with_older(recent, by)
+
+    def _recent_rows(self, by: pl.DataFrame) -> pl.DataFrame:
+        recent = self._recent
+        return recent.join(by, on=self._keys, how="semi", nulls_equal=True) if recent.height else recent
 
     def _with_older(self, found: pl.DataFrame, by: pl.DataFrame) -> pl.DataFrame:
         if self._older and found.height < by.height:
@@ -111,7 +115,7 @@ class LayeredFrame:
             elif frames:
                 (found,) = frames
         if self.spilled is not None and found.height < by.height:
-            missing = by.join(found, on=self._keys, how="anti") if found.height else by
+            missing = by.join(found, on=self._keys, how="anti", nulls_equal=True) if found.height else by
             if (stored := self.spilled.get(missing)) is not None:
                 found = _concat([found, stored]) if found.height else stored
         return live_rows(found)
@@ -126,7 +130,7 @@ class LayeredFrame:
         if self._older or self.spilled is not None:
             self.put(_concat([self._recent.clear(), keys.with_columns(pl.lit(True).alias(DELETED))]))
         else:
-            self._recent = self._recent.join(keys, on=self._keys, how="anti")
+            self._recent = self._recent.join(keys, on=self._keys, how="anti", nulls_equal=True)
             self._memory_bytes = None
 
     def _fold(self) -> None:
@@ -170,7 +174,7 @@ class LayeredFrame:
     def _without(self, rows: pl.DataFrame, newer: Sequence[pl.DataFrame]) -> pl.DataFrame:
         for frame in newer:
             if frame.height:
-                rows = rows.join(frame, on=self._keys, how="anti")
+                rows = rows.join(frame, on=self._keys, how="anti", nulls_equal=True)
         return rows
 
     def _frames(self) -> list[pl.DataFrame]:
@@ -219,4 +223,4 @@ def live_rows(rows: pl.DataFrame) -> pl.DataFrame:
 def _replaced(older: pl.DataFrame, newer: pl.DataFrame, keys: Sequence[str]) -> pl.DataFrame:
     if not older.height or not newer.height:
         return older if older.height else newer
-    return _concat([older.join(newer, on=keys, how="anti"), newer])
+    return _concat([older.join(newer, on=keys, how="anti", nulls_equal=True), newer])

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 import polars as pl
 
-from moldau.streams.aggregation.partial.partial_aggregates import WINDOW
+from moldau.streams.aggregation.partial.partial_aggregates import WINDOW, Aggregator
 from moldau.streams.state.layered_frame import LayeredFrame, live_rows
 from moldau.streams.state.spilled_rows import ORDER, group_order
 
@@ -15,7 +15,7 @@ _PAGE_PANES = 16  # with more panes, a page has more rows: fewer rows for each w
 
 
 def group_pages(
-    panes: Sequence[LayeredFrame], group: Sequence[str], after: bytes = b""
+    panes: Sequence[LayeredFrame], aggregator: Aggregator, after: bytes = b""
 ) -> Iterator[tuple[pl.DataFrame, bytes]]:
     """Yield pages, each with the `group_order` of its last group. A page has all rows of its groups, pane by pane.
 
@@ -24,7 +24,7 @@ def group_pages(
     size = max(1, _PAGE_ROWS // min(len(panes), _PAGE_PANES))
     runs = []
     for pane in panes:
-        runs.append(_Run(_sorted_slices(pane.in_memory(), group, after, size), size))
+        runs.append(_Run(_sorted_slices(pane.in_memory(), aggregator, after, size), size))
         if pane.spilled is not None:
             runs.append(_Run(pane.spilled.pages(after, size), size))
     while runs := [run for run in runs if run.fill()]:
@@ -63,7 +63,7 @@ class _Run:
         return taken
 
 
-def _sorted_slices(rows: pl.DataFrame, group: Sequence[str], after: bytes, size: int) -> Iterator[pl.DataFrame]:
+def _sorted_slices(rows: pl.DataFrame, aggregator: Aggregator, after: bytes, size: int) -> Iterator[pl.DataFrame]:
     if rows.height:
-        order = pl.concat(pl.Series(ORDER, group_order(part, group), pl.Binary) for part in rows.iter_slices())
+        order = pl.concat(pl.Series(ORDER, group_order(part, aggregator), pl.Binary) for part in rows.iter_slices())
         yield from rows.with_columns(order).filter(pl.col(ORDER) > after).sort(ORDER).iter_slices(size)

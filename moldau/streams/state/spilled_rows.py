@@ -33,7 +33,7 @@ class SpilledRows:
 
     def __init__(self, disk: DiskStore, aggregator: Aggregator, window: int) -> None:
         self._disk = disk
-        self._group = aggregator.group
+        self._aggregator = aggregator
         self._format = ChangelogFormat(aggregator)
         self._window = time_key(window)
         self._prefix = _ROW + self._window
@@ -82,19 +82,20 @@ class SpilledRows:
         self._disk.delete_range(_WINDOW + self._window, _WINDOW + self._window + b"\0")
 
     def _keys(self, rows: pl.DataFrame) -> list[bytes]:
-        return group_order(rows, self._group, self._prefix)
+        return group_order(rows, self._aggregator, self._prefix)
 
     def _decoded(self, values: Iterable[bytes]) -> pl.DataFrame:
         split = ((value, 4 + _LENGTH.unpack_from(value)[0]) for value in values)
         return self._format.decode_rows((value[4:end], value[end:]) for value, end in split)
 
 
-def group_order(rows: pl.DataFrame, group: Sequence[str], prefix: bytes = b"") -> list[bytes]:
+def group_order(rows: pl.DataFrame, aggregator: Aggregator, prefix: bytes = b"") -> list[bytes]:
     """For each row, the bytes by which its group is sorted on disk."""
     keys = [prefix] * rows.height
-    for name in group:
+    sortable = _sortable_with_nulls if aggregator.has_nulls else _sortable
+    for name in aggregator.group:
         if name in rows.columns:
-            keys = list(map(bytes.__add__, keys, _sortable(rows[name])))
+            keys = list(map(bytes.__add__, keys, sortable(rows[name])))
     return keys
 
 
@@ -107,8 +108,14 @@ def is_sortable(dtypes: Sequence[Any]) -> bool:
     return not any(dtype.is_nested() for dtype in dtypes)
 
 
+def _sortable_with_nulls(column: pl.Series) -> list[bytes]:
+    """A first byte tells null from a value. Null sorts first, as in polars."""
+    keys = iter(_sortable(column.drop_nulls()))
+    return [b"\0" if is_null else b"\1" + next(keys) for is_null in column.is_null().to_list()]
+
+
 def _sortable(column: pl.Series) -> list[bytes]:
-    """Bytes that sort as the values do, and of which none starts with another. Groups are never null."""
+    """Bytes that sort as the values do, and of which none starts with another. No value is null."""
     dtype = column.dtype
     if dtype in (pl.String, pl.Binary):
         return list(map(key_prefix, column.cast(pl.Binary).to_list()))

@@ -42,6 +42,7 @@ from moldau.streams.columnar.batch import (
     evaluated,
     row_numbers,
 )
+from moldau.streams.columnar.keys import NULL_GROUP, plain_key
 from moldau.streams.columnar.polars_expressions import DTYPES, to_polars
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.final_results import feeds_final_results
@@ -395,6 +396,8 @@ class DynamicWindows(ABC):
         if self._groups is None:
             ((name, dtype),) = self._schema.items()
             column = pl.Series(name, keys, pl.Binary)
+            if self._group.has_nulls and column.bin.ends_with(NULL_GROUP).any():
+                column = pl.Series(name, list(map(plain_key, column)), pl.Binary)
             frame = (column if dtype == pl.Binary else column.cast(pl.String).cast(dtype)).to_frame()
         else:
             frame = self._groups.decode(groups)  # type: ignore[arg-type]

@@ -77,7 +77,7 @@ class SessionCombiner:
             now == FUTURE
         )
         for column in keys:
-            if column.null_count():
+            if column.null_count() and not self._what.group.has_nulls:
                 is_dropped |= column.is_null().to_numpy()
         if is_dropped.all():
             return [batch]

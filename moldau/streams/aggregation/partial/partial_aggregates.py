@@ -79,6 +79,7 @@ class Aggregator:
     def __init__(self, what: AggregationNode, *, exact_sums: bool = True) -> None:
         self.what = what
         self.group = list(what.group.kinds)
+        self.has_nulls = what.group.has_nulls
         self.keys = [*self.group, WINDOW]
         aggregates = what.aggregates.items()
         self.parts = [part for name, each in aggregates for part in partial_columns(name, each, what.of.schema)]
@@ -115,7 +116,7 @@ class Aggregator:
     def shape(self) -> str:
         """The state schema. It is stored, and state with another schema cannot be restored."""
         what = self.what
-        groups = ", ".join(f"{name}: {kind.value}" for name, kind in what.group.kinds.items())
+        groups = what.group.shape
         window = f" in {what.group.window!r}" if what.group.window is not None else ""
         window += "" if what.group.ttl_ms is None else " with a time to live"
         if what.reduces:
@@ -161,7 +162,7 @@ class Aggregator:
         groups = self._groups(given)
         frame = given.hstack(groups)
         late = future = without_key = _NOTHING
-        if any(column.null_count() for column in groups):
+        if not self.has_nulls and any(column.null_count() for column in groups):
             has_null = frame.select(pl.any_horizontal(column.is_null() for column in groups)).to_series()
             without_key, frame = frame[ORIGIN].filter(has_null).to_numpy(), frame.filter(~has_null)
         starts = np.full(frame.height, NO_WINDOW)

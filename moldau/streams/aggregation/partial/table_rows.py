@@ -58,7 +58,9 @@ class TableRows:
         aggregator = self.aggregator
         results = aggregator.finish(changed, self._fail_group)
         if self.emits_old_values and old is not None and old.height:
-            before = aggregator.finish(old.join(changed, on=aggregator.keys, how="semi"), ignore_failure)
+            before = aggregator.finish(
+                old.join(changed, on=aggregator.keys, how="semi", nulls_equal=True), ignore_failure
+            )
             both = pl.concat([_marked(before, ChangeKind.UPDATE_BEFORE), _marked(results, ChangeKind.INSERT)])
             window = [] if aggregator.what.group.window is None else [WINDOW_START]
             results = both.sort([*window, *aggregator.group], maintain_order=True)
@@ -87,7 +89,9 @@ class TableRows:
                 return rows.clear()
         halves = keys[: keys.height // 2], keys[keys.height // 2 :]
         return pl.concat(
-            self.combined(rows.join(half, on=keys.columns, how="semi", maintain_order="left"), combine)
+            self.combined(
+                rows.join(half, on=keys.columns, how="semi", nulls_equal=True, maintain_order="left"), combine
+            )
             for half in halves
         )
 

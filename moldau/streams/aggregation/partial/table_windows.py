@@ -86,7 +86,9 @@ class TableWindows:
         changed = self._rows.merge(parts)
         for run, old in zip(runs, olds, strict=True):
             if (rows := self._touched(changed, run)).height:
-                added = rows if old is None else rows.join(old, on=self._rows.aggregator.keys, how="anti")
+                added = (
+                    rows if old is None else rows.join(old, on=self._rows.aggregator.keys, how="anti", nulls_equal=True)
+                )
                 self._rows.emit(old, rows, self.rules.changed(run[0], added.height))
         if self._group.early_ms:
             self._changed.add(changed)

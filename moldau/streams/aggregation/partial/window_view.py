@@ -151,7 +151,7 @@ class HoppingView(WindowView):
             if groups.height <= _RANGE_ROWS:
                 yield rows
                 return
-            yield rows.join(groups.head(_RANGE_ROWS), on=group, how="semi", maintain_order="left")
+            yield rows.join(groups.head(_RANGE_ROWS), on=group, how="semi", nulls_equal=True, maintain_order="left")
             low = groups.row(_RANGE_ROWS)
 
     def find(self, start: int, group: Sequence[Any]) -> pl.DataFrame:
@@ -187,7 +187,7 @@ class HoppingView(WindowView):
                 loaded[pane] = self._store.get(groups.with_columns(pl.lit(pane, pl.Int64).alias(WINDOW)))
             own = keys.filter(pl.Series((first <= start) & (start <= last)))
             rows = self._as(start, [loaded[pane] for pane in panes])
-            frames.append(rows.join(own, on=group, how="semi", maintain_order="left"))
+            frames.append(rows.join(own, on=group, how="semi", nulls_equal=True, maintain_order="left"))
         return pl.concat(frames)
 
     def windows_of(self, panes: pl.Series) -> set[int]:

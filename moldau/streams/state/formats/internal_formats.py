@@ -28,7 +28,8 @@ import msgspec
 import polars as pl
 
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
-from moldau.streams.columnar.serde import key_of, stored_row
+from moldau.streams.columnar.keys import group_key
+from moldau.streams.columnar.serde import stored_row
 from moldau.streams.dsl.values.schema import FieldType
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress, combined_progress
 from moldau.streams.state.closed_windows import ClosedWindow, ClosingCursor
@@ -206,7 +207,8 @@ class RepartitionFormat:
     def encode(self, parts: pl.DataFrame) -> Iterator[tuple[bytes, bytes]]:
         groups = self._groups
         for row in parts.iter_rows():
-            yield key_of(row[:groups]), _encode((_PARTS, row[groups], *row[:groups], *row[groups + 1 :]))
+            key = group_key(row[:groups], nulls=self._aggregator.has_nulls)
+            yield key, _encode((_PARTS, row[groups], *row[:groups], *row[groups + 1 :]))
 
     def decode(self, values: Iterable[bytes]) -> pl.DataFrame:
         schema = self._aggregator.repartition_schema

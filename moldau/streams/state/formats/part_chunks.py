@@ -24,11 +24,13 @@ _CHUNK_BYTES = 1 << 18
 _decode = msgspec.msgpack.Decoder(tuple[int, bytes]).decode
 
 
-def by_partition(parts: pl.DataFrame, group: Sequence[str], partitions: int) -> Iterator[tuple[int, pl.DataFrame]]:
+def by_partition(
+    parts: pl.DataFrame, group: Sequence[str], partitions: int, *, nulls: bool = False
+) -> Iterator[tuple[int, pl.DataFrame]]:
     """Slices for chunks. Partition -1 has the parts with an empty key, which are left to the producer's partitioner."""
     targets = np.zeros(parts.height, np.int64)
     if partitions > 1:
-        keys = group_keys(parts.select(group))
+        keys = group_keys(parts.select(group), nulls=nulls)
         targets = np.where((keys.bin.size() == 0).to_numpy(), -1, partitions_of(keys, partitions))
     counts = np.bincount(targets + 1)
     ordered = parts if counts.max() == parts.height else parts[np.argsort(targets.astype(np.int32), kind="stable")]
