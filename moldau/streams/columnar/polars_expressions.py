@@ -12,7 +12,9 @@ from typing import Any
 
 import polars as pl
 
+from moldau.streams.columnar.column_calls import column_call
 from moldau.streams.columnar.columns import DTYPES, to_cell, to_column
+from moldau.streams.dsl.values.column_functions import ColumnFunctionExpr
 from moldau.streams.dsl.values.expression_types import (
     ARITHMETIC,
     COMPARISONS,
@@ -24,7 +26,7 @@ from moldau.streams.dsl.values.expression_types import (
 from moldau.streams.dsl.values.expressions import Expr, FieldExpr, LiteralExpr, OperationExpr
 from moldau.streams.dsl.values.field_types import FieldType, FieldTypes
 
-__all__ = ["DTYPES", "checked_sum", "to_polars"]
+__all__ = ["DTYPES", "checked_sum", "checked_times", "to_polars"]
 
 _BINARY: dict[str, Callable[[Any, Any], Any]] = {
     "==": lambda a, b: a == b,
@@ -81,7 +83,7 @@ def to_polars(expr: Expr, schema: FieldTypes) -> pl.Expr:
     if isinstance(expr, LiteralExpr) or not _has_times(kind):
         return compiled
     # Only results are checked: "9999-12-31T23:59:59-05:00" is in the year 10000 in UTC, but it can be compared.
-    return compiled.map_batches(lambda cells: _checked_times(cells, expr), DTYPES[kind], is_elementwise=True)
+    return compiled.map_batches(lambda cells: checked_times(cells, expr), DTYPES[kind], is_elementwise=True)
 
 
 def _has_times(kind: FieldType) -> bool:
@@ -89,13 +91,13 @@ def _has_times(kind: FieldType) -> bool:
     return kind.has_column and (kind.family in ("datetime", "date") or any(map(_has_times, inner)))
 
 
-def _checked_times(cells: pl.Series, expr: Expr) -> pl.Series:
+def checked_times(cells: pl.Series, expr: Expr | str) -> pl.Series:
     """Raises OverflowError now, while the record is known. Such a cell would fail when it becomes a Python value."""
     if cells.dtype == pl.List:
-        _checked_times(cells.explode(), expr)
+        checked_times(cells.explode(), expr)
     elif cells.dtype == pl.Struct:
         for member in cells.struct.unnest():
-            _checked_times(member, expr)
+            checked_times(member, expr)
     elif cells.dtype.is_temporal():
         first, last = _DAYS if cells.dtype == pl.Date else _MICROS
         numbers: Any = cells.to_physical()
@@ -117,7 +119,11 @@ def _compiled(expr: Expr, schema: FieldTypes, only: pl.Expr | None) -> pl.Expr:
     if isinstance(expr, FieldExpr):
         column = pl.col(expr.name)
         return column if only is None else pl.when(only).then(column)
+    if isinstance(expr, ColumnFunctionExpr):
+        return column_call(expr, [_compiled(each, schema, only) for each in expr.of], only)
     if isinstance(expr, LiteralExpr):
+        if kind.has_column and kind.family in ("list", "struct"):
+            return pl.lit(to_column("literal", kind, [expr.value])).first()
         return pl.lit(to_cell(kind, expr.value), dtype=DTYPES[kind]) if kind.has_column else pl.lit(expr.value)
     assert isinstance(expr, OperationExpr)
     name, first = expr.name, _compiled(expr.of[0], schema, only)
@@ -128,6 +134,8 @@ def _compiled(expr: Expr, schema: FieldTypes, only: pl.Expr | None) -> pl.Expr:
             for each, rows in zip(expr.of[1:], (is_true, ~is_true), strict=True)
         ]
         return pl.when(is_true).then(branches[0].cast(DTYPES[kind])).otherwise(branches[1].cast(DTYPES[kind]))
+    if name in _MAY_OVERFLOW and only is not None and not isinstance(expr.of[0], FieldExpr):
+        first = pl.when(only).then(first)  # a constant or `fill_null` has values in the other rows too
     if name in _BINARY:
         return _binary(expr, kind, [first, _compiled(expr.of[1], schema, only)], schema)
     constants = [argument(expr, index) for index in range(1, len(expr.of))]

@@ -22,6 +22,7 @@ from moldau.streams.dsl.plan import JoinPlan, OperatorPlan
 from moldau.streams.dsl.stateless import BranchArm, BranchNode, PeekNode
 from moldau.streams.dsl.stream_joins import StreamJoinNode
 from moldau.streams.dsl.topology import InputNode, SourceNode, Step, needs_retractions
+from moldau.streams.dsl.values.column_functions import ColumnFunctionExpr
 from moldau.streams.dsl.values.expressions import Expr, LiteralExpr, OperationExpr
 from moldau.streams.dsl.values.schema import FieldType, ValueType
 from moldau.streams.editing.code_fingerprints import function_fingerprint, type_fingerprint
@@ -128,6 +129,8 @@ def _stored_fields(step: Step) -> list[str] | None:
 def _text(value: Any, ignored: frozenset[str], takes: list[Any]) -> str:
     """`takes`: the types that functions get. A default is left out, so that a new option changes no fingerprint."""
     text = partial(_text, ignored=ignored, takes=takes)
+    if isinstance(value, ColumnFunctionExpr):
+        return f"{value.name}{text([value.function, value.kind, value.of])}"
     if isinstance(value, OperationExpr):
         return f"{value.name}{text(value.of)}"
     if isinstance(value, LiteralExpr) and isinstance(value.value, tuple):  # of `is_in`, often in the order of a set

@@ -22,11 +22,13 @@ field as `Decimal`, which is written as a JSON string. With `value=bytes`, whole
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from datetime import datetime, timedelta
 from decimal import Decimal
 from typing import Any
 
-from moldau.streams.dsl.values.expressions import Expr, FieldExpr, LiteralExpr, OperationExpr
+from moldau.streams.dsl.values.column_functions import ColumnFunctionExpr
+from moldau.streams.dsl.values.expressions import Expr, FieldExpr, LiteralExpr, OperationExpr, TypedLiteralExpr
 from moldau.streams.dsl.values.field_types import (
     DECIMAL_PLACES,
     DECLARABLE,
@@ -74,7 +76,11 @@ def type_of(expr: Expr, schema: FieldTypes) -> FieldType:
             raise TypeError(f"the field {expr.name!r} has a type that expressions cannot use: use a Python function")
         return FieldType.STR if kind is FieldType.ANY else kind
     if isinstance(expr, LiteralExpr):
-        return _literal(expr.value)
+        return expr.kind if isinstance(expr, TypedLiteralExpr) else _literal(expr.value)
+    if isinstance(expr, ColumnFunctionExpr):
+        for operand in expr.of:
+            type_of(operand, schema)
+        return expr.kind
     if not isinstance(expr, OperationExpr):
         raise TypeError(f"{expr!r} is not an expression")
     try:
@@ -246,6 +252,8 @@ def inferred(expr: Expr, schema: FieldTypes, wanted: str = "") -> Expr:
         return expr
     name = expr.name
     operands = [inferred(each, schema) for each in expr.of]
+    if isinstance(expr, ColumnFunctionExpr):
+        return replace(expr, of=tuple(operands))
     if not any(_is_untyped(each, schema) for each in operands):
         return OperationExpr(name, tuple(operands))
     if name == "when":

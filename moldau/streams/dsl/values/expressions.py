@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-from moldau.streams.dsl.values.field_types import DECLARABLE, RECORD_MARK, TYPE_MARK, field_type
+from moldau.streams.dsl.values.field_types import DECLARABLE, RECORD_MARK, TYPE_MARK, FieldType, field_type
 
 _INTERVAL = re.compile(r"[1-9][0-9]{0,8}(ms|s|m|h|d|w|mo|q|y)")
 
@@ -515,6 +515,13 @@ class LiteralExpr(Expr):
 
     def __repr__(self) -> str:
         return repr(list(self.value)) if isinstance(self.value, tuple) else repr(self.value)
+
+
+@dataclass(frozen=True, slots=True, eq=False, repr=False)
+class TypedLiteralExpr(LiteralExpr):
+    """A constant whose type does not follow from its value, such as null or a list."""
+
+    kind: FieldType
 
 
 @dataclass(frozen=True, slots=True, eq=False)
