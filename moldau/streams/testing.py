@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from moldau.core.protocol.partitioner import partition_of
+from moldau.serialization.changes.column_types import UNKNOWN_TYPE
 from moldau.serialization.schema_cache import wait_for_registry
 from moldau.serialization.structs.memory_registry import memory_cache
 from moldau.serialization.structs.registry import StructRegistry
@@ -24,6 +25,7 @@ from moldau.streams.columnar.struct_mirror import StructMirror
 from moldau.streams.dsl.app import App
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS
+from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.schema import value_type
 from moldau.streams.dsl.windows import milliseconds
 from moldau.streams.editing.editor import OnEdit, ProgramEditor
@@ -340,7 +342,9 @@ class TestDriver:
         if topic not in self._declared:
             return value.encode() if isinstance(value, str) else to_json(value)
         form, declared = self._declared[topic]
-        if isinstance(value, dict):
+        if isinstance(value, dict) and (rows := row_format(declared.type)) is not None:
+            value = rows.row((value, UNKNOWN_TYPE))
+        elif isinstance(value, dict):
             if declared.type is bytes:  # a captured table
                 raise TypeError(
                     f"cannot write a dict to {topic} as {form}, because it has no schema: send the row as an "

@@ -81,12 +81,14 @@ class ChangeEventReader:
         *,
         has_all_columns: bool,
         is_table: bool,
+        ignores_case: bool = False,
         on_layout: Callable[[Collection[str], Sequence[str]], None] = lambda _fields, _columns: None,
     ) -> None:
         self._on_layout = on_layout
         self._renames = renames
         self._rename_times = [time for _, _, time in renames]
         self._is_table = is_table
+        self._ignores_case = ignores_case
         self._read = read
         self._fields = fields
         self._has_all_columns = has_all_columns
@@ -144,9 +146,13 @@ class ChangeEventReader:
     ) -> list[tuple[str, str, Conversion | None]]:
         """The field, the column and the conversion of each value in the row."""
         names = ColumnNames(self._renames, renamed, headers.renames)
-        found = names.of_all(columns) if self._has_all_columns else names.of_fields(self._fields, columns)
+        known = [*(rename.old for rename in headers.renames), *columns] if self._ignores_case else []
+        spellings = {name.lower(): name for name in known}
+        fields = {field if field in known else spellings.get(field.lower(), field): field for field in self._fields}
+        found = names.of_all(columns) if self._has_all_columns else names.of_fields(fields, columns)
         if self._is_table:
             names.check(found)
+        found = {fields.get(spelled, spelled): column for spelled, column in found.items()}
         self._on_layout(found, columns)
         return [
             (field, name, conversion(types.of(name), self._fields.get(field, _ANY))) for field, name in found.items()

@@ -166,6 +166,8 @@ def _record_column(name: str, frame: pl.DataFrame) -> pl.Series:
     part, _, declared = name.removeprefix(RECORD_MARK).rpartition(TYPE_MARK)
     if part == "key":
         found = frame[KEY]
+    elif part == "headers":
+        found = row_metadata(frame)[1]
     else:
         times, headers = row_metadata(frame)
         found = times if part == "timestamp" else last_values(headers, part.removeprefix("header "))

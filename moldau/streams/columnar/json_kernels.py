@@ -16,6 +16,9 @@ from moldau.streams.columnar.jit import BLOCK, byte_at, scanner, special_bytes, 
 
 # JSON types, of fields and of values.
 TEXT, INTEGER, FRACTION, LITERAL, NULL, NESTED, ANYTHING = 1, 2, 3, 4, 5, 6, 7
+CHECKS_CASE = (
+    1 << 61
+)  # a flag among the nullable fields: a name that differs from a field's only in case is not accepted
 
 _MAX_DIGITS = 19
 _MAX_TENTH = ((1 << 63) - 10) // 10  # one more digit could overflow a larger number
@@ -294,12 +297,12 @@ def name_patterns(names: Sequence[bytes]) -> Any:
 
 
 @scanner
-def _field(data: Any, begin: int, end: int, names: Any, name_ends: Any) -> int:
-    """The field with the name from `begin` to `end`, or -1."""
+def _field(data: Any, begin: int, end: int, names: Any, name_ends: Any, ignored: Any) -> int:
+    """The field with the name from `begin` to `end`, or -1. The `ignored` bits of each byte may differ."""
     for field in range(len(name_ends) - 1):
         first, index = name_ends[field], 0
         if name_ends[field + 1] - first == end - begin:
-            while index < end - begin and names[first + index] == byte_at(data, begin + index):
+            while index < end - begin and names[first + index] | ignored == byte_at(data, begin + index) | ignored:
                 index += 1
             if index == end - begin:
                 return field
@@ -345,7 +348,13 @@ def project(
                 end = _plain_end(data, at + 1)
                 if byte_at(data, end) != _QUOTE or byte_at(data, end + 1) != _COLON:
                     return -1
-                field = np.int64(_field(data, at + 1, end, names, name_ends))
+                field = np.int64(_field(data, at + 1, end, names, name_ends, np.int64(0)))
+                if (
+                    field < 0
+                    and nullable & CHECKS_CASE
+                    and _field(data, at + 1, end, names, name_ends, np.int64(_CASE)) >= 0
+                ):
+                    return -1
             at = end + 2
             if byte_at(data, at) == _SPACE:
                 at += 1

@@ -23,16 +23,18 @@ from moldau.streams.dsl.values.field_annotations import without_none
 from moldau.streams.dsl.values.field_types import RECORD_MARK
 from moldau.streams.dsl.values.schema import FieldType, ValueType
 
-_MAX_FIELDS = 60  # the fields seen are bits of one integer
+MAX_FIELDS = 60  # the fields seen are bits of one integer
 _LONGEST_PAUSE = 64  # batches
 
 _CLASSES = (int, str, float, bool, datetime, Any)
 
 
 class JsonProjection:
-    """Created by `projection_of`."""
+    """`checks_case`: a value with a field's name in another case is left to the caller."""
 
-    def __init__(self, value: ValueType, needed: Iterable[str], kernels: ModuleType) -> None:
+    def __init__(
+        self, value: ValueType, needed: Iterable[str], kernels: ModuleType, *, checks_case: bool = False
+    ) -> None:
         codes = (kernels.INTEGER, kernels.TEXT, kernels.FRACTION, kernels.LITERAL, kernels.TEXT, kernels.ANYTHING)
         kinds = dict(zip(_CLASSES, codes, strict=True))
         fields = msgspec.structs.fields(value.type)
@@ -51,7 +53,8 @@ class JsonProjection:
             np.asarray([kinds[without_none(field.type)] for field in fields], np.int64),
             np.asarray([places.get(field.name, -1) for field in fields], np.int64),
             sum(each << place for place, each in enumerate(required)),
-            sum((without_none(field.type) != field.type) << place for place, field in enumerate(fields)),
+            sum((without_none(field.type) != field.type) << place for place, field in enumerate(fields))
+            | (kernels.CHECKS_CASE if checks_case else 0),
         )
         self._pause = self._paused = 0
 
@@ -154,6 +157,6 @@ def _is_flat(value: ValueType) -> bool:
     return (
         plain
         and not getattr(value.type, "__post_init__", None)
-        and 0 < len(fields) <= _MAX_FIELDS
+        and 0 < len(fields) <= MAX_FIELDS
         and all(without_none(field.type) in _CLASSES for field in fields)
     )

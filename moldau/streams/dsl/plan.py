@@ -15,6 +15,7 @@ from moldau.streams.dsl.topology import (
     AggregationNode,
     InputNode,
     JoinNode,
+    NewTopic,
     OperatorNode,
     SinkNode,
     SourceNode,
@@ -177,6 +178,12 @@ class ExecutionPlan:
     def outputs(self) -> list[str]:
         """The output topics, without dead letter topics. Those of a route are known only if it declares them."""
         return list(dict.fromkeys(step.what.topic for step in self.steps if isinstance(step.what, SinkNode)))
+
+    @property
+    def created_outputs(self) -> dict[str, NewTopic]:
+        """The output topics that the program creates if they are missing."""
+        sinks = (step.what for step in self.steps if isinstance(step.what, SinkNode))
+        return {sink.topic: sink.new_topic for sink in sinks if sink.new_topic is not None}
 
     @property
     def dead_letters(self) -> list[str]:

@@ -22,6 +22,7 @@ from collections.abc import Iterable
 from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
+from moldau.streams.dsl.materialized import MaterializedNode
 from moldau.streams.dsl.merging import MergeNode
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.row_versions import GroupVersionsNode, KeyedVersionsNode, TopicVersionsNode
@@ -29,15 +30,24 @@ from moldau.streams.dsl.sinks import EncodeNode
 from moldau.streams.dsl.stateless import BranchNode, KeyNode, RecordMapNode, RouteNode, SelectNode
 from moldau.streams.dsl.tables import LatestRowsNode, TableJoinNode
 from moldau.streams.dsl.topology import AggregationNode, FilterNode, InputNode, MapNode, Step
-from moldau.streams.dsl.values.expressions import Expr, fields_of
+from moldau.streams.dsl.values.expressions import Expr, RecordExpr, fields_of
 from moldau.streams.dsl.values.field_types import RECORD_MARK, TYPE_MARK
 
 TIMESTAMP = f"{RECORD_MARK}timestamp"
 HEADER = f"{RECORD_MARK}header "  # followed by its name
 EVERYTHING = "*"  # what a function of `map_record` may read
 
+# Only the steps that directly follow a stream's source can read these.
+SOURCE_PARTITION = RecordExpr(f"{RECORD_MARK}partition{TYPE_MARK}int", "record_partition()")
+SOURCE_OFFSET = RecordExpr(f"{RECORD_MARK}offset{TYPE_MARK}int", "record_offset()")
+PACKED_HEADERS = RecordExpr(f"{RECORD_MARK}headers{TYPE_MARK}bytes", "record_headers()")
+
 _STORING = (LatestRowsNode, CapturedRowsNode, KeyedRowsNode, TopicVersionsNode, KeyedVersionsNode)
 _PASSING = (AsyncNode, MergeNode)
+
+
+def reads_position(source: Step) -> bool:
+    return any(_columns_read(step) & _columns_of([SOURCE_PARTITION, SOURCE_OFFSET]) for step in source.next)
 
 
 def stored_metadata(table: Step) -> set[str]:
@@ -62,7 +72,9 @@ def metadata_read_after(step: Step) -> set[str]:
 
 def check_clock_timestamps(table: Step) -> None:
     """Raises ValueError if retracting a row would need the clock's time at which the table has emitted it."""
-    if table.is_table and isinstance(table.what, AggregationNode | StoredAggregationNode | TableJoinNode):
+    if table.is_table and isinstance(
+        table.what, AggregationNode | StoredAggregationNode | TableJoinNode | MaterializedNode
+    ):
         for step in table.next:
             _check_clock_columns(table, step, {TIMESTAMP})
 

@@ -20,6 +20,7 @@ from moldau.streams.dsl.merging import registered_name
 from moldau.streams.dsl.stateless import RouteNode, Selector, checked_selector
 from moldau.streams.dsl.topology import (
     REGISTRY_FORMATS,
+    NewTopic,
     OperatorInput,
     OperatorNode,
     SinkNode,
@@ -78,6 +79,8 @@ def add_sink(
     key_format: str | None,
     key_type: Any,
     tombstones: bool,
+    create: bool = False,
+    partitions: int | None = None,
 ) -> None:
     """See `Stream.to`."""
     if checked_format(form) in REGISTRY_FORMATS and step.value.schema.is_open:
@@ -87,7 +90,11 @@ def add_sink(
     check_key_format(key_format, key_type)
     check_key_order(step, key_type)
     is_encoded = step.follows_table and step.is_rekeyed
-    options = SinkNode("", form, tombstones, key_format, key_type, is_encoded)
+    if partitions is not None and not (create and isinstance(partitions, int) and partitions > 0):
+        raise ValueError(f"partitions={partitions!r} must be a positive number, and needs create=True")
+    is_table = step.is_table or is_encoded
+    new_topic = NewTopic(partitions, is_table, is_table or step.is_rekeyed or tombstones) if create else None
+    options = SinkNode("", form, tombstones, key_format, key_type, is_encoded, new_topic)
     output: SinkNode | RouteNode
     if isinstance(topic, str):
         if topics:
@@ -106,6 +113,8 @@ def add_sink(
 def _check_route(options: SinkNode, topics: Sequence[str]) -> None:
     if isinstance(topics, str):
         raise TypeError(f"topics must be a list of names, not {topics!r}")
+    if options.new_topic is not None and not topics:
+        raise ValueError("create=True needs topics=[...], because they are created at the start")
     for name, form in ("format", options.format), ("key_format", options.key_format):
         if form in REGISTRY_FORMATS and not topics:
             raise ValueError(f"{name}={form!r} needs topics=[...], because their schemas are registered at the start")

@@ -103,6 +103,21 @@ class KeyNode(StatelessNode):
 
 
 @dataclass(frozen=True, eq=False)
+class FieldsKeyNode(StatelessNode):
+    """Sets the key that a group of these fields has, if null is a group."""
+
+    fields: tuple[str, ...]
+
+    keeps_key = False
+
+    def fields_read(self, _given: ValueType, _result: ValueType, later: list[str] | None, /) -> list[str] | None:
+        return None if later is None else [*later, *self.fields]
+
+    def __str__(self) -> str:
+        return f"with_key {', '.join(self.fields)}"
+
+
+@dataclass(frozen=True, eq=False)
 class BranchNode(StatelessNode):
     """The steps after it are its `BranchArm`s, in order."""
 
@@ -217,7 +232,11 @@ def _selected_field(name: str, expr: Expr, value: ValueType) -> ValueField:
     return ValueField(name, name, kind.python | None, None)
 
 
-def add_key(step: Step, key: str | Selector) -> Step:
+def add_key(step: Step, key: str | list[str] | Selector) -> Step:
+    if isinstance(key, list):
+        if unusable := [name for name in key if not step.value.schema[name].has_column]:
+            raise TypeError(f"the field {unusable[0]!r} has a type that expressions cannot use: pass a function")
+        return step.then(FieldsKeyNode(tuple(key)) if key else KeyNode(lit("all")), step.value)
     return step.then(
         KeyNode(checked_selector(as_expr(key) if isinstance(key, str) else key, step, "with_key")), step.value
     )

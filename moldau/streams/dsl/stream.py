@@ -22,6 +22,7 @@ from moldau.streams.dsl.async_steps import AsyncOptions, StepKind, add_async_ste
 from moldau.streams.dsl.final_results import aggregation_input
 from moldau.streams.dsl.join_kinds import JoinOptions, join_steps, join_topic
 from moldau.streams.dsl.keyed_rows import add_keyed_rows
+from moldau.streams.dsl.materialized import MaterializedNode, RecentResultsNode, add_materialized, add_recent_results
 from moldau.streams.dsl.merging import add_deduplication, add_merge
 from moldau.streams.dsl.processors import Context, add_processor
 from moldau.streams.dsl.regrouping import exploder
@@ -60,7 +61,7 @@ from moldau.streams.dsl.values.expression_types import inferred
 from moldau.streams.dsl.values.expressions import Expr, as_expr, lit
 from moldau.streams.dsl.values.schema import FieldType, ValueType, column_name, type_of, value_type
 from moldau.streams.dsl.windowing import late_step, split_options, window_step, windowed, with_options
-from moldau.streams.dsl.windows import ON_CLOSE, Tumbling, Window
+from moldau.streams.dsl.windows import ON_CLOSE, Tumbling, Window, milliseconds
 from moldau.worker.user_code import require_sync
 
 
@@ -259,7 +260,7 @@ class Stream:
         """
         return Stream(add_select(self._step, (), expressions, keeps_others=True), self._register)
 
-    def with_key(self, key: str | Selector) -> Stream:
+    def with_key(self, key: str | list[str] | Selector) -> Stream:
         """Replace the key of each record.
 
         Strings, dates, times, decimals and UUIDs are written as UTF-8 text, bytes as they are, and other keys as JSON.
@@ -268,7 +269,8 @@ class Stream:
         `group_by` sees them all, but joins and queries see only one; this is logged and counted as `duplicate-key`.
 
         Args:
-            key: The name of a field, an expression, or a synchronous function of the value.
+            key: The name of a field, an expression, or a synchronous function of the value. A list of fields gives the
+                key that their group has after `Grouped.with_nulls`, which is never null.
 
         Returns:
             The stream with the new keys. A later `group_by_key` or join repartitions it.
@@ -390,6 +392,69 @@ class Stream:
                 "or compute a table with group_by(...).aggregate(...)"
             )
         return Table(add_keyed_rows(self._step, checked_name(name, "a table"), self._register), self._register)
+
+    def materialize(self, name: str, *, key: list[str] | None = None) -> Table:
+        """Store the results that have not been retracted as a table, such as those of an outer join of streams.
+
+        A topic then gets tombstones instead of retractions. Rows are stored until they are retracted.
+
+        Args:
+            name: The name of the table. It identifies the stored state.
+            key: The fields in which no two current results are equal. They may be null. If results share a key, the
+                table shows the newest. By default, a row's key is a hash of its fields and a number, so that equal
+                results are separate rows.
+
+        Returns:
+            The table.
+
+        Raises:
+            ValueError: The name is invalid or taken, or a field does not exist.
+            TypeError: Expressions cannot use a field of the key, or, without `key`, any field.
+
+        Example:
+            >>> app = App("shop")
+            >>> buyers = app.table("orders", value=Order).select("customer").materialize("buyers")
+            >>> driver = TestDriver(app)
+            >>> driver.send("orders", Order("ann", 250), key="1")
+            >>> driver.send("orders", Order("ann", 50), key="2")
+            >>> app.view("buyers").rows()
+            [{'customer': 'ann'}, {'customer': 'ann'}]
+        """
+        source = self._step if key is None else add_key(self._step, list(key))
+        shown = tuple(key) if key and source.value.schema.keys() >= set(key) else ()
+        node = MaterializedNode(name, key is not None, shown)
+        return Table(add_materialized(source, node, self._register), self._register)
+
+    def keep_recent(
+        self, name: str, keep: timedelta, *, key: Sequence[str] = (), window: timedelta | None = None
+    ) -> None:
+        """Keep the recent records for queries, such as the results of windows after a filter or a join.
+
+        They are stored in batches, in one partition. A query reads all records of its window, or else all that are
+        kept. It does not show those that were retracted.
+
+        Args:
+            name: The name under which they are stored and queried.
+            keep: How much older than the newest record a record may be, by their timestamps.
+            key: The fields that identify a row in queries, apart from its window.
+            window: For the results of tumbling or hopping windows, their size. Queries then select a window.
+
+        Raises:
+            ValueError: The name is invalid or taken, or a field does not exist.
+            TypeError: Expressions cannot use one of the fields, or a duration is not a `timedelta`.
+
+        Example:
+            >>> app = App("shop")
+            >>> app.stream("orders", value=Order).keep_recent("recent", timedelta(minutes=1))
+            >>> driver = TestDriver(app, now_ms=0)
+            >>> driver.send("orders", Order("ann", 250), at=0)
+            >>> driver.send("orders", Order("bob", 900), at=90_000)
+            >>> app.view("recent").rows()
+            [{'customer': 'bob', 'cents': 900}]
+        """
+        window_ms = None if window is None else milliseconds(window, "window")
+        node = RecentResultsNode(name, self._step.value, tuple(key), milliseconds(keep, "keep"), window_ms)
+        add_recent_results(self._step, node, self._register)
 
     def group_by(self, /, *fields: str, **named: str | Expr) -> Grouped:
         """Group the records by fields or expressions, for an aggregation or a processor.
@@ -617,6 +682,8 @@ class Stream:
         tombstones: bool = False,
         key_format: str | None = None,
         key_type: Any = str,
+        create: bool = False,
+        partitions: int | None = None,
     ) -> None:
         """Write the records to a topic.
 
@@ -638,6 +705,9 @@ class Stream:
                 one of the value formats. By default, the key's bytes are written.
             key_type: With a value format as `key_format`, the type of the keys: `str`, `int` and so on, or a class with
                 a field for each part of the key.
+            create: Whether to create the topic at the start if it is missing. A table's topic is compacted. The program
+                then does not start if an existing topic's `cleanup.policy` would lose results.
+            partitions: The number of partitions of a created topic. The default is that of the largest input.
 
         Raises:
             ValueError: A topic name or the format is not valid, or the arguments cannot be combined.
@@ -662,6 +732,8 @@ class Stream:
             key_format=key_format,
             key_type=key_type,
             tombstones=tombstones,
+            create=create,
+            partitions=partitions,
         )
 
     def _async(self, kind: StepKind, function: Callable[[Any], Any], value: ValueType, options: AsyncOptions) -> Stream:

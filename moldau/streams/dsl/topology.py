@@ -254,6 +254,14 @@ class StatelessNode:
         return later
 
 
+class NewTopic(NamedTuple):
+    """An output that the program creates. `has_row_keys`: a record may replace earlier ones with its key."""
+
+    partitions: int | None
+    is_compacted: bool
+    has_row_keys: bool
+
+
 @dataclass(frozen=True, eq=False)
 class SinkNode:
     topic: str
@@ -262,6 +270,7 @@ class SinkNode:
     key_format: str | None = None
     key_type: Any = str
     is_encoded: bool = False  # its values are the bytes that an `EncodeNode` has produced
+    new_topic: NewTopic | None = None
 
     def __str__(self) -> str:
         return f"write {self.topic}{_as(self.format)}"

@@ -34,7 +34,7 @@ from moldau.streams.engine.frontiers import flow_name
 _IGNORED = frozenset(
     {"errors", "dead_letters", "idle_ms", "keep_ms", "revise_ms", "revise_bytes", "history_ms", "history_rows"}
     | {"concurrency", "timeout_ms", "retries", "combine", "output", "text", "is_named", "partitioned_by_key"}
-    | {"snapshot_wait_ms"}
+    | {"snapshot_wait_ms", "new_topic"}
 )
 # Fields whose change leaves stored state valid.
 _LOGIC_ONLY = frozenset({"grace_ms", "ttl_ms", "early_ms", "emits_each", "ahead_ms"})

@@ -10,6 +10,7 @@ from typing import Any
 
 import msgspec
 
+from moldau.streams.dsl.values.row_formats import row_format
 from moldau.worker.class_fields import Field, is_pydantic, resolved_fields
 
 _HOOKS = (
@@ -65,6 +66,8 @@ def field_options(cls: Any) -> dict[str, dict[str, Any]]:
 
 
 def class_options(cls: Any) -> dict[str, Any]:
+    if (form := row_format(cls)) is not None:
+        return {"format": repr(form)}
     if issubclass(cls, msgspec.Struct):
         return {
             name: value

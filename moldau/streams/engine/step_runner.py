@@ -33,7 +33,16 @@ from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.sinks import TOPIC_END, EncodeNode
-from moldau.streams.dsl.stateless import BranchArm, BranchNode, KeyNode, PeekNode, RecordMapNode, RouteNode, SelectNode
+from moldau.streams.dsl.stateless import (
+    BranchArm,
+    BranchNode,
+    FieldsKeyNode,
+    KeyNode,
+    PeekNode,
+    RecordMapNode,
+    RouteNode,
+    SelectNode,
+)
 from moldau.streams.dsl.topology import (
     REDUCED,
     WINDOW_END,
@@ -63,7 +72,7 @@ from moldau.streams.engine.removed_rows import (
 )
 from moldau.streams.engine.sink_writer import SinkWriter
 from moldau.streams.engine.topic_formats import TopicFormats
-from moldau.streams.engine.transforms import Evaluator, attempted, mapped, mapped_records, peeked
+from moldau.streams.engine.transforms import Evaluator, attempted, keyed_by_fields, mapped, mapped_records, peeked
 
 _TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}")
 
@@ -125,13 +134,20 @@ class StepRunner:
 
     def _stateless(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         what = step.what
-        if step.is_updating and isinstance(what, KeyNode | RecordMapNode) and ROW_KEY not in batch.frame.columns:
+        if (
+            step.is_updating
+            and isinstance(what, KeyNode | FieldsKeyNode | RecordMapNode)
+            and ROW_KEY not in batch.frame.columns
+        ):
             batch = with_row_keys(batch)
         if isinstance(what, SelectNode):
             for selected in attempted(batch, rejections, partial(self._evaluator.selected, what, step.value)):
                 self._run(step, selected, rejections)
         elif isinstance(what, KeyNode):
             for keyed in self._evaluator.keyed(what.key, batch, rejections):
+                self._run(step, keyed, rejections)
+        elif isinstance(what, FieldsKeyNode):
+            for keyed in attempted(batch, rejections, partial(keyed_by_fields, what.fields)):
                 self._run(step, keyed, rejections)
         elif isinstance(what, PeekNode) and self.replay is not None:
             self._run(step, batch, rejections)

@@ -46,7 +46,9 @@ from moldau.streams.columnar.projection import passes_json
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.captured_tables import captured_row
+from moldau.streams.dsl.row_metadata import SOURCE_OFFSET, SOURCE_PARTITION, reads_position
 from moldau.streams.dsl.topology import SinkNode, Step, steps
+from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.timestamps import event_times
 from moldau.streams.engine.copied_bytes import output_headers
 from moldau.streams.engine.error_handling import (
@@ -68,6 +70,7 @@ from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepart
 from moldau.streams.engine.repeated_rows import TableRows, repeated_kinds, without
 from moldau.streams.engine.shuffle import ShuffleWriter
 from moldau.streams.engine.sources.change_events import StreamChanges, TableChanges
+from moldau.streams.engine.sources.formatted_rows import AppendedRows, RowsWithKeys
 from moldau.streams.engine.sources.source_records import PlainRecords, RecordConverter
 from moldau.streams.engine.step_runner import StepRunner
 from moldau.streams.engine.stream_time import UNKNOWN, StreamTime, TimeProgress, Timestamps
@@ -198,6 +201,7 @@ class StreamReader:
         ends = (step.what for _, step in steps([flow.root]))
         self._tombstone_sinks = [each for each in ends if isinstance(each, SinkNode) and each.tombstones]
         self._table_rows = TableRows(*place)
+        self._needs_position = reads_position(flow.root)
         self._warned = warned  # topics whose timestamps look like seconds
 
     def feed(self, records: RecordColumns) -> None:
@@ -224,6 +228,9 @@ class StreamReader:
             if (headers := output_headers(records, self.flow.policy, self.flow.root.value)) is not None:
                 batch.frame = batch.frame.with_columns(headers.gather(batch.frame[ORIGIN]).alias(HEADERS))
             partitions = np.broadcast_to(np.int64(self._place[1]), len(records))
+            if self._needs_position:
+                position = pl.DataFrame({SOURCE_PARTITION.name: partitions, SOURCE_OFFSET.name: records.offsets})
+                batch.frame = batch.frame.hstack(position[batch.frame[ORIGIN]])
             self.flow.run(batch, rejections, partitions, records.offsets)
         self.flow.sinks.flush_tombstones(rejections)
 
@@ -308,6 +315,10 @@ class StreamReader:
 
 def _converter(flow: Subtopology, partition: int) -> RecordConverter:
     source, root = flow.policy.source, flow.root
+    if not source.changes and (form := row_format(root.value.type)) is not None:
+        if form.key_columns:
+            return RowsWithKeys(source, root.value, form, flow.formats)
+        return AppendedRows(source, root.value, flow.formats, is_table=False)
     if not source.changes:
         return PlainRecords(source, root.value, flow.formats, is_table=root.is_table)
     if (row := captured_row(root)) is not None:

@@ -45,7 +45,8 @@ from moldau.streams.columnar.value_decoders import KERNEL_RECORDS, RecordDecoder
 from moldau.streams.dsl.key_formats import JAVA_NUMBERS
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS, SinkNode, SourceNode, Step, TableSource
-from moldau.streams.dsl.values.schema import ValueType
+from moldau.streams.dsl.values.row_formats import row_format
+from moldau.streams.dsl.values.schema import ValueType, value_type
 from moldau.streams.engine.key_codecs import (
     KeyEncoder,
     captured_key,
@@ -130,6 +131,12 @@ class TopicFormats:
         return self._encoders[sink]
 
     def new_encoder(self, topic: str, form: str, value: ValueType) -> ValueEncoder:
+        if (rows := row_format(value.type)) is not None:
+            if form == JSON:
+                return rows.to_json
+            struct, convert = rows.typed_form()
+            encode = self.new_encoder(topic, form, value_type(struct))
+            return lambda row: encode(convert(row))
         if form in REGISTRY_FORMATS:
             mirror = StructMirror(value.type, is_read=False)
             return mirror.writer(self.registry.writer(topic, REGISTRY_FORMATS[form], mirror.struct))
@@ -154,15 +161,15 @@ class TopicFormats:
             return key_encoder(key_format, kind, self.registry.writer(topic, schema_type, kind, is_key=True))
         return key_encoder(key_format, kind, to_json if key_format == JSON else msgspec.msgpack.encode)
 
-    def key_reader(self, source: SourceNode | TableSource) -> PayloadReader:
-        """For a source with `key_format` or `changes`."""
+    def key_reader(self, source: SourceNode | TableSource, *, is_by_name: bool = False) -> PayloadReader:
+        """For a source with `key_format` or `changes`. `is_by_name`: the order of a key's fields does not matter."""
         if source.key_format is None:
             has_schemas = keys_may_have_schemas(source)
             return partial(captured_key, self.payload_reader(source.topic, source.format) if has_schemas else None)
         if source.key_format in JAVA_NUMBERS:
             return partial(java_number, source.key_format)
         read = self.payload_reader(source.topic, source.key_format)
-        return read if source.changes else in_one_order(read)  # a primary key may be reordered
+        return read if source.changes or is_by_name else in_one_order(read)  # a primary key may be reordered
 
     def payload_reader(self, topic: str, form: str) -> PayloadReader:
         if form in REGISTRY_FORMATS:
@@ -171,9 +178,13 @@ class TopicFormats:
 
     def row_decoder(self, source: SourceNode | TableSource, value: ValueType) -> ValueDecoder:
         """Reads the values of a source after `engine.sources` has converted them."""
+        if (rows := row_format(value.type)) is not None and (rows.key_columns or source.changes):
+            return ValueSerde(value)
         return self.decoder(source.topic, JSON if source.changes else source.format, value)
 
     def decoder(self, topic: str, form: str, value: ValueType) -> ValueDecoder:
+        if (rows := row_format(value.type)) is not None:
+            return rows.decoder(self.payload_reader(topic, form))
         if form in REGISTRY_FORMATS:
             mirror = StructMirror(value.type, is_read=True)
             read = mirror.reader(self.registry.of_topic(topic).reader(REGISTRY_FORMATS[form], mirror.struct))
@@ -187,9 +198,12 @@ class TopicFormats:
         assert isinstance(root.what, SourceNode)
         if root.what.changes:
             return lambda _: None
+        needed = needed_fields(root)
+        if (rows := row_format(root.value.type)) is not None:
+            is_json = root.what.format == JSON and not rows.key_columns
+            return rows.json_projection(needed) if is_json and needed is not None else lambda _: None
         if root.what.format == JSON and (json := projection_of(root)):
             return lambda records: None if (spans := records.spans) is None else json.read(spans)
-        needed = needed_fields(root)
         if (
             root.what.format == "avro"
             and needed is not None

@@ -130,6 +130,12 @@ class Evaluator:
         return self._compiled[key]
 
 
+def keyed_by_fields(fields: Sequence[str], batch: ColumnBatch) -> ColumnBatch:
+    frame = batch.with_fields(fields)
+    frame = frame.drop(name for name in frame.columns if name.startswith(RECORD_MARK))
+    return batch.having(with_keys(frame, group_keys(frame.select(fields), nulls=True)))
+
+
 def attempted(batch: ColumnBatch, rejections: DroppedRecords, compute: Callable[[ColumnBatch], T]) -> Iterator[T]:
     """Like `DroppedRecords.attempt`, but a failure does not separate the old and new values of other rows."""
     if CHANGE not in batch.frame.columns:

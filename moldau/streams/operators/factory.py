@@ -12,6 +12,7 @@ from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.final_results import FinalResultsNode
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
+from moldau.streams.dsl.materialized import MaterializedNode, RecentResultsNode
 from moldau.streams.dsl.merging import DeduplicationNode, MergeNode
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.regrouping import StoredAggregationNode
@@ -34,9 +35,11 @@ from moldau.streams.operators.deduplication import DeduplicationOperator
 from moldau.streams.operators.final_results import FinalResults
 from moldau.streams.operators.joined_rows import JoinedRows
 from moldau.streams.operators.keyed_rows import KeyedRows, OutputKeys
+from moldau.streams.operators.materialized import MaterializedRows
 from moldau.streams.operators.merge import MergeOperator
 from moldau.streams.operators.operator import Operator, OperatorContext
 from moldau.streams.operators.processor import ProcessOperator
+from moldau.streams.operators.recent_results import RecentResults
 from moldau.streams.operators.row_versions import RowVersions
 from moldau.streams.operators.stream_join import StreamJoinOperator
 from moldau.streams.operators.table_lookup import TableLookupOperator
@@ -60,9 +63,11 @@ OPERATORS: dict[type[OperatorNode], Callable[[Any, OperatorContext], Operator]] 
     KeyedVersionsNode: KeyedVersions,
     LatestRowsNode: LatestRows,
     MatchNode: MatchFinder,
+    MaterializedNode: MaterializedRows,
     MergeNode: MergeOperator,
     OutputKeysNode: OutputKeys,
     ProcessNode: ProcessOperator,
+    RecentResultsNode: RecentResults,
     RowVersionsNode: RowVersions,
     SessionNode: Sessions,
     SlidingNode: SlidingWindows,

@@ -33,7 +33,7 @@ def key_topic(app: str) -> str:
 def require_inputs(cluster: Admin, plan: ExecutionPlan) -> None:
     """Raise MissingSourceTopic unless the topics of all streams and tables exist."""
     for topic in dict.fromkeys([*plan.inputs, *plan.global_topics]):
-        if topic not in plan.internal_topics:
+        if topic not in plan.internal_topics and topic not in plan.created_outputs:
             _require(cluster, topic)
 
 

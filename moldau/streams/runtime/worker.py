@@ -45,6 +45,7 @@ from moldau.streams.runtime.edits.edit_guard import EditGuard, EditPolicy
 from moldau.streams.runtime.internal_topics import delete_retention_ms, prepare_topics, require_inputs, topic_ids
 from moldau.streams.runtime.output_partitions import OutputPartitionWatch, has_moved_rows
 from moldau.streams.runtime.output_retention import RetentionWatch
+from moldau.streams.runtime.output_topics import prepare_outputs
 from moldau.streams.runtime.process_identity import ProcessIdentity
 from moldau.streams.runtime.registry_gate import RegistryGate
 from moldau.streams.runtime.rejected_records import RejectedRecords
@@ -163,6 +164,7 @@ class StreamWorker:
         while not self._stopping.is_requested:
             try:
                 require_inputs(cluster, self._plan)
+                prepare_outputs(cluster, self._plan)
                 problem = ""
             except MissingSourceTopic as error:
                 if self._once or self.session is not None:  # the latter: it was deleted while the program ran

@@ -31,6 +31,7 @@ import msgspec
 from moldau.serialization.structs import shapes
 from moldau.streams.dsl.values.expression_types import type_of
 from moldau.streams.dsl.values.field_types import FieldSchema, FieldType, FieldTypes, field_type
+from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.value_classes import ValueField, constructor, fields_of_class, is_typed_dict
 
 __all__ = [
@@ -87,6 +88,8 @@ class ValueType:
         """The names of its fields in JSON, if their columns alone determine the JSON of a value; else empty."""
         config = self.type.__struct_config__ if self.is_struct else None
         if config is None or config.tag is not None or config.array_like or config.omit_defaults:
+            return []
+        if (form := row_format(self.type)) is not None and not form.is_plain:
             return []
         if hasattr(self.type, "__post_init__") or self.is_nested or FieldType.BYTES in self.schema.values():
             return []

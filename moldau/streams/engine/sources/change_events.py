@@ -43,8 +43,10 @@ from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken, ValueSerde, format_hint
 from moldau.streams.columnar.struct_mirror import accepted_names, accepts_any_name, defaulted_names
 from moldau.streams.dsl.topology import REGISTRY_FORMATS, SourceNode, TableSource
+from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.engine.key_codecs import decoded_key
+from moldau.streams.engine.sources.formatted_rows import RowsWithKeys
 from moldau.streams.engine.sources.source_records import ConvertedRecords, Reject, framed
 from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.errors import TaskFailed
@@ -101,11 +103,21 @@ class _EventDecoder:
         self._source = source
         self._read_key = formats.key_reader(source)
         fields, has_all = accepted_names(row.type), accepts_any_name(row.type)
+        self._unreported = defaulted_names(row.type)
+        self._rows = None
+        if (form := row_format(row.type)) is not None:
+            fields, self._rows = dict(form.captured_types()), RowsWithKeys(source, row, form, formats)
+            self._unreported = set(fields).difference(form.key_columns)
         read = formats.payload_reader(source.topic, source.format)
         self._events = ChangeEventReader(
-            read, fields, source.renames, has_all_columns=has_all, is_table=is_table, on_layout=self._warn_of_defaults
+            read,
+            fields,
+            source.renames,
+            has_all_columns=has_all,
+            is_table=is_table,
+            ignores_case=form is not None,
+            on_layout=self._warn_of_defaults,
         )
-        self._unreported = defaulted_names(row.type)
 
     def _warn_of_defaults(self, found: Collection[str], columns: Sequence[str]) -> None:
         """Warn once for each field, because its default would hide a wrong name."""
@@ -128,6 +140,8 @@ class _EventDecoder:
         try:
             headers = _row_headers(record.cell)
             event = self._events.event(record.value, headers, record.timestamp)
+            if self._rows is not None:
+                return self._rows.captured(record.key, event, headers)
             return None if record.key is None else decoded_key(self._read_key, record.key, headers.key_type), event
         except ColumnReplaced as error:  # skipping the record would not correct the earlier rows
             declared = self._source.renames

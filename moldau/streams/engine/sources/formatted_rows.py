@@ -1,0 +1,108 @@
+"""Converts the records of a source whose value class has a `RowFormat`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+import polars as pl
+
+from moldau.serialization.changes.column_types import UNKNOWN_TYPE, effective_type
+from moldau.serialization.changes.column_values import load_json
+from moldau.serialization.changes.events import ChangeEvent, RowHeaders
+from moldau.serialization.changes.payloads import UNREADABLE, Payload, PayloadReader
+from moldau.streams.columnar.headers import last_values
+from moldau.streams.columnar.keys import group_key
+from moldau.streams.columnar.records import RecordColumns
+from moldau.streams.columnar.serde import ValueSerde, format_hint
+from moldau.streams.dsl.topology import REGISTRY_FORMATS, SourceNode, TableSource
+from moldau.streams.dsl.values.row_formats import RowFormat
+from moldau.streams.dsl.values.schema import ValueType
+from moldau.streams.engine.sink_writer import RETRACTION
+from moldau.streams.engine.sources.source_records import ConvertedRecords, PlainRecords, Reject, framed
+from moldau.streams.engine.topic_formats import TopicFormats
+
+
+class AppendedRows(PlainRecords):
+    """For rows without a key, of which none can be removed."""
+
+    def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
+        if not (retractions := _retractions(records)):
+            return super().convert(records, reject)
+        for index in sorted(retractions):
+            reject(index, ValueError("the record retracts an earlier result, so its table needs a primary key"))
+        kept = [index for index in range(len(records)) if index not in retractions]
+        converted, indexes = super().convert(records.only(kept), lambda at, error: reject(kept[at], error))
+        return ConvertedRecords(converted, kept if indexes is None else [kept[at] for at in indexes])
+
+
+class RowsWithKeys:
+    """Equal keys get one form, and a value becomes the internal JSON of its row, including the key's columns."""
+
+    def __init__(
+        self, source: SourceNode | TableSource, value: ValueType, form: RowFormat, formats: TopicFormats
+    ) -> None:
+        self._source = source
+        self._format = form
+        self._encode = ValueSerde(value).encode
+        self._read = formats.payload_reader(source.topic, source.format)
+        self._read_key = _key_reader(source, formats)
+        self._stored_names = {field.name: field.encode_name for field in value.fields}
+
+    def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
+        records, retractions = framed(records, self._source), _retractions(records)
+        keys, values, indexes = [], [], []
+        for index, (key, value) in enumerate(zip(records.keys.to_list(), records.values, strict=True)):
+            try:
+                parts = self._key(key)
+                payload = (None, UNKNOWN_TYPE) if value is None or index in retractions else self._read(value)
+                row = None if payload[0] is None else self._encode(self._format.row(payload, parts))
+                keys.append(group_key(parts, nulls=True))
+            except UNREADABLE as error:
+                hint = "" if self._source.format in REGISTRY_FORMATS else format_hint(value or b"")
+                reject(index, ValueError(f"{error}{hint}"))
+            else:
+                values.append(row)
+                indexes.append(index)
+        kept, column = records.only(indexes), pl.Series(keys, dtype=pl.Binary)
+        return ConvertedRecords(
+            RecordColumns(column, values, kept.timestamps, kept.offsets, headers=kept.headers), indexes
+        )
+
+    def captured(self, key: bytes | None, event: ChangeEvent, headers: RowHeaders) -> tuple[bytes | None, ChangeEvent]:
+        """Convert a change event. Raises the errors of `UNREADABLE`."""
+        form = self._format
+        parts = self._key(key, headers) if form.key_columns and not event.is_truncate else ()
+        if event.row is not None:
+            row = form.row((load_json(event.row), UNKNOWN_TYPE), parts, event.unchanged)
+            unchanged = [self._stored_names[form.attributes[column]] for column in event.unchanged]
+            event = event._replace(row=self._encode(row), unchanged=unchanged)
+        return group_key(parts, nulls=True) if parts else key, event
+
+    def _key(self, data: bytes | None, headers: RowHeaders | None = None) -> Sequence[Any]:
+        columns = ", ".join(self._format.key_columns)
+        if data is None:
+            raise ValueError(f"the record has no key, but the primary key ({columns}) is read from it")
+        try:
+            key, types = self._read_key(data)
+            return self._format.key((key, types if headers is None else effective_type(types, headers.key_type)))
+        except UNREADABLE as error:
+            raise ValueError(f"the key {data[:60]!r} does not fit the primary key ({columns}): {error}") from None
+
+
+def _key_reader(source: SourceNode | TableSource, formats: TopicFormats) -> PayloadReader:
+    if source.key_format or source.changes:
+        return formats.key_reader(source, is_by_name=True)
+    return _raw_key
+
+
+def _raw_key(data: bytes) -> Payload:
+    return msgspec.Raw(data), UNKNOWN_TYPE
+
+
+def _retractions(records: RecordColumns) -> set[int]:
+    headers = records.headers
+    if headers is None or not headers.bin.contains(RETRACTION.encode()).any():
+        return set()
+    return set(last_values(headers, RETRACTION).is_not_null().arg_true())

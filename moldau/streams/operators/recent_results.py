@@ -1,0 +1,110 @@
+"""The operator that keeps recent results for queries. It stores whole frames, so only a query handles single rows.
+
+    "f" + time + number    results and retractions of one commit, as an Arrow IPC stream; `time` is their newest
+    "t" + time             the number of those frames
+    "n"                    the newest time of all
+
+All numbers are written by `time_key`. With fixed windows, each frame has the results of one window.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import polars as pl
+
+from moldau.streams.columnar.batch import CHANGE, TIME, concat_rows
+from moldau.streams.columnar.keys import group_keys
+from moldau.streams.dsl.materialized import RecentResultsNode
+from moldau.streams.engine.stream_time import TimeProgress
+from moldau.streams.operators.materialized import content_digest, numbered_key
+from moldau.streams.operators.operator import InputProgress, OperatorContext, Sender
+from moldau.streams.operators.table_queries import CommittedStore
+from moldau.streams.state.formats.shuffle_format import frame_from_bytes, frame_to_bytes
+from moldau.streams.state.keyed_store import key_time, prefix_end, time_key
+
+_FRAME, _TIME, _NEWEST = b"f", b"t", b"n"
+_ZERO = time_key(0)
+_PAGE_ROWS = 1000
+
+
+class RecentResults:
+    def __init__(self, node: RecentResultsNode, context: OperatorContext) -> None:
+        self._node = node
+        self._store = context.store
+        self._frames: list[pl.DataFrame] = []
+
+    def add(self, _sender: Sender, frame: pl.DataFrame) -> None:
+        self._frames.append(frame.select(name for name in (*self._node.row.schema, TIME, CHANGE) if name in frame))
+
+    def advance(self, progress: InputProgress, _now_ms: int) -> TimeProgress:
+        frames, self._frames = self._frames, []
+        if frames:
+            self._keep(concat_rows(frames))
+        return progress.combined
+
+    def _keep(self, results: pl.DataFrame) -> None:
+        store = self._store
+        newest = max(key_time(store.get(_NEWEST) or _ZERO), _newest_time(results))
+        oldest = newest - self._node.keep_ms
+        store.put(_NEWEST, time_key(newest))
+        for kind in (_FRAME, _TIME):
+            store.delete_range(kind, kind + time_key(oldest))
+        results = results.filter(pl.col(TIME) >= oldest)
+        for frame in filter(len, [results] if self._node.window_ms is None else results.partition_by(TIME)):
+            time = time_key(_newest_time(frame))
+            number = store.get(_TIME + time) or _ZERO
+            store.put(_FRAME + time + number, frame_to_bytes(frame))
+            store.put(_TIME + time, time_key(key_time(number) + 1))
+
+    # For queries.
+
+    def windows(self) -> list[int]:
+        if (size_ms := self._node.window_ms) is None:
+            return []
+        entries = CommittedStore(self._store.view).range(_TIME, prefix_end(_TIME))
+        return [key_time(key.removeprefix(_TIME)) + 1 - size_ms for key, _ in entries]
+
+    def closed_before(self) -> int | None:
+        return None
+
+    def get(self, key: bytes, window: int) -> Any:
+        return next((row for _, row in self.rows(window, key, key + b"\0")), None)
+
+    def rows(self, window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
+        if (results := self._committed(window)) is None:
+            return
+        keys = self._keys(results)
+        is_selected = (keys >= start) if stop is None else (keys >= start) & (keys < stop)
+        places = is_selected.arg_true().gather(keys.filter(is_selected).arg_sort())
+        for first in range(0, len(places), _PAGE_ROWS):
+            page = places[first : first + _PAGE_ROWS]
+            yield from zip(keys.gather(page), self._node.row.from_columns(results[page]), strict=True)
+
+    def _committed(self, window: int) -> pl.DataFrame | None:
+        """Return the fields of the results that were not retracted, or None if there are none."""
+        node, view = self._node, self._store.view
+        prefix = _FRAME if node.window_ms is None else _FRAME + time_key(window + node.window_ms - 1)
+        frames = [frame_from_bytes(data) for _, data in CommittedStore(view).range(prefix, prefix_end(prefix))]
+        if not frames:
+            return None
+        results = concat_rows(frames).filter(pl.col(TIME) >= key_time(view.get(_NEWEST) or _ZERO) - node.keep_ms)
+        fields = results.select(list(node.row.schema))
+        if CHANGE in results.columns and (results[CHANGE] < 0).any():
+            changes = pl.DataFrame({"content": group_keys(fields, nulls=True), "is_insert": results[CHANGE] > 0})
+            is_insert = pl.col("is_insert")
+            remains = is_insert & (is_insert.cum_sum() > (~is_insert).sum()).over("content")
+            fields = fields.filter(changes.select(remains).to_series())
+        return fields if fields.height else None
+
+    def _keys(self, results: pl.DataFrame) -> pl.Series:
+        if self._node.key_fields:
+            return group_keys(results.select(self._node.key_fields), nulls=True)
+        contents = group_keys(results, nulls=True).alias("content")
+        numbers = contents.to_frame().select(pl.col("content").cum_count().over("content")).to_series()
+        return pl.Series(list(map(numbered_key, map(content_digest, contents), numbers)), dtype=pl.Binary)
+
+
+def _newest_time(frame: pl.DataFrame) -> int:
+    return int(frame[TIME].to_numpy().max())
