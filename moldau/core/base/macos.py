@@ -26,12 +26,12 @@ def open_files_max() -> int | None:
     return int.from_bytes(_sysctl(b"kern.maxfilesperproc"), sys.byteorder) or None
 
 
-def process_memory() -> tuple[int, int] | None:
-    """Return the virtual and resident bytes of this process."""
+def process_memory(pid: int = 0) -> tuple[int, int] | None:
+    """Return the virtual and resident bytes of a process, by default of this one."""
     if not hasattr(_libc, "proc_pidinfo"):
         return None
     info = ctypes.create_string_buffer(_TASK_INFO.size)
-    size = _libc.proc_pidinfo(os.getpid(), _PROC_PIDTASKINFO, ctypes.c_uint64(0), info, len(info))
+    size = _libc.proc_pidinfo(pid or os.getpid(), _PROC_PIDTASKINFO, ctypes.c_uint64(0), info, len(info))
     return _TASK_INFO.unpack(info.raw) if size == len(info) else None
 
 
