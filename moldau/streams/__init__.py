@@ -41,6 +41,7 @@ from moldau.streams.dsl.processors import Context
 from moldau.streams.dsl.stateless import StreamRecord
 from moldau.streams.dsl.stream import Cogrouped, Grouped, SourceTable, Stream, Table
 from moldau.streams.dsl.table_lookups import GlobalTable
+from moldau.streams.dsl.values.column_functions import map_columns
 from moldau.streams.dsl.values.expressions import Expr, col, header, lit, record_key, record_timestamp, when
 from moldau.streams.dsl.windows import Tumbling, Window, calendar, hopping, session, sliding, tumbling
 from moldau.streams.errors import MissingExtra, StateMismatch, TableUnavailable, TaskFailed, require_streams_extra
@@ -82,6 +83,7 @@ __all__ = [
     "hopping",
     "last",
     "lit",
+    "map_columns",
     "max",
     "mean",
     "min",

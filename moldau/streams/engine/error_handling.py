@@ -33,6 +33,7 @@ from moldau.client.pipeline.model import RecordPosition
 from moldau.serialization.changes.headers import WRITER_HEADER
 from moldau.serialization.copy_origin import OriginMarker
 from moldau.streams.columnar.batch import ORIGIN, ColumnBatch
+from moldau.streams.columnar.column_calls import ExpressionError, failure_reasons
 from moldau.streams.columnar.headers import unpack_headers
 from moldau.streams.columnar.serde import Broken
 from moldau.streams.dsl.topology import JSON, SourceNode
@@ -217,8 +218,16 @@ class DroppedRecords:
             if len(batch) == 1:
                 self.fail(batch.frame[ORIGIN][0], error)
                 return
+            reasons = failure_reasons(error, batch.frame)
         else:
             yield result
+            return
+        if reasons is not None:
+            for origin, reason in zip(batch.frame[ORIGIN], reasons, strict=True):
+                if reason is not None:
+                    self.fail(origin, ExpressionError(reason))
+            if reasons.null_count():
+                yield from self.attempt(batch.having(batch.frame.filter(reasons.is_null())), compute)
             return
         half = len(batch) // 2
         yield from self.attempt(batch.having(batch.frame[:half]), compute)
