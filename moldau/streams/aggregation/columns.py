@@ -23,9 +23,10 @@ class PartialColumn(NamedTuple):
     name: str
     kind: FieldType
     compute: pl.Expr
-    merge: str  # sum, min, max, reduce, summary or remainder
+    merge: str  # sum, min, max, nan_max, reduce, summary or remainder
     field: str | None = None  # if it merges the values of a field as they are; COUNT if it counts all records
     terms: pl.Expr | None = None  # of a sum that is stored as a float
+    counted: str | None = None  # with COUNT: only the records in which this field is not null
 
 
 def argument(aggregate: Aggregate, schema: FieldTypes) -> pl.Expr:
@@ -44,18 +45,20 @@ def partial_columns(name: str, aggregate: Aggregate, schema: FieldTypes) -> list
     if aggregate.of is None and aggregate.where is None:
         return [PartialColumn(name, FieldType.INT, pl.len().cast(pl.Int64), "sum", COUNT)]
     of, kind = argument(aggregate, schema), aggregate.result(schema)
-    present = of.count().cast(pl.Int64)
+    field = aggregate.of.name if isinstance(aggregate.of, FieldExpr) and aggregate.where is None else None
+    present = PartialColumn(
+        f"{name}\0count", FieldType.INT, of.count().cast(pl.Int64), "sum", field and COUNT, counted=field
+    )
     if aggregate.kind == "count":
-        return [PartialColumn(name, FieldType.INT, present, "sum")]
+        return [present._replace(name=name)]
     if aggregate.kind == "mean":
         total = of.cast(pl.Float64).sum()
-        return [
-            PartialColumn(f"{name}\0sum", FieldType.FLOAT, total, "sum", terms=of),
-            PartialColumn(f"{name}\0count", FieldType.INT, present, "sum"),
-        ]
-    field = aggregate.of.name if isinstance(aggregate.of, FieldExpr) and aggregate.where is None else None
+        return [PartialColumn(f"{name}\0sum", FieldType.FLOAT, total, "sum", terms=of), present]
     if aggregate.kind == "sum":
-        return [PartialColumn(name, kind, checked_sum(of, kind), "sum", field, of if kind is FieldType.FLOAT else None)]
+        part = PartialColumn(name, kind, checked_sum(of, kind), "sum", field, of if kind is FieldType.FLOAT else None)
+        return [part, present] if aggregate.null_if_empty else [part]
+    if aggregate.nan_is_largest and kind is FieldType.FLOAT:
+        return [PartialColumn(name, kind, of.nan_max(), "nan_max")]
     return [PartialColumn(name, kind, of.min() if aggregate.kind == "min" else of.max(), aggregate.kind, field)]
 
 
@@ -68,11 +71,15 @@ def merged_column(part: PartialColumn) -> pl.Expr:
         return column.first()
     if part.merge == "sum":
         return checked_sum(column, part.kind)
+    if part.merge == "nan_max":
+        return column.nan_max()
     return column.min() if part.merge == "min" else column.max()
 
 
 def finished_column(name: str, aggregate: Aggregate, dtype: pl.DataType | None) -> pl.Expr:
     """`dtype`: that of the part `name`. Whether polars gives 0.0 or -0.0 depends on the order of the records."""
+    if aggregate.null_if_empty:
+        return pl.when(pl.col(f"{name}\0count") > 0).then(canonical(pl.col(name), dtype)).alias(name)
     if aggregate.kind != "mean":
         return canonical(pl.col(name), dtype).alias(name)
     total, count = canonical(pl.col(f"{name}\0sum"), pl.Float64), pl.col(f"{name}\0count")

@@ -97,6 +97,7 @@ class Arguments:
         self._of = None if aggregate.of is None or self._field else to_polars(aggregate.of, value.schema)
         self._kind = field_type(self.annotation)
         self._takes_nan = aggregate.passes_values or "distinct" in aggregate.kind or aggregate.kind in _EXTREMES
+        self._takes_nan |= aggregate.nan_is_largest
 
     def selected(self, rows: GroupedRows) -> pl.DataFrame:
         frame = rows.frame if self._where is None else rows.frame.filter(self._where)
@@ -186,14 +187,15 @@ class Elements:
 
     def _candidates(self, frame: pl.DataFrame, size: int) -> pl.DataFrame:
         lead = pl.col(next(iter(self._by), TIME)).to_physical()
-        if size == 1:
+        if size == 1 and not self._aggregate.nan_is_largest:
             return frame.filter(lead == (lead.max() if self._descending else lead.min()).over(GROUP))
         return frame.filter(lead.rank("min", descending=self._descending).over(GROUP) <= size)
 
     def _elements(self, frame: pl.DataFrame, batch: ColumnBatch) -> list[bytes]:
         keys = [sort_keys(frame[name], descending=self._descending) for name in self._by]
         ranks = list(map(b"".join, zip(*keys, strict=True))) if keys else [b""] * frame.height
-        if self._aggregate.kind in _EXTREMES and frame.schema[_ARGUMENT].is_float():
+        avoids_nan = self._aggregate.kind in _EXTREMES and not self._aggregate.nan_is_largest
+        if avoids_nan and frame.schema[_ARGUMENT].is_float():
             # As in polars, NaN is the result only if there is no other value.
             nans = frame[_ARGUMENT].is_nan().to_list()
             ranks = [_WORST_FLOAT if is_nan else rank for rank, is_nan in zip(ranks, nans, strict=True)]

@@ -157,6 +157,7 @@ class SumTally(Tally):
     def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
         self._of = argument(aggregate, value.schema).alias("value")
         self._is_mean = aggregate.kind == "mean"
+        self._null_if_empty = self._is_mean or aggregate.null_if_empty
         self._kind = Aggregate("sum", aggregate.of).result(value.schema)
 
     def changes(self, rows: GroupedRows) -> Mapping[int, Any]:
@@ -189,7 +190,7 @@ class SumTally(Tally):
         return [count, f"{total:x}", least, *special] if count > 0 else None
 
     def result(self, state: Any, _entries: Multiset) -> Any:
-        if state is None and self._is_mean:
+        if state is None and self._null_if_empty:
             return None
         count, digits, least, nans, infinite, negative = state or (0, "0", 0, 0, 0, 0)
         total, kind = int(digits, 16), self._kind

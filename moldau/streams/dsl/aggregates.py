@@ -2,7 +2,8 @@
 
 The quantiles and `by=` also ignore NaN. `min` and `max` are NaN only if all values are. `sum` and `mean` add floats
 exactly and round once, so the order does not matter. Only sessions and sliding windows round at each addition. A record
-of a stream fails if it makes a sum exceed 64 bits, or 38 decimal digits.
+of a stream fails if it makes a sum exceed 64 bits, or 38 decimal digits. The options `nan_is_largest` and
+`null_if_empty` select the rules of SQL.
 
 The state of an accumulator is stored as JSON. If `add` raises an exception, the record fails. If `result` raises one,
 the group fails, and a program that continues emits the row with null in that column.
@@ -81,13 +82,15 @@ class Aggregate:
     q: float | None = None
     error: float | None = None
     accumulator: Accumulator | None = None
+    null_if_empty: bool = False
+    nan_is_largest: bool = False
 
     def __repr__(self) -> str:
         if self.function is not None:
             return f"{self.kind}({getattr(self.function, '__name__', '')})"
         given = [] if self.accumulator is None else [type(self.accumulator).__name__]
         given += [] if self.of is None else [repr(self.of)]
-        for name in ("n", "by", "ties", "distinct", "q", "error", "where"):
+        for name in ("n", "by", "ties", "distinct", "q", "error", "where", "null_if_empty", "nan_is_largest"):
             option = list(self.by) or None if name == "by" else getattr(self, name)
             if option is not None and option is not False:
                 given.append(f"{name}={option!r}")
@@ -242,19 +245,20 @@ def count(of: str | Expr | None = None, *, where: Expr | None = None) -> Aggrega
     return _aggregate("count", of, where)
 
 
-def sum(of: str | Expr, *, where: Expr | None = None) -> Aggregate:
+def sum(of: str | Expr, *, where: Expr | None = None, null_if_empty: bool = False) -> Aggregate:
     """Add up the values of a group.
 
-    The sum of no values is 0. In a stream, a record that makes a sum of integers exceed 64 bits fails.
+    In a stream, a record that makes a sum of integers exceed 64 bits fails.
 
     Args:
         of: The numeric field or expression. Nulls are ignored.
         where: A condition that selects the records for this aggregate. Other aggregates of the table are not affected.
+        null_if_empty: Whether the sum of no values is null, as in SQL. By default, it is 0.
 
     Returns:
         A column for `Grouped.aggregate`.
     """
-    return _aggregate("sum", of, where)
+    return _aggregate("sum", of, where, null_if_empty=null_if_empty)
 
 
 def min(of: str | Expr, *, where: Expr | None = None) -> Aggregate:
@@ -270,17 +274,19 @@ def min(of: str | Expr, *, where: Expr | None = None) -> Aggregate:
     return _aggregate("min", of, where)
 
 
-def max(of: str | Expr, *, where: Expr | None = None) -> Aggregate:
+def max(of: str | Expr, *, where: Expr | None = None, nan_is_largest: bool = False) -> Aggregate:
     """Find the largest value of a group, or null if it has no values.
 
     Args:
         of: The field or expression. Nulls are ignored.
         where: A condition that selects the records for this aggregate. Other aggregates of the table are not affected.
+        nan_is_largest: Whether NaN is larger than every number, as in SQL. By default, it is the result only if all
+            values are NaN.
 
     Returns:
         A column for `Grouped.aggregate`.
     """
-    return _aggregate("max", of, where)
+    return _aggregate("max", of, where, nan_is_largest=nan_is_largest)
 
 
 def mean(of: str | Expr, *, where: Expr | None = None) -> Aggregate:
@@ -387,20 +393,24 @@ def bottom(
     return _aggregate("bottom", of, where, n=_size(n), by=_order("bottom", of, by), ties=ties)
 
 
-def collect(of: str | Expr | None = None, *, distinct: bool = False, where: Expr | None = None) -> Aggregate:
+def collect(
+    of: str | Expr | None = None, *, by: Order = None, distinct: bool = False, where: Expr | None = None
+) -> Aggregate:
     """List all values of a group, ordered by timestamp, then by partition and offset.
 
     The state grows with each value.
 
     Args:
         of: The field or expression that gives the values. Nulls are ignored. By default, the values are whole records.
-        distinct: Whether to list each value only once. The order is then not defined.
+        by: The field or expression to sort by first, in ascending order, or a list of them. Records in which one of
+            them is null or NaN are ignored.
+        distinct: Whether to list each value only once, or once for each `by`. Only `by` then defines the order.
         where: A condition that selects the records for this aggregate. Other aggregates of the table are not affected.
 
     Returns:
         A column for `Grouped.aggregate`.
     """
-    return _aggregate("collect", of, where, distinct=distinct)
+    return _aggregate("collect", of, where, by=() if by is None else _order("collect", of, by), distinct=distinct)
 
 
 def count_distinct(of: str | Expr, *, where: Expr | None = None) -> Aggregate:
@@ -434,15 +444,16 @@ def approx_count_distinct(of: str | Expr, *, where: Expr | None = None) -> Aggre
     return _aggregate("approx_count_distinct", of, where)
 
 
-def quantile(of: str | Expr, q: float, *, where: Expr | None = None) -> Aggregate:
+def quantile(of: str | Expr, q: float, *, where: Expr | None = None, nan_is_largest: bool = False) -> Aggregate:
     """Compute an exact quantile of a group's values as a float, interpolating linearly between two values.
 
     The state grows with the values. `approx_quantile` needs less.
 
     Args:
-        of: The numeric field or expression. Nulls and NaN are ignored.
+        of: The numeric field or expression. Nulls are ignored.
         q: The quantile, from 0 to 1. The median is 0.5.
         where: A condition that selects the records for this aggregate. Other aggregates of the table are not affected.
+        nan_is_largest: Whether NaN is larger than every number, as in SQL. By default, it is ignored.
 
     Returns:
         A column for `Grouped.aggregate`.
@@ -450,7 +461,7 @@ def quantile(of: str | Expr, q: float, *, where: Expr | None = None) -> Aggregat
     Raises:
         ValueError: `q` is not between 0 and 1.
     """
-    return _aggregate("quantile", of, where, q=_fraction(q))
+    return _aggregate("quantile", of, where, q=_fraction(q), nan_is_largest=nan_is_largest)
 
 
 def approx_quantile(of: str | Expr, q: float, *, error: float = 0.01, where: Expr | None = None) -> Aggregate:

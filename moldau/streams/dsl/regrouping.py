@@ -29,6 +29,7 @@ from typing import Any
 
 from moldau.streams.dsl.topology import (
     TIMELESS,
+    TOTAL,
     AggregationNode,
     OperatorInput,
     OperatorNode,
@@ -73,7 +74,7 @@ class StoredAggregationNode(OperatorNode):
         """Whether it is `group_all` without windows. As in SQL, its row stays when the input is empty."""
         group = self.aggregation.group
         value = group.by.get("group")
-        return group.window is None and len(group.by) == 1 and isinstance(value, LiteralExpr) and value.value == "all"
+        return group.window is None and len(group.by) == 1 and isinstance(value, LiteralExpr) and value.value == TOTAL
 
     @property
     def calls_functions(self) -> bool:

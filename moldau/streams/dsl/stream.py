@@ -44,6 +44,7 @@ from moldau.streams.dsl.topology import (
     REDUCED,
     REVISE_BYTES,
     REVISE_FOR,
+    TOTAL,
     WINDOW_END,
     WINDOW_START,
     AggregationNode,
@@ -479,15 +480,20 @@ class Stream:
         kinds = {name: type_of(expr, self._step.value.schema) for name, expr in by.items()}
         return Grouped(self._step, self._register, Grouping(by, kinds, None, 0))
 
-    def group_all(self) -> Grouped:
+    def group_all(self, *, initial_row: bool = False) -> Grouped:
         """Put all records into one group.
 
         Without windows, the row stays when all rows of an input table are deleted: its counts are then 0.
 
+        Args:
+            initial_row: Whether `Grouped.aggregate` also has that row before the first record, as in SQL. It cannot be
+                combined with windows, `ttl` or `reduce`.
+
         Returns:
             The grouped records. The group's key, and the field `group` of an aggregation's results, is "all".
         """
-        return self.group_by(group=lit("all"))
+        group = self.group_by(group=lit(TOTAL))._group
+        return Grouped(self._step, self._register, replace(group, has_initial_row=initial_row))
 
     def group_by_key(self) -> Grouped:
         """Group the records by their key, which must be a UTF-8 string.

@@ -21,6 +21,7 @@ from moldau.streams.dsl.values.schema import FieldType, ValueType
 from moldau.streams.dsl.windows import FixedWindow, Window, milliseconds
 
 KEY_FIELD = "key"
+TOTAL = "all"  # the group of `group_all`
 WINDOW_START = "window_start"
 WINDOW_END = "window_end"
 REDUCED = "\0reduced"  # the only column of a reduce: encoded values

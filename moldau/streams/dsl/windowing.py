@@ -139,6 +139,8 @@ def _with_ttl(source: Step, group: Grouping, ttl: timedelta | None) -> Grouping:
 def window_step(source: Step, what: AggregationNode, value: ValueType) -> Step:
     """The step that aggregates `source`: an operator for sessions and sliding windows, else a table."""
     window = what.group.window
+    if what.group.has_initial_row and (window is not None or what.group.ttl_ms is not None or what.reduces):
+        raise ValueError(f"{what.name} cannot have initial_row=True together with windows, ttl or reduce")
     if needs_store(source, what):
         return stored_aggregation(source, what, value)
     if not isinstance(window, DynamicWindow):

@@ -13,6 +13,7 @@ from functools import partial
 import numpy as np
 import polars as pl
 
+from moldau.core.protocol.partitioner import partition_of
 from moldau.serialization.copy_origin import OriginMarker
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
 from moldau.streams.aggregation.partial.result_headers import early_writer
@@ -23,7 +24,7 @@ from moldau.streams.columnar.records import RecordColumns, from_lists
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, TablePlan
-from moldau.streams.dsl.topology import AggregationNode, Step, needs_old_values, needs_retractions, steps
+from moldau.streams.dsl.topology import TOTAL, AggregationNode, Step, needs_old_values, needs_retractions, steps
 from moldau.streams.dsl.windowing import early_interval_of
 from moldau.streams.engine.error_handling import DroppedRecords, ErrorPolicy, OriginalRecord, RecordWriter
 from moldau.streams.engine.frontiers import Frontiers, frontiers_of
@@ -324,6 +325,7 @@ class StreamEngine:
         policies = [self._policy(plan.inputs[index].root) for index in sorted(plan.inputs)]
         task = OperatorTask(plan, partition, flow, policies, self.write, self.clock, logs[plan.changelog], self.memory)
         task.source_ends = self.join_tables.source_ends(plan.repartition, partition)
+        task.owns_total = self._owns_total(plan.repartition, partition)
         self.operators[plan.what.name, partition] = task
         return task
 
@@ -365,8 +367,12 @@ class StreamEngine:
             once=self.clock.once,
             budget=self.clock.budget,
         )
+        table.owns_total = self._owns_total(plan.repartition or plan.source, partition)
         self.tables[plan.what.name, partition] = table
         return table
+
+    def _owns_total(self, topic: str, partition: int) -> bool:
+        return partition == partition_of(TOTAL.encode(), self.partitions[topic])
 
     def _policy(self, root: Step) -> ErrorPolicy:
         source = self.plan.stream_of(root)

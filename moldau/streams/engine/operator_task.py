@@ -75,6 +75,7 @@ class OperatorTask:
         memory: MemoryBudget | None = None,
     ) -> None:
         self.partition = partition
+        self.owns_total = False
         self.clock = clock
         self.has_idleness = any(policy.source.idle_ms is not None for policy in policies)
         self.store = KeyedStore(memory)

@@ -64,6 +64,7 @@ class OperatorContext(Protocol):
 
     store: KeyedStore
     partition: int
+    owns_total: bool  # whether the group of `group_all` belongs to this partition
     clock: EngineClock
     has_idleness: bool  # false if every input has `idle=None`
     plan: OperatorPlan

@@ -39,7 +39,7 @@ from moldau.streams.columnar.grouping import first_rows, groups_of, sorted_by
 from moldau.streams.columnar.keys import canonical_column
 from moldau.streams.columnar.polars_expressions import DTYPES, to_polars
 from moldau.streams.columnar.serde import ValueSerde
-from moldau.streams.dsl.topology import KEY_FIELD, WINDOW_END, WINDOW_START, AggregationNode
+from moldau.streams.dsl.topology import KEY_FIELD, TOTAL, WINDOW_END, WINDOW_START, AggregationNode
 from moldau.streams.dsl.values.expressions import FieldExpr
 from moldau.streams.dsl.values.schema import FieldType
 from moldau.streams.engine.stream_time import FUTURE
@@ -147,6 +147,12 @@ class Aggregator:
         """The rows of a snapshot, which has no remainders if an earlier version wrote it."""
         return rows.with_columns(pl.lit(None, pl.Binary).alias(name) for name in self.remainders if name not in rows)
 
+    def empty_total(self) -> pl.DataFrame:
+        """The part of `group_all` without records, as it is repartitioned."""
+        cells = [TOTAL, NO_WINDOW, *(0 if part.merge == "sum" else None for part in self.parts), 0, -1, -1]
+        columns = zip(self.repartition_schema.items(), cells, strict=True)
+        return pl.DataFrame([pl.Series(name, [cell]).cast(dtype) for (name, dtype), cell in columns])
+
     def partial(
         self, batch: ColumnBatch, *, separate: bool = False, places: RecordPlaces | None = None
     ) -> PartialAggregates:
@@ -205,6 +211,8 @@ class Aggregator:
     def _partial_by_kernel(self, frame: pl.DataFrame, by: Sequence[str]) -> pl.DataFrame | None:
         """What polars' `group_by` gives in `partial`, if the keys and aggregates are simple."""
         if not all(part.field is not None or part.merge == "summary" for part in self.parts):
+            return None
+        if any(frame[part.counted].null_count() for part in self.parts if part.counted):
             return None
         if (groups := groups_of([frame[name] for name in ([GROUP] if self._summaries else by)])) is None:
             return None

@@ -60,6 +60,7 @@ class TablePartition:
         self.changelog, self.partition = place
         self.state = AggregateStore(aggregator, memory)
         self.least_closing = UNKNOWN  # a rebuild closes the windows whose results are written already
+        self.owns_total = False  # whether the group of `group_all` belongs to this partition
         self.times = SourceTimes()  # used if the input is repartitioned
         self._advanced = advanced
         self._once = once
@@ -152,6 +153,8 @@ class TablePartition:
                 self._log.delete(expired)
                 self._rows.delete(expired)
             added = None if added is None else self._expiry.stamped(added, self.now_ms)
+        if added is None and self.owns_total and self.aggregator.what.group.has_initial_row:
+            added = None if self.state.windows() else self.aggregator.empty_total()
         if added is not None:
             old = self.state.get(added) if self._rows.emits_old_values else None
             changed = self._rows.merge(added)

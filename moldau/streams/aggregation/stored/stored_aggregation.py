@@ -42,6 +42,7 @@ from moldau.streams.columnar.batch import (
 from moldau.streams.columnar.keys import canonical_column
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.dsl.regrouping import StoredAggregationNode
+from moldau.streams.dsl.topology import TOTAL
 from moldau.streams.dsl.windows import Hopping
 from moldau.streams.engine.error_handling import EXPIRED, LATE, RECORD_ERRORS, reported_row
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
@@ -73,6 +74,7 @@ class StoredAggregation:
             if what.group.window is None
             else StoredWindows(what, context, self._groups, self._results, self._fail_group)
         )
+        self._needs_initial_row = what.group.has_initial_row
         self._now_ms = 0
         self._is_idle = False
         self._watermark = UNKNOWN  # of the last commit: a retraction may come with the one that passes it
@@ -100,6 +102,8 @@ class StoredAggregation:
                 self._results.add(key_of_group(group), now_ms, old, None)
             self._results.flush()
         self._watermark = progress.combined.shown
+        if self._needs_initial_row and self._context.owns_total:
+            self._add_initial_row()
         if self._new:
             self._take(self._with_signs(progress), times, expires_ms)
         self._emit_changed()
@@ -109,6 +113,12 @@ class StoredAggregation:
         if self._node.becomes_final and self._groups.can_finalize(self._watermark):
             self._context.in_pieces(partial(self._groups.finalize, self._watermark, expires_ms))
         return times
+
+    def _add_initial_row(self) -> None:
+        self._needs_initial_row = False
+        total = GroupChange(group_id(0, TOTAL.encode()), 0, (TOTAL,), 0, UNKNOWN)
+        if self._groups.get(total.group) is None:
+            self._update(self._groups.prepare_changes([total], [{} for _ in self._what.aggregates]), None)
 
     # Queries.
 
