@@ -34,6 +34,7 @@ import polars as pl
 from moldau.streams.aggregation.dynamic.dynamic_windows import DynamicWindows
 from moldau.streams.aggregation.partial.partial_aggregates import ignore_failure
 from moldau.streams.aggregation.partial.table_partition import TablePartition
+from moldau.streams.columnar.keys import group_key, plain_key
 from moldau.streams.columnar.serde import key_of, to_json
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
@@ -107,10 +108,15 @@ class QueriedTable(NamedTuple):
     key_columns: list[str]
     columns: Mapping[str, FieldType]
     windowing: Windowing = Windowing.NONE
+    has_nulls: bool = False  # null is a group
 
     def key_order(self, values: Sequence[Any]) -> tuple[Any, ...]:
-        """A key, or its first fields, in a form that can be compared."""
-        return tuple(map(comparable, values, self.keys))
+        """A key, or its first fields, in a form that can be compared. Null is first, and NaN last."""
+        parts = map(comparable, values, self.keys)
+        return tuple((0,) if part is None else (1, part) if part == part else (2,) for part in parts)
+
+    def record_key(self, values: Sequence[Any]) -> bytes:
+        return group_key(values, nulls=self.has_nulls)
 
     def key_in(self, row: Row) -> tuple[Any, ...]:
         if self.key_columns:
@@ -136,7 +142,9 @@ def queried_tables(plan: ExecutionPlan) -> dict[str, QueriedTable]:
         kinds, topic = table.what.group.kinds, table.repartition or table.source
         windowing = Windowing.NONE if table.what.group.window is None else Windowing.FIXED
         keys = list(kinds.values()), list(kinds), {**table.step.value.schema, **kinds}
-        found[name] = QueriedTable(name, table.changelog, topic, bool(table.repartition), *keys, windowing)
+        found[name] = QueriedTable(
+            name, table.changelog, topic, bool(table.repartition), *keys, windowing, table.what.group.has_nulls
+        )
     return found | {each.name: each for each in map(_operator_table, plan.operators.values()) if each is not None}
 
 
@@ -148,7 +156,12 @@ def _operator_table(plan: OperatorPlan) -> QueriedTable | None:
         fixed = Windowing.NONE if group.window is None else Windowing.FIXED
         windowing = Windowing.DYNAMIC if isinstance(what, DynamicWindowNode) else fixed
         return QueriedTable(
-            *place, list(group.kinds.values()), list(group.kinds), {**columns, **group.kinds}, windowing
+            *place,
+            list(group.kinds.values()),
+            list(group.kinds),
+            {**columns, **group.kinds},
+            windowing,
+            group.has_nulls,
         )
     if isinstance(what, CapturedRowsNode | LatestRowsNode | TableJoinNode | KeyedRowsNode) and plan.step.is_table:
         return QueriedTable(*place, [FieldType.STR], [], columns)
@@ -255,10 +268,10 @@ class _OperatorPartition:
             if _has_ranges_per_key(self._task.plan):
                 self._task.store.view.prepare_ranges()
             with self._task.store.view.lock:  # a row may have several entries, which must be of one commit
-                found = self._of_key(key_of(query.key), query, window)
+                found = self._of_key(table.record_key(query.key), query, window)
             yield found
             return
-        if table.keys == [FieldType.STR]:
+        if table.keys == [FieldType.STR] and not table.has_nulls:
             start, stop = (key_of(each) if each else None for each in (query.start, query.stop))
             rows = self._between(start or b"", stop, query, window)
             rows = rows if query.by else islice(rows, query.first)
@@ -281,7 +294,8 @@ class _OperatorPartition:
     def _as_row(self, key: bytes, row: Any) -> Row:
         what, table = self._task.plan.what, self._table
         if isinstance(what, StoredAggregationNode) and what.aggregation.reduces:
-            group = key_decoder(table.keys)(key)
+            plain = plain_key(key) if table.has_nulls else key
+            group = None if plain is None else key_decoder(table.keys)(plain)
             columns = zip(table.key_columns, group if len(table.keys) > 1 else [group], strict=True)
             return {**dict(columns), "value": msgspec.json.decode(to_json(row))}
         fields = self._task.plan.step.value.as_dict(row)

@@ -24,7 +24,8 @@ from typing import Annotated, Any
 
 import msgspec
 
-from moldau.streams.columnar.serde import key_of, stored_row, to_json
+from moldau.streams.columnar.keys import plain_key
+from moldau.streams.columnar.serde import stored_row, to_json
 from moldau.streams.dsl.values.schema import FieldType
 from moldau.streams.runtime.queries.queried_tables import QueriedTable, RowQuery
 from moldau.worker.rest import RestError
@@ -42,8 +43,8 @@ def parse_query(given: Mapping[str, str], table: QueriedTable) -> RowQuery:
         raise RestError(400, f"first must be a number up to {MAX_ROWS}, not {first!r}")
     if order not in ("asc", "desc"):
         raise RestError(400, f"order must be asc or desc, not {order!r}")
-    key = _key(given["key"], table.keys) if "key" in given else ()
-    start, stop = (_bound(given[name], table.keys) if name in given else () for name in ("start", "stop"))
+    key = _key(given["key"], table) if "key" in given else ()
+    start, stop = (_bound(given[name], table) if name in given else () for name in ("start", "stop"))
     window, since, until = (
         _time(given[name], name) if name in given else None for name in ("window", "since", "until")
     )
@@ -54,7 +55,7 @@ def parameters_of(query: RowQuery, table: QueriedTable) -> dict[str, str]:
     keys = {"key": query.key, "start": query.start, "stop": query.stop}
     times = {"window": query.window, "since": query.since, "until": query.until}
     return {
-        **{name: _key_text(values, table.keys) for name, values in keys.items() if values},
+        **{name: _key_text(values, table) for name, values in keys.items() if values},
         **{name: str(time) for name, time in times.items() if time is not None},
         "by": query.by,
         "first": str(query.first),
@@ -70,25 +71,31 @@ def _time(text: str, name: str) -> int:
         raise RestError(400, f"{name} must be {allowed}, not {text!r}") from None
 
 
-def _key_text(values: Sequence[Any], kinds: Sequence[FieldType]) -> str:
-    if len(kinds) > 1:
+def _key_text(values: Sequence[Any], table: QueriedTable) -> str:
+    if len(table.keys) > 1:
         return to_json(list(values)).decode()
-    return (key_of(values) if kinds[0].stored in _TEXTUAL else to_json(values[0])).decode()
+    return (table.record_key(values) if table.keys[0].stored in _TEXTUAL else to_json(values[0])).decode()
 
 
-def _key(text: str, kinds: Sequence[FieldType]) -> tuple[Any, ...]:
+def _key(text: str, table: QueriedTable) -> tuple[Any, ...]:
     """Parse a key in its record format: a string unchanged, anything else as JSON."""
-    if list(kinds) == [FieldType.STR]:
+    kinds = table.keys
+    if table.has_nulls and len(kinds) == 1:
+        if (plain := plain_key(text.encode())) is None:
+            return (None,)
+        text = plain.decode()
+    if kinds == [FieldType.STR]:
         return (text,)
     if len(kinds) == 1 and kinds[0].stored in _TEXTUAL:
         text = msgspec.json.encode(text).decode()
     return _fields(text if len(kinds) > 1 else f"[{text}]", kinds, text)
 
 
-def _bound(text: str, kinds: Sequence[FieldType]) -> tuple[Any, ...]:
+def _bound(text: str, table: QueriedTable) -> tuple[Any, ...]:
     """A key, or the first fields of one."""
+    kinds = table.keys
     if len(kinds) == 1:
-        return _key(text, kinds)
+        return _key(text, table)
     try:
         count = len(msgspec.json.decode(text, type=list[msgspec.Raw]))
     except (msgspec.DecodeError, RecursionError):

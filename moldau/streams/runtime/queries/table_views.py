@@ -13,7 +13,6 @@ import msgspec
 
 from moldau.core.protocol.partitioner import partition_of
 from moldau.streams.columnar.model_hooks import write_external
-from moldau.streams.columnar.serde import key_of
 from moldau.streams.dsl.topology import WINDOW_END, WINDOW_START
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.errors import TableUnavailable
@@ -247,7 +246,7 @@ class WholeTableView(TableView):
         query, count = self.resolved(table, query), engine.partitions[table.topic]
         # Other values may be written in several ways.
         is_exact = table.is_by_key and query.key and all(isinstance(each, str | int) for each in query.key)
-        key = key_of(query.key) if is_exact else b""
+        key = table.record_key(query.key) if is_exact else b""
         wanted = {partition_of(key, count)} if key else set(range(count))
         shares = [self.share(query)]
         if (missing := wanted.difference(shares[0].partitions)) and peers is not None:
