@@ -1,0 +1,1 @@
+"""GROUP BY, the aggregate functions, and time windows."""

@@ -1,0 +1,211 @@
+"""Translates each aggregate function to an expression over the DSL's aggregates.
+
+A function that the DSL cannot update step by step stores its values, and DuckDB aggregates their list.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from decimal import Decimal
+from functools import partial
+
+from duckdb.sqltypes import BIGINT, DOUBLE
+from sqlglot import exp
+
+from moldau.streams.dsl import aggregates as dsl
+from moldau.streams.sql.nodes import Call, Ordering
+from moldau.streams.sql.steps.grouping.calls import COMPARABLE, FLOATS, NUMBERS, AggregateCall, boxed
+from moldau.streams.sql.steps.grouping.columns import AggregateColumns, formula
+from moldau.streams.sql.steps.grouping.comoments import Comoment
+from moldau.streams.sql.syntax.dialect import parse
+from moldau.streams.sql.syntax.errors import SqlError
+
+_LIST_SIZE_MAX = 999_999  # DuckDB's limit for max(x, n)
+
+
+def translate_call(name: str, call: Call, columns: AggregateColumns) -> exp.Expr:
+    """Add the aggregates for the field `name`, and return the expression for its value."""
+    if call.name not in AGGREGATES:
+        reason = f"a continuous query does not support the aggregate {call.name}: compute it from list(...)"
+        raise SqlError(reason, call.at)
+    result, kind = AGGREGATES[call.name](AggregateCall(name, call, columns)), columns.translation.types[name]
+    return result if columns.translation.type_of(result) == kind else formula(f"CAST(x AS {kind})", x=result)
+
+
+def _from_list(call: AggregateCall) -> exp.Expr:
+    for index in range(1, len(call.arguments)):
+        call.constant(index)
+    arguments = [call.values(), exp.Literal.string(call.function), *(option.copy() for option in call.arguments[1:])]
+    return exp.Anonymous(this="list_aggregate", expressions=arguments)
+
+
+def _null_if_empty(values: exp.Expr) -> exp.Expr:
+    return formula("CASE WHEN len(x) > 0 THEN x END", x=values)
+
+
+def _as_double(call: AggregateCall, value: exp.Expr) -> exp.Expr:
+    return value if call.type_of(value) == DOUBLE else formula("CAST(x AS DOUBLE)", x=value)
+
+
+def _count(call: AggregateCall) -> exp.Expr:
+    if call.is_distinct:
+        return call.column(dsl.count_distinct(call.comparable(call.value)))
+    counts_rows = not call.arguments or isinstance(call.value, exp.Literal)
+    return call.column(dsl.count(None if counts_rows else call.input(call.value)))
+
+
+def _sum(call: AggregateCall) -> exp.Expr:
+    if call.is_distinct:
+        return _from_list(call)
+    value = call.value if call.type_id in NUMBERS else formula("CAST(x AS BIGINT)", x=call.value)
+    value = _as_double(call, value) if call.result_type == DOUBLE else value
+    return call.column(dsl.sum(call.input(value), null_if_empty=True))
+
+
+def _average(call: AggregateCall) -> exp.Expr:
+    if call.is_distinct or call.type_id not in NUMBERS:
+        return _from_list(call)
+    return call.column(dsl.mean(call.input(_as_double(call, call.value) if call.type_id in FLOATS else call.value)))
+
+
+def _list_size(call: AggregateCall, index: int) -> int:
+    if call.is_distinct:
+        raise call.error(f"{call.function} with a number of values cannot have DISTINCT: use SELECT DISTINCT before it")
+    size = call.constant(index)
+    if not isinstance(size, int) or not 1 <= size <= _LIST_SIZE_MAX:
+        raise call.error(f"the number of values of {call.function} must be between 1 and {_LIST_SIZE_MAX}")
+    return size
+
+
+def _extreme(call: AggregateCall, *, is_highest: bool) -> exp.Expr:
+    value = call.value
+    if len(call.arguments) > 1:
+        return _null_if_empty(call.best(value, call.comparable(value), _list_size(call, 1), is_highest=is_highest))
+    if call.type_id not in COMPARABLE:
+        return formula("x[1]", x=call.best(value, call.comparable(value), is_highest=is_highest))
+    of = call.input(value)
+    aggregate = dsl.max(of, nan_is_largest=call.type_id in FLOATS) if is_highest else dsl.min(of)
+    return call.column(aggregate, call.type_of(value))
+
+
+def _at_extreme(call: AggregateCall, *, is_highest: bool, keeps_nulls: bool = False) -> exp.Expr:
+    value, by = call.value, call.arguments[1]
+    if call.order:  # it decides between ties
+        value = formula("CASE WHEN y IS NOT NULL THEN x END", x=boxed(value) if keeps_nulls else value, y=by)
+        rank, is_highest = call.sort_key([Ordering(by, is_highest, has_nulls_first=False), *call.order]), False
+    else:
+        value, rank = boxed(value) if keeps_nulls else value, call.comparable(by)
+    if len(call.arguments) > 2:
+        return _null_if_empty(call.best(value, rank, _list_size(call, 2), is_highest=is_highest))
+    return formula("x[1][1]" if keeps_nulls else "x[1]", x=call.best(value, rank, is_highest=is_highest))
+
+
+def _in_order(call: AggregateCall, *, is_last: bool, keeps_nulls: bool = True) -> exp.Expr:
+    value = boxed(call.value) if keeps_nulls else call.value
+    picked: exp.Expr
+    if call.order or not call.has_event_time:
+        order = call.order or [Ordering(call.value, is_descending=False, has_nulls_first=False)]
+        picked = formula("x[1]", x=call.best(value, call.sort_key(order), is_highest=is_last))
+    else:
+        picked = call.column((dsl.last if is_last else dsl.first)(call.input(value)), call.type_of(value))
+    return formula("x[1]", x=picked) if keeps_nulls else picked
+
+
+def _list(call: AggregateCall) -> exp.Expr:
+    return _null_if_empty(call.values(with_nulls=True))
+
+
+def _quantile_at(call: AggregateCall, fraction: float) -> exp.Expr:
+    of = call.input(_as_double(call, call.value))
+    if call.function != "approx_quantile":
+        return call.column(dsl.quantile(of, fraction, nan_is_largest=True), DOUBLE)
+    estimate = call.column(dsl.approx_quantile(of, fraction), DOUBLE)
+    # The estimate may be beyond the values, and so beyond their type.
+    low, high = call.column(dsl.min(of), DOUBLE), call.column(dsl.max(of), DOUBLE)
+    return formula("CASE WHEN x < low THEN low WHEN x > high THEN high ELSE x END", x=estimate, low=low, high=high)
+
+
+def _quantile(call: AggregateCall) -> exp.Expr:
+    given = call.constant(1) if len(call.arguments) > 1 else 0.5
+    fractions = given if isinstance(given, list) else [given]
+    types = NUMBERS if call.function == "approx_quantile" else NUMBERS - {"decimal", "float"}  # DuckDB rounds those
+    are_plain = bool(fractions) and all(isinstance(part, int | float | Decimal) and part >= 0 for part in fractions)
+    if call.is_distinct or call.type_id not in types or not are_plain:
+        return _from_list(call)
+    results = [_quantile_at(call, float(fraction)) for fraction in fractions]
+    if not isinstance(given, list):
+        return results[0]
+    listed = exp.Anonymous(this="list_value", expressions=results)
+    return formula("CASE WHEN x IS NOT NULL THEN y END", x=results[0], y=listed)
+
+
+def _statistic(text: str, call: AggregateCall) -> exp.Expr:
+    """A function of two arguments takes y first, and ignores the rows in which either is null."""
+    if call.is_distinct and len(call.arguments) == 1:
+        return _from_list(call)
+    if call.is_distinct:
+        raise call.error(f"{call.function} cannot have DISTINCT: use SELECT DISTINCT before it")
+    y, x = _as_double(call, call.value), _as_double(call, call.arguments[-1])
+    pair = x
+    if len(call.arguments) > 1:
+        complete = "CASE WHEN x IS NOT NULL AND y IS NOT NULL THEN {} END"
+        x, y, pair = [formula(complete.format(part), x=x, y=y) for part in ("x", "y", "list_value(x, y)")]
+    comoment = partial(dsl.accumulate, Comoment())
+    terms: dict[str, tuple[Callable[..., dsl.Aggregate], exp.Expr]] = {
+        "n": (dsl.count, x),
+        "mean_x": (dsl.mean, x),
+        "mean_y": (dsl.mean, y),
+        "xx": (comoment, x),
+        "yy": (comoment, y),
+        "xy": (comoment, pair),
+    }
+    used = {column.name for column in parse(text).find_all(exp.Column)}
+    operands = {
+        term: call.column(function(call.input(value)), BIGINT if term == "n" else DOUBLE)
+        for term, (function, value) in terms.items()
+        if term in used
+    }
+    return formula(text, **operands)
+
+
+_STATISTICS = {
+    "var_samp variance": "CASE WHEN n > 1 THEN xx / (n - 1) END",
+    "var_pop": "CASE WHEN n = 1 THEN 0 ELSE xx / n END",
+    "stddev_samp stddev": "CASE WHEN n > 1 THEN sqrt(xx / (n - 1)) END",
+    "stddev_pop": "CASE WHEN n = 1 THEN 0 ELSE sqrt(xx / n) END",
+    "sem": "sqrt(xx) / n",
+    "covar_samp": "CASE WHEN n > 1 THEN xy / (n - 1) END",
+    "covar_pop": "xy / n",
+    "corr": "xy / (sqrt(xx) * sqrt(yy))",
+    "regr_count": "n",
+    "regr_avgx": "mean_x",
+    "regr_avgy": "mean_y",
+    "regr_sxx": "CASE WHEN n = 1 THEN 0 ELSE xx END",
+    "regr_syy": "CASE WHEN n = 1 THEN 0 ELSE yy END",
+    "regr_sxy": "xy",
+    "regr_slope": "xy / xx",
+    "regr_intercept": "CASE WHEN n > 1 AND xx <> 0 THEN mean_y - xy / xx * mean_x END",
+    "regr_r2": "CASE WHEN n = 1 OR xx = 0 THEN NULL WHEN yy = 0 THEN 1 ELSE xy / xx * (xy / yy) END",
+}
+
+_FUNCTIONS: dict[str, Callable[[AggregateCall], exp.Expr]] = {
+    "count count_star": _count,
+    "approx_count_distinct": lambda call: call.column(dsl.approx_count_distinct(call.comparable(call.value))),
+    "sum fsum kahan_sum sumkahan count_if countif": _sum,
+    "avg mean favg": _average,
+    "min bool_and": partial(_extreme, is_highest=False),
+    "max bool_or": partial(_extreme, is_highest=True),
+    "arg_min argmin min_by": partial(_at_extreme, is_highest=False),
+    "arg_max argmax max_by": partial(_at_extreme, is_highest=True),
+    "arg_min_null": partial(_at_extreme, is_highest=False, keeps_nulls=True),
+    "arg_max_null": partial(_at_extreme, is_highest=True, keeps_nulls=True),
+    "first arbitrary": partial(_in_order, is_last=False),
+    "last": partial(_in_order, is_last=True),
+    "any_value": partial(_in_order, is_last=False, keeps_nulls=False),
+    "list array_agg": _list,
+    "median quantile_cont approx_quantile": _quantile,
+    "string_agg group_concat listagg quantile quantile_disc reservoir_quantile mode mad histogram": _from_list,
+    "product bit_and bit_or bit_xor entropy skewness kurtosis kurtosis_pop": _from_list,
+    **{names: partial(_statistic, text) for names, text in _STATISTICS.items()},
+}
+AGGREGATES = {name: translate for names, translate in _FUNCTIONS.items() for name in names.split()}

@@ -1,0 +1,102 @@
+"""Builds a GROUP BY: its inputs, one DSL aggregation, and the expressions that finish its results."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from datetime import timedelta
+
+from duckdb.sqltypes import BIGINT
+from sqlglot import exp
+
+from moldau.streams.dsl.aggregates import count
+from moldau.streams.dsl.stream import Stream
+from moldau.streams.dsl.topology import WINDOW_END, WINDOW_START
+from moldau.streams.dsl.values.expressions import Expr, col
+from moldau.streams.dsl.windows import Session
+from moldau.streams.sql.nodes import Aggregation, field, fields_in
+from moldau.streams.sql.relations import Changes, Relation, WindowBound
+from moldau.streams.sql.steps.grouping.aggregates import translate_call
+from moldau.streams.sql.steps.grouping.columns import AggregateColumns
+from moldau.streams.sql.steps.grouping.group_windows import GroupWindow, grouped_input, with_steps
+from moldau.streams.sql.steps.grouping.time_windows import as_node, slide_ms
+from moldau.streams.sql.syntax.errors import SqlError
+from moldau.streams.sql.translation import Translation
+
+_FEW_VALUES = ("boolean", "enum", "tinyint", "utinyint", "smallint", "usmallint")
+
+
+def build_aggregation(node: Aggregation, needed: set[str], translation: Translation) -> Relation:
+    calls = {name: call for name, call in node.calls.items() if name in needed}
+    source, window = grouped_input(node, {name for call in calls.values() for name in call.fields}, translation)
+    if window is not None and window.by_clock and source.changes is Changes.UPDATES:
+        raise SqlError("a window of proctime() needs rows that are not updated: use a table without a key", node.at)
+    has_event_time = source.changes is not Changes.UPDATES and source.stream._step.has_event_time
+    columns = AggregateColumns(translation, has_event_time=has_event_time)
+    groups = node.groups if window is None else window.groups
+    results: dict[str, exp.Expr] = {name: field(columns.column_for(name)) for name in groups}
+    by = {results[name].name: columns.input(value) for name, value in groups.items()}
+    results |= {name: translate_call(name, call, columns) for name, call in calls.items()}
+    table = _aggregated(source, by, columns, window)
+    if window is None:
+        _warn_of_growth(node, source, columns)
+        relation = translation.selected(Relation(table, Changes.UPDATES, grows=False), (), results)
+    else:
+        relation = _with_bounds(table, results, window, translation)
+        later = {name: value for name, value in node.groups.items() if name not in relation.fields}
+        if later or window.deferred:
+            deferred = with_steps(as_node(relation), window.deferred)
+            relation = translation.build(deferred, {*node.fields, *fields_in(*later.values())})
+            relation = translation.selected(relation, node.fields, later)
+    return replace(relation, key=tuple(node.groups))
+
+
+def _aggregated(
+    source: Relation, by: Mapping[str, Expr], columns: AggregateColumns, window: GroupWindow | None
+) -> Stream:
+    translation, stream = columns.translation, source.stream
+    if not set(columns.inputs) <= set(source.fields):
+        stream = translation.selected(replace(source, key=None), (), columns.inputs).stream
+    grouped = stream.group_by(**by).with_nulls() if by else stream.group_all(initial_row=window is None)
+    if window is not None:
+        grace, time = (timedelta(0), "processing") if window.by_clock else (source.grace, "event")
+        grouped = grouped.window(window.window, grace, time=time)
+    aggregates = columns.aggregates or {translation.new_field("rows", BIGINT): count()}
+    return grouped.aggregate(translation.step_name("groups"), **aggregates)
+
+
+def _with_bounds(
+    table: Stream, results: Mapping[str, exp.Expr], closing: GroupWindow, translation: Translation
+) -> Relation:
+    bounds = {
+        name: translation.scalars.from_milliseconds(bound + offset if offset else bound, translation.types[name])
+        for bound, offsets in ((col(WINDOW_START), closing.starts), (col(WINDOW_END), closing.ends))
+        for name, offset in offsets.items()
+    }
+    if closing.checked:
+        table = table.filter(col(results[closing.checked].name) == bounds[closing.checked])
+    relation = translation.selected(Relation(table, Changes.CORRECTIONS), (), {**results, **bounds})
+    # A result's timestamp is the last millisecond of its DSL window.
+    if isinstance(window := closing.window, Session):
+        return replace(relation, times={name: -1 - offset for name, offset in closing.ends.items()})
+    offsets = {**closing.starts, **{name: window.size_ms + offset for name, offset in closing.ends.items()}}
+    last_ms, every_ms = window.size_ms - 1, slide_ms(window)
+    return replace(
+        relation,
+        times={name: last_ms - offset for name, offset in offsets.items()},
+        windows={
+            name: WindowBound(every_ms, offset - last_ms // every_ms * every_ms) for name, offset in offsets.items()
+        },
+    )
+
+
+def _warn_of_growth(node: Aggregation, source: Relation, columns: AggregateColumns) -> None:
+    translation = columns.translation
+    has_many_groups = any(
+        fields_in(value) and translation.types[name].id not in _FEW_VALUES for name, value in node.groups.items()
+    )
+    stores_values = any(aggregate.grows for aggregate in columns.aggregates.values())
+    if source.grows and (has_many_groups or stores_values):
+        stored = "an aggregate keeps all its values" if stores_values else "it keeps a row for each group"
+        advice = "to limit that, group by the window_start of tumble or hop over the table's timestamp column"
+        translation.warn_of_growth(f"{stored}; {advice}", node.at)

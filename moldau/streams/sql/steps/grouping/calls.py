@@ -1,0 +1,101 @@
+"""One call of an aggregate function, and the building blocks of its translation."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+from duckdb import list_type
+from duckdb.sqltypes import DuckDBPyType
+from sqlglot import exp
+
+from moldau.streams.dsl.aggregates import Aggregate, bottom, collect, top
+from moldau.streams.dsl.values.expressions import Expr
+from moldau.streams.sql.nodes import Call, Ordering, fields_in
+from moldau.streams.sql.steps.grouping.columns import AggregateColumns, formula
+from moldau.streams.sql.syntax.errors import SqlError
+
+INTEGERS = {f"{sign}{size}" for sign in ("", "u") for size in ("tinyint", "smallint", "integer", "bigint", "hugeint")}
+FLOATS = {"float", "double"}
+NUMBERS = {*INTEGERS, *FLOATS, "decimal"}
+# The DSL's aggregates compare these as DuckDB does. For other types they get DuckDB's sort keys.
+COMPARABLE = {*NUMBERS, "varchar", "blob", "boolean", "date", "timestamp", "timestamp with time zone"}
+
+
+class AggregateCall:
+    """`name` is the field of the result."""
+
+    def __init__(self, name: str, call: Call, columns: AggregateColumns) -> None:
+        self.function = call.name
+        self.arguments = call.arguments
+        self.order = call.order
+        self.is_distinct = call.is_distinct
+        self.has_event_time = columns.has_event_time
+        self.result_type = columns.translation.types[name]
+        self.input = columns.input
+        self.type_of = columns.translation.type_of
+        self._name = name
+        self._call = call
+        self._columns = columns
+
+    @property
+    def value(self) -> exp.Expr:
+        return self.arguments[0]
+
+    @property
+    def type_id(self) -> str:
+        """The type of the first argument, without its parameters."""
+        return self.type_of(self.value).id
+
+    def error(self, reason: str) -> SqlError:
+        return SqlError(reason, self._call.at)
+
+    def constant(self, index: int) -> Any:
+        if fields_in(self.arguments[index]):
+            raise self.error(f"argument {index + 1} of {self.function} must be a constant")
+        return self._columns.translation.scalars.constant(self.arguments[index])
+
+    def column(self, aggregate: Aggregate, kind: DuckDBPyType | None = None) -> exp.Column:
+        """Add an aggregate over the rows that FILTER selects. By default, it has the type of the result."""
+        if (where := self._call.where) is not None:
+            is_boolean = self.type_of(where).id == "boolean"
+            condition = self.input(where if is_boolean else formula("CAST(x AS BOOLEAN)", x=where))
+            aggregate = replace(aggregate, where=condition)
+        return self._columns.add(self._name, aggregate, self.result_type if kind is None else kind)
+
+    def sort_key(self, order: Sequence[Ordering]) -> Expr:
+        """Return bytes that are never null, and ascend in this order."""
+        arguments: list[exp.Expr] = []
+        for value, is_descending, has_nulls_first in order:
+            direction = f"{'DESC' if is_descending else 'ASC'} NULLS {'FIRST' if has_nulls_first else 'LAST'}"
+            arguments += [value.copy(), exp.Literal.string(direction)]
+        return self.input(exp.Anonymous(this="create_sort_key", expressions=arguments))
+
+    def comparable(self, value: exp.Expr) -> Expr:
+        """Return a field with the order, the equality and the nulls of a value. It is never NaN."""
+        if self.type_of(value).id in COMPARABLE - FLOATS:
+            return self.input(value)
+        return self.input(formula("CASE WHEN x IS NOT NULL THEN create_sort_key(x, 'ASC NULLS LAST') END", x=value))
+
+    def best(self, value: exp.Expr, by: Expr, size: int = 1, *, is_highest: bool) -> exp.Column:
+        """Return a list of the values that rank best. Rows in which `value` or `by` is null are left out."""
+        aggregate = (top if is_highest else bottom)(size, self.input(value), by=by)
+        return self.column(aggregate, list_type(self.type_of(value)))
+
+    def values(self, *, with_nulls: bool = False) -> exp.Expr:
+        """Return the list of the first argument's values, after DISTINCT and ORDER BY."""
+        value = self.value
+        if self.is_distinct and self.type_id in FLOATS:
+            value = formula("x + 0", x=value)  # -0.0 equals 0.0
+        if with_nulls:
+            value = boxed(value)
+        by = self.sort_key(self.order) if self.order else None
+        aggregate = collect(self.input(value), by=by, distinct=self.is_distinct)
+        values = self.column(aggregate, list_type(self.type_of(value)))
+        return formula("flatten(x)", x=values) if with_nulls else values
+
+
+def boxed(value: exp.Expr) -> exp.Expr:
+    """Return a list of one value. The DSL's aggregates ignore null, but not such a list."""
+    return formula("list_value(x)", x=value)

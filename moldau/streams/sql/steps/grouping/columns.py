@@ -1,0 +1,67 @@
+"""Collects the DSL aggregates of one GROUP BY, and the values that they read."""
+
+from __future__ import annotations
+
+from zlib import crc32
+
+from duckdb.sqltypes import DuckDBPyType
+from sqlglot import exp
+
+from moldau.streams.dsl.aggregates import Aggregate
+from moldau.streams.dsl.topology import WINDOW_END, WINDOW_START
+from moldau.streams.dsl.values.expressions import Expr, col
+from moldau.streams.sql.nodes import field
+from moldau.streams.sql.syntax.dialect import parse, sql_of
+from moldau.streams.sql.translation import Translation
+
+_ADDED_BY_DSL = ("group", WINDOW_START, WINDOW_END)
+_READABLE_LENGTH = 24
+
+
+def formula(text: str, **operands: exp.Expr) -> exp.Expr:
+    """Parse an expression, and replace each of its columns with the operand of that name."""
+
+    def filled(node: exp.Expr) -> exp.Expr:
+        if not isinstance(node, exp.Column):
+            return node
+        operand = operands[node.name].copy()
+        return operand if isinstance(operand, exp.Column) else exp.Paren(this=operand)
+
+    return parse(text).transform(filled)
+
+
+class AggregateColumns:
+    """`inputs` are computed before the aggregation, where a failure belongs to one record."""
+
+    def __init__(self, translation: Translation, *, has_event_time: bool) -> None:
+        self.translation = translation
+        self.has_event_time = has_event_time
+        self.inputs: dict[str, exp.Expr] = {}
+        self.aggregates: dict[str, Aggregate] = {}
+        self._inputs_by_text: dict[str, str] = {}
+        self._aggregates_by_text: dict[str, str] = {}
+
+    def input(self, value: exp.Expr) -> Expr:
+        """Return the field that has a value."""
+        text = sql_of(value)
+        if text not in self._inputs_by_text:
+            name = value.name
+            if not isinstance(value, exp.Column):
+                # The name is part of the state's shape, so an edited expression does not continue the old totals.
+                like = f"{text[:_READABLE_LENGTH]}_{crc32(text.encode()):08x}"
+                name = self.translation.new_field(like, self.translation.type_of(value))
+            self._inputs_by_text[text], self.inputs[name] = name, value
+        return col(self._inputs_by_text[text])
+
+    def add(self, name: str, aggregate: Aggregate, kind: DuckDBPyType) -> exp.Column:
+        """Return the field with an aggregate's result. It is `name` if that is free and has this type."""
+        text = f"{aggregate!r} {kind}"
+        if text not in self._aggregates_by_text:
+            is_free = name not in self.aggregates and self.translation.types[name] == kind
+            name = self.column_for(name) if is_free else self.translation.new_field(f"{name}_{aggregate.kind}", kind)
+            self._aggregates_by_text[text], self.aggregates[name] = name, aggregate
+        return field(self._aggregates_by_text[text])
+
+    def column_for(self, name: str) -> str:
+        """Return a field's name among the DSL's results."""
+        return self.translation.new_field(name, self.translation.types[name]) if name in _ADDED_BY_DSL else name

@@ -1,0 +1,66 @@
+"""The accumulator for variance, covariance and regression. It is exact, so a retraction leaves no rounding error."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+
+class ProductSums(NamedTuple):
+    """Stored as a JSON array. `x` and `y` are in units of 2 ** -bits, and `xy` in the square of that unit."""
+
+    rows: int = 0
+    not_finite: int = 0
+    bits: int = 0
+    x: int = 0
+    y: int = 0
+    xy: int = 0
+
+
+@dataclass(frozen=True)
+class Comoment:
+    """The sum of (x - mean of x) * (y - mean of y). A value is the pair, or one float that is both x and y."""
+
+    def create(self) -> ProductSums:
+        return ProductSums()
+
+    def add(self, state: ProductSums, value: float | Sequence[float]) -> ProductSums:
+        return self.merge(state, _sums_of(value, 1))
+
+    def retract(self, state: ProductSums, value: float | Sequence[float]) -> ProductSums:
+        return self.merge(state, _sums_of(value, -1))
+
+    def merge(self, state: ProductSums, other: ProductSums) -> ProductSums:
+        fine, coarse = (state, other) if state.bits >= other.bits else (other, state)
+        shift = fine.bits - coarse.bits
+        return ProductSums(
+            fine.rows + coarse.rows,
+            fine.not_finite + coarse.not_finite,
+            fine.bits,
+            fine.x + (coarse.x << shift),
+            fine.y + (coarse.y << shift),
+            fine.xy + (coarse.xy << 2 * shift),
+        )
+
+    def result(self, state: ProductSums) -> float | None:
+        if state.rows <= 0:
+            return None
+        if state.not_finite:
+            return math.nan
+        numerator = state.rows * state.xy - state.x * state.y
+        try:
+            return numerator / (state.rows << 2 * state.bits)
+        except OverflowError:
+            return math.inf if numerator > 0 else -math.inf
+
+
+def _sums_of(value: float | Sequence[float], sign: int) -> ProductSums:
+    first, second = (value, value) if isinstance(value, float | int) else value
+    if not (math.isfinite(first) and math.isfinite(second)):
+        return ProductSums(sign, sign)
+    (x, x_unit), (y, y_unit) = first.as_integer_ratio(), second.as_integer_ratio()
+    unit = max(x_unit, y_unit)
+    x, y = x * (unit // x_unit), y * (unit // y_unit)
+    return ProductSums(sign, 0, unit.bit_length() - 1, sign * x, sign * y, sign * x * y)

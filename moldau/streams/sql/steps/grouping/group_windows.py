@@ -1,0 +1,129 @@
+"""Builds the input of a GROUP BY, and finds the DSL window that closes its groups.
+
+Usually that is the query's own window, and the bounds are computed once for each result. If the rows need their bounds,
+or if the window's time is not exactly their timestamp, the bounds are ordinary groups. The DSL window then only covers
+the timestamps of each group, and results from the other windows that overlap them are discarded.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from sqlglot import exp
+
+from moldau.streams.dsl.windows import Hopping, Session, Tumbling
+from moldau.streams.sql.nodes import Aggregation, Computation, Filter, Node, TimeWindows, fields_in
+from moldau.streams.sql.relations import Relation
+from moldau.streams.sql.steps.grouping.time_windows import as_node, slide_ms, timestamp_delay_ms, window_of
+from moldau.streams.sql.syntax.errors import SqlError
+from moldau.streams.sql.translation import Translation
+
+RowStep = Computation | Filter
+
+
+@dataclass(frozen=True)
+class GroupWindow:
+    """`starts` and `ends`: fields that are this many milliseconds after that bound of the DSL window.
+
+    `groups`: those that the DSL needs. `checked`: one of them that must equal its value in `starts`. `deferred`: the
+    steps that read only bounds, and run after the aggregation.
+    """
+
+    window: Tumbling | Hopping | Session
+    groups: Mapping[str, exp.Expr]
+    starts: Mapping[str, int]
+    ends: Mapping[str, int] = field(default_factory=dict)
+    by_clock: bool = False
+    checked: str = ""
+    deferred: Sequence[RowStep] = ()
+
+
+def with_steps(node: Node, steps: Sequence[RowStep]) -> Node:
+    for step in steps:
+        node = replace(step, input=node)
+    return node
+
+
+def grouped_input(node: Aggregation, read: set[str], translation: Translation) -> tuple[Relation, GroupWindow | None]:
+    """`read`: the fields of the aggregate functions."""
+    needed = read | fields_in(*node.groups.values())
+    source, steps = node.input, list[RowStep]()
+    while isinstance(source, RowStep):
+        source, steps = source.input, [source, *steps]
+    if isinstance(source, TimeWindows) and _grouped_bounds(node, source, steps):
+        return _windowed_input(node, source, steps, read, translation)
+    relation = translation.build(node.input, needed)
+    return relation, _inherited_window(node, relation)
+
+
+def _column_groups(node: Aggregation) -> dict[str, str]:
+    return {name: value.name for name, value in node.groups.items() if isinstance(value, exp.Column)}
+
+
+def _inherited_window(node: Aggregation, relation: Relation) -> GroupWindow | None:
+    known = relation.windows
+    bounds = {name: known[column] for name, column in _column_groups(node).items() if column in known}
+    if not bounds:
+        return None
+    size_ms = min(bound.size_ms for bound in bounds.values())
+    starts = {name: bound.offset_ms for name, bound in bounds.items() if bound.size_ms == size_ms}
+    groups = {name: value for name, value in node.groups.items() if name not in starts}
+    return GroupWindow(Tumbling(size_ms), groups, starts)
+
+
+def _grouped_bounds(node: Aggregation, source: TimeWindows, steps: Sequence[RowStep]) -> dict[str, str]:
+    """Return the bound for each group that is one, perhaps under another name."""
+    bounds = {source.start: source.start, source.end: source.end}
+    for step in steps:
+        for name, value in step.values.items() if isinstance(step, Computation) else ():
+            if isinstance(value, exp.Column) and value.name in bounds:
+                bounds[name] = bounds[value.name]
+    return {name: bounds[column] for name, column in _column_groups(node).items() if column in bounds}
+
+
+def _fields_before(steps: Sequence[RowStep], needed: set[str]) -> set[str]:
+    """Return what the steps read, to filter and to provide `needed`."""
+    for step in reversed(steps):
+        if isinstance(step, Filter):
+            needed = needed | fields_in(step.condition)
+        else:
+            used = (value for name, value in step.values.items() if name in needed)
+            needed = needed.difference(step.values) | fields_in(*used)
+    return needed
+
+
+def _direct_groups(
+    node: Aggregation, source: TimeWindows, steps: Sequence[RowStep], read: set[str]
+) -> dict[str, exp.Expr] | None:
+    """Return the groups that do not follow from the bounds, or None if single rows need their bounds."""
+    plain = set(source.input.fields)
+    groups = {name: value for name, value in node.groups.items() if fields_in(value) <= plain}
+    later = fields_in(*(value for name, value in node.groups.items() if name not in groups))
+    return groups if read <= plain and _fields_before(steps, later) <= {source.start, source.end} else None
+
+
+def _windowed_input(
+    node: Aggregation, source: TimeWindows, steps: Sequence[RowStep], read: set[str], translation: Translation
+) -> tuple[Relation, GroupWindow | None]:
+    window, needed = window_of(source, translation), read | fields_in(*node.groups.values())
+    relation = translation.build(source.input, _fields_before(steps, needed) | fields_in(source.time))
+    delay_ms = timestamp_delay_ms(source, window, relation)
+    if delay_ms is None and isinstance(window, Session):
+        reason = "a session needs the event time of rows that are not updated: use the table's timestamp column"
+        raise SqlError(reason, source.time)
+    groups = _direct_groups(node, source, steps, read)
+    if groups is not None and delay_ms is not None and (isinstance(window, Session) or not delay_ms % slide_ms(window)):
+        starts, ends = {source.start: -delay_ms}, {source.end: -delay_ms}
+        return relation, GroupWindow(window, groups, starts, ends, by_clock=source.time is None, deferred=steps)
+    relation = translation.build(with_steps(replace(source, input=as_node(relation)), steps), needed)
+    if (inherited := _inherited_window(node, relation)) is not None or delay_ms is None:
+        return relation, inherited
+    assert not isinstance(window, Session)
+    extra_ms = delay_ms % slide_ms(window)
+    starts = {
+        name: extra_ms - delay_ms + (window.size_ms if bound == source.end else 0)
+        for name, bound in _grouped_bounds(node, source, steps).items()
+    }
+    covering = Hopping(window.size_ms + extra_ms, slide_ms(window))
+    return relation, GroupWindow(covering, node.groups, starts, checked=next(iter(starts)))

@@ -1,0 +1,115 @@
+"""Adds the bounds of `tumble` and `hop` to rows, where no aggregation takes the windows directly."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from datetime import timedelta
+
+from duckdb.sqltypes import BIGINT, DuckDBPyType
+from sqlglot import exp
+
+from moldau.streams.dsl.values.expressions import col
+from moldau.streams.dsl.windows import Hopping, Session, Tumbling, hopping, session, tumbling
+from moldau.streams.sql.nodes import Node, Scan, TimeWindows, Unnest, field, fields_in
+from moldau.streams.sql.relations import Relation, WindowBound
+from moldau.streams.sql.steps.grouping.columns import formula
+from moldau.streams.sql.syntax.errors import SqlError
+from moldau.streams.sql.translation import Translation
+
+
+class _BuiltSource:
+    def __init__(self, relation: Relation) -> None:
+        self.columns = self.hidden_columns = dict[str, DuckDBPyType]()
+        self._relation = relation
+
+    def read(self, columns: Mapping[str, str], needed: set[str], translation: Translation) -> Relation:  # noqa: ARG002
+        return self._relation
+
+
+def as_node(relation: Relation) -> Node:
+    """Return a node for steps that exist already, so that other nodes can be built on them."""
+    return Scan(_BuiltSource(relation), {name: name for name in relation.fields})
+
+
+def window_of(node: TimeWindows, translation: Translation) -> Tumbling | Hopping | Session:
+    size = _duration(node.size, translation)
+    slide = size if node.slide is None else _duration(node.slide, translation)
+    if node.kind == "session":
+        return session(size)
+    if slide > size:
+        raise SqlError("the slide is longer than the size: write hop(table, time, slide, size)", node.at)
+    try:
+        return tumbling(size) if slide == size else hopping(size, slide)
+    except ValueError as error:
+        raise SqlError(str(error).replace("raise every", "use a longer slide"), node.at) from None
+
+
+def _duration(value: exp.Expr, translation: Translation) -> timedelta:
+    if fields_in(value) or translation.type_of(value).id not in ("interval", "varchar"):
+        raise SqlError("a window needs a constant duration, such as INTERVAL '1 minute'", value)
+    interval, constant = formula("CAST(x AS INTERVAL)", x=value), translation.scalars.constant
+    if constant(formula("year(x) <> 0 OR month(x) <> 0", x=interval)):
+        raise SqlError("months and years have no fixed length: use days, or GROUP BY date_trunc(...)", value)
+    microseconds = constant(formula("epoch_us(x)", x=interval))
+    if microseconds is None or microseconds <= 0 or microseconds % 1000:
+        raise SqlError("a window's duration must be a positive, whole number of milliseconds", value)
+    return timedelta(microseconds=microseconds)
+
+
+def slide_ms(window: Tumbling | Hopping) -> int:
+    return window.every_ms if isinstance(window, Hopping) else window.size_ms
+
+
+def timestamp_delay_ms(node: TimeWindows, window: Tumbling | Hopping | Session, relation: Relation) -> int | None:
+    """Return how much later than the windows' time the records' timestamps are, or None if they are unrelated.
+
+    A difference that never crosses a window's bound counts as 0.
+    """
+    if node.time is None:
+        return 0
+    time = node.time.unnest()
+    if not isinstance(time, exp.Column):
+        return None
+    bound = relation.windows.get(time.name)
+    if (
+        bound
+        and not isinstance(window, Session)
+        and not (window.size_ms % bound.size_ms or slide_ms(window) % bound.size_ms)
+    ):
+        return -(bound.offset_ms // bound.size_ms) * bound.size_ms
+    return relation.times.get(time.name)
+
+
+def build_time_windows(node: TimeWindows, needed: set[str], translation: Translation) -> Relation:
+    window, kept = window_of(node, translation), needed - {node.start, node.end}
+    if kept == needed and not isinstance(window, Hopping):
+        return translation.build(node.input, needed)
+    if isinstance(window, Session) or node.time is None:
+        raise SqlError(
+            "sessions and windows of proctime() get their bounds from an aggregation: add GROUP BY window_start, "
+            "and do not use the bounds in a join, inside an aggregate, or in one expression with other columns",
+            node.at,
+        )
+    relation = translation.build(node.input, kept | fields_in(node.time))
+    is_aligned = timestamp_delay_ms(node, window, relation) == 0
+    time = translation.scalars.to_milliseconds(translation.compiled(node.time), translation.type_of(node.time))
+    start, key = time - time % slide_ms(window), relation.key
+    if isinstance(window, Hopping):
+        time_ms, last_ms, start_ms = (translation.new_field(f"{part}_ms", BIGINT) for part in ("time", "last", "start"))
+        relation = translation.selected(relation, kept, {time_ms: time, last_ms: start})
+        starts = formula(f"range(x, y - {window.size_ms}, -{window.every_ms})", x=field(last_ms), y=field(time_ms))
+        kept |= set(key or ())
+        relation = translation.build(Unnest(as_node(relation), starts, start_ms), {*kept, start_ms})
+        relation, start, key = replace(relation, key=None), col(start_ms), None if key is None else (*key, node.start)
+    offsets = {node.start: 0, node.end: window.size_ms}
+    offsets = {name: offset for name, offset in offsets.items() if name in needed or name in (key or ())}
+    bounds = {
+        name: translation.scalars.from_milliseconds(start + offset if offset else start, translation.types[name])
+        for name, offset in offsets.items()
+    }
+    relation = replace(translation.selected(relation, kept, bounds), key=key)
+    if isinstance(window, Hopping) or not is_aligned:
+        return relation
+    own = {name: WindowBound(window.size_ms, offset) for name, offset in offsets.items()}
+    return replace(relation, windows={**relation.windows, **own})
