@@ -17,12 +17,12 @@ from functools import partial
 
 from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.keyed_rows import add_keyed_rows
-from moldau.streams.dsl.merging import registered_name
 from moldau.streams.dsl.regrouping import StoredAggregationNode
-from moldau.streams.dsl.stream_joins import JoinKey, NotGiven, join_bound, join_streams
+from moldau.streams.dsl.stream_joins import JoinKey, NotGiven, join_bound, join_name, join_streams
 from moldau.streams.dsl.table_lookups import HistoryLimits, join_computed_table, join_table, reject_history
 from moldau.streams.dsl.tables import Register, join_tables
 from moldau.streams.dsl.topology import AggregationNode, FilterNode, MapNode, StatelessNode, Step, TableSource
+from moldau.streams.dsl.values.expressions import Expr
 from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.dsl.windows import Tumbling
 
@@ -43,6 +43,9 @@ class JoinOptions:
     revise_for: timedelta
     revise_bytes: int
     history: HistoryLimits
+    where: Expr | None = None
+    timestamp: str = "later"
+    valid_if: Expr | None = None
 
     @property
     def is_bounded(self) -> bool:
@@ -52,13 +55,22 @@ class JoinOptions:
         """Return the arguments that every join with a table takes. Raises ValueError for those of two streams."""
         if self.is_bounded or self.right_on is not None or self.grace is not None:
             raise ValueError("a table is joined by its key: right_on, within, window, ttl and grace need a stream")
+        if self.where is not None or self.timestamp != "later":
+            raise ValueError("where and timestamp need two streams; join_current takes a condition for tables")
         return self.on, self.how, self.prefix, self.name
+
+    def reject_valid_if(self) -> None:
+        if self.valid_if is not None:
+            raise ValueError("valid_if is for a stream that looks up a table")
 
 
 def join_topic(
     left: Step, source: TableSource, read: Callable[[], Step] | None, options: JoinOptions, register: Register
 ) -> Step:
     """Join with a topic's table. `read` adds it as a stored table, which a lookup does not need."""
+    if options.valid_if is not None and read is not None:
+        return join_steps(left, read(), options, register)
+    options.reject_valid_if()
     arguments = options.for_table()
     reject_history(*options.history)
     if _has_table_rows(left):
@@ -74,8 +86,9 @@ def join_steps(left: Step, right: Step, options: JoinOptions, register: Register
     arguments = options.for_table()
     if _has_table_rows(left):
         reject_history(*options.history)
+        options.reject_valid_if()
         return join_tables(_by_key(left, register), _by_key(right, register), *arguments, register)
-    return join_computed_table(left, _by_key(right, register), *arguments, register, options.history)
+    return join_computed_table(left, _by_key(right, register), *arguments, register, options.history, options.valid_if)
 
 
 def _is_table_for(left: Step, right: Step) -> bool:
@@ -88,16 +101,19 @@ def _is_table_for(left: Step, right: Step) -> bool:
 
 def _join_streams(left: Step, right: Step, options: JoinOptions, register: Register) -> Step:
     reject_history(*options.history)
+    options.reject_valid_if()
     return join_streams(
         (left, right),
-        (options.on, options.on if options.right_on is None else options.right_on),
-        partial(registered_name, options.name, f"{left.label}-{right.label}-join"[-140:], register),
+        (options.on, options.right_on),
+        partial(join_name, options.name, (left, right), register),
         how=options.how,
         prefix=options.prefix,
         bound=join_bound(options.within, options.window, options.ttl, options.grace),
         is_eager=options.ttl is not NotGiven.NOT_GIVEN,
         revise_for=options.revise_for,
         revise_bytes=options.revise_bytes,
+        where=options.where,
+        timestamp=options.timestamp,
     )
 
 

@@ -18,7 +18,9 @@ import msgspec
 
 from moldau.serialization.structs import shapes
 from moldau.streams.dsl.aggregates import Aggregate
+from moldau.streams.dsl.asof_joins import ASOF_HISTORY, add_asof_join
 from moldau.streams.dsl.async_steps import AsyncOptions, StepKind, add_async_step, is_async
+from moldau.streams.dsl.current_joins import add_current_join
 from moldau.streams.dsl.final_results import aggregation_input
 from moldau.streams.dsl.join_kinds import JoinOptions, join_steps, join_topic
 from moldau.streams.dsl.keyed_rows import add_keyed_rows
@@ -524,6 +526,9 @@ class Stream:
         revise_bytes: int = REVISE_BYTES,
         history: timedelta | None = None,
         history_rows: int | None = None,
+        where: Expr | None = None,
+        timestamp: str = "later",
+        valid_if: Expr | None = None,
     ) -> Stream:
         """Join the records with the rows of a table, or with the records of another stream.
 
@@ -541,7 +546,8 @@ class Stream:
             on: This side's join key: a field, an expression, or a list of them. The default is the record key.
             right_on: For two streams, the right side's join key. The default is `on`.
             how: "inner" keeps only matches. "left" also keeps this side's records without a match, with nulls for the
-                other side. Two streams, and two tables that are joined by key, also support "right" and "outer".
+                other side. Two streams, and two tables that are joined by key, also support "right" and "outer". For two
+                streams, "semi" keeps this side's values that have a match, and "anti" those that have none.
             prefix: Text that is prepended to the names of the right side's fields. It is needed if both sides have a
                 field with the same name.
             name: The name of the join's stored state and internal topics. The default is derived from the inputs, so
@@ -561,6 +567,11 @@ class Stream:
                 longest of its source tables, or 24 hours. For a topic's table, pass it to `App.table` instead.
             history_rows: For such a table, the maximum number of replaced rows in each partition. The default is the
                 largest of its source tables, or 1,000,000.
+            where: For two streams, a further condition on the fields of a pair. Unlike a later `filter`, it also
+                decides which records count as having no match.
+            timestamp: For two streams, whose timestamp a pair has: "left", "right", or "later" for the later one.
+            valid_if: For a stream and a table, a condition on the fields of both, such as `col("at") > col("since")`.
+                If the row does not meet it, the row as of one millisecond earlier is tried, and then there is no match.
 
         Returns:
             A stream, or for two tables a `Table`, whose values have the fields of both sides. The key is the join key,
@@ -614,6 +625,9 @@ class Stream:
             revise_for=revise_for,
             revise_bytes=revise_bytes,
             history=(history, history_rows),
+            where=where,
+            timestamp=timestamp,
+            valid_if=valid_if,
         )
         if isinstance(table, GlobalTable):
             step = join_topic(self._step, table.source, table.read, options, self._register)
@@ -624,6 +638,124 @@ class Stream:
         else:
             raise TypeError(f"join takes a stream or a table, not {table!r}")
         return (Table if step.is_table else Stream)(step, self._register)
+
+    def join_current(
+        self,
+        other: Stream,
+        on: JoinKey = None,
+        *,
+        right_on: JoinKey = None,
+        how: str = "inner",
+        where: Expr | None = None,
+        prefix: str = "",
+        name: str = "",
+    ) -> Stream:
+        """Join the current rows of two streams or tables on any fields, and update the results when either changes.
+
+        A row is stored until it is retracted, so the records of a stream are stored forever.
+
+        Args:
+            other: The right side: a stream or a table.
+            on: This side's join key: a field, an expression, or a list of them. The default is the record key.
+                `lit(0)` pairs all rows, in one partition.
+            right_on: The right side's join key. The default is `on`.
+            how: "inner", "left", "right", "outer", "semi" or "anti", as for `join`.
+            where: A further condition on the fields of a pair.
+            prefix: Text that is prepended to the names of the right side's fields.
+            name: The name of the join's stored state and internal topics. The default is derived from the inputs.
+
+        Returns:
+            The stream of results and their retractions, keyed by the join key. It has no event time.
+
+        Raises:
+            ValueError: `how` is unknown, a field does not exist, or both sides have a field with the same name.
+            TypeError: `other` is not a stream or a table, the keys cannot be equal, or `where` is not a condition.
+
+        Example:
+            >>> app = App("shop")
+            >>> orders = app.table("orders", value=Order)
+            >>> allowed = orders.join_current(app.table("blocked"), on="customer", how="anti")
+            >>> allowed.group_by("customer").aggregate("allowed", n=count()).to("allowed")
+            >>> driver = TestDriver(app)
+            >>> driver.send("orders", Order("ann", 250), key="order-1")
+            >>> driver.send("blocked", {"customer": "ann"}, key="case-7")
+            >>> [record.json() for record in driver.read("allowed")]
+            [{'customer': 'ann', 'n': 1}, None]
+        """
+        if not isinstance(other, Stream):
+            raise TypeError(f"join_current takes a stream or a table, not {other!r}")
+        steps = self._step, other._step
+        step = add_current_join(steps, (on, right_on), self._register, how=how, where=where, prefix=prefix, name=name)
+        return Stream(step, self._register)
+
+    def join_asof(
+        self,
+        other: Stream,
+        on: JoinKey = None,
+        *,
+        right_on: JoinKey = None,
+        by: str | Expr | None = None,
+        right_by: str | Expr | None = None,
+        comparison: str = ">=",
+        how: str = "inner",
+        prefix: str = "",
+        name: str = "",
+        grace: timedelta | None = None,
+        history: timedelta = ASOF_HISTORY,
+        revise_bytes: int = REVISE_BYTES,
+    ) -> Stream:
+        """Join each record with the nearest record of another stream, by default the latest one that is not after it.
+
+        Args:
+            other: The right side. Of a table, only the current rows count; `join` looks up its earlier versions.
+            on: This side's join key: a field, an expression, or a list of them. The default is the record key.
+            right_on: The right side's join key. The default is `on`.
+            by: The field or expression of this side that is compared. The default is the record's timestamp.
+            right_by: That of the right side. The default is `by`.
+            comparison: How `by` must compare with `right_by`: ">=", ">", "<=" or "<".
+            how: "inner" keeps only matches. "left" also keeps this side's records without a match.
+            prefix: Text that is prepended to the names of the right side's fields.
+            name: The name of the join's stored state and internal topics. The default is derived from the inputs.
+            grace: How far the right records may be out of order. It bounds the state, and needs `by` and `right_by` to
+                be the records' event times, in any precision. Without it, all records are stored.
+            history: With `grace`, how long a replaced right record is kept for left records that are out of order.
+            revise_bytes: With `grace`, the size of the left values that each partition keeps to correct their results.
+
+        Returns:
+            The stream of results, keyed by the join key. It has event time only with `grace`.
+
+        Raises:
+            ValueError: An argument is not valid for these inputs, or both sides have a field with the same name.
+            TypeError: `other` is not a stream or a table, or the keys or the compared values have different types.
+
+        Example:
+            >>> app = App("shop")
+            >>> orders = app.stream("orders", value=Order)
+            >>> orders.join_asof(app.stream("clicks"), on="customer", grace=timedelta(seconds=5)).to("attributed")
+            >>> driver = TestDriver(app)
+            >>> for page in "home", "offer":
+            ...     driver.send("clicks", {"customer": "ann", "page": page})
+            >>> driver.send("orders", Order("ann", 250))
+            >>> driver.advance(timedelta(minutes=1))
+            >>> driver.read("attributed")[0].json()
+            {'customer': 'ann', 'cents': 250, 'page': 'offer'}
+        """
+        if not isinstance(other, Stream):
+            raise TypeError(f"join_asof takes a stream or a table, not {other!r}")
+        step = add_asof_join(
+            (self._step, other._step),
+            (on, right_on),
+            (by, right_by),
+            self._register,
+            comparison=comparison,
+            how=how,
+            prefix=prefix,
+            name=name,
+            grace=grace,
+            history=history,
+            revise_bytes=revise_bytes,
+        )
+        return Stream(step, self._register)
 
     def merge(self, *others: Stream, name: str = "") -> Stream:
         """Combine this stream with others into one, in timestamp order.

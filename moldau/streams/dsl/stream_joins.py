@@ -19,6 +19,10 @@ last possible partner plus `grace`, or when idleness closes it. With `ttl`, it e
 still arrives, the result is retracted and the pair follows. With `within` or `window`, `idle=None` prevents that. With
 `ttl=None` it can happen at any time, so no window or other step that needs event time may follow.
 
+A semi join emits a left record when its first partner arrives. An anti join emits what a left join emits without a
+partner. Their results have the left record's time. They delay later windows by the bound, as `timestamp=` does. A pair
+whose `where` fails is reported by the `errors` of its newer record, and does not match.
+
 Implementation:
 
 Joins of two streams in the topology, and the arithmetic of their time bounds. Does not import polars.
@@ -34,23 +38,34 @@ from enum import Enum
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
+from moldau.streams.dsl.join_results import (
+    LEFT,
+    LEFT_ONLY,
+    OUTER_SIDES,
+    RIGHT,
+    PairCondition,
+    check_how,
+    condition_text,
+    pair_condition,
+    result_type,
+)
+from moldau.streams.dsl.merging import registered_name
 from moldau.streams.dsl.topology import TIMELESS, OperatorInput, OperatorNode, Step, add_operator, fields_read_after
 from moldau.streams.dsl.values.expression_types import inferred
 from moldau.streams.dsl.values.expressions import Expr, as_expr
 from moldau.streams.dsl.values.field_types import DECLARABLE, RECORD_MARK
-from moldau.streams.dsl.values.schema import FieldType, ValueType, combined_type, type_of
+from moldau.streams.dsl.values.schema import FieldType, ValueType, type_of
 from moldau.streams.dsl.windowing import SessionNode
 from moldau.streams.dsl.windows import Session, Tumbling, milliseconds
 
 logger = logging.getLogger("moldau.streams")
 
-LEFT, RIGHT = 0, 1
 FOREVER = 1 << 61  # milliseconds: no two timestamps differ by more
 
 JoinKey = str | Expr | Sequence[str | Expr] | None
 Time = TypeVar("Time", bound=Any)  # an int, or an array of them
 
-_OUTER_SIDES = {"inner": (), "left": (LEFT,), "right": (RIGHT,), "outer": (LEFT, RIGHT)}
+_TIME_SIDES = {"later": None, "left": LEFT, "right": RIGHT}
 
 
 class NotGiven(Enum):
@@ -104,7 +119,10 @@ class JoinSide(NamedTuple):
 
 @dataclass(frozen=True, eq=False)
 class StreamJoinNode(OperatorNode):
-    """`is_eager`: it has a time to live instead of a bound, so a row does not wait for a partner."""
+    """`is_eager`: it has a time to live instead of a bound, so a row does not wait for a partner.
+
+    `time_side`: the side whose time a pair has; None for the later time.
+    """
 
     sides: tuple[JoinSide, JoinSide]
     how: str
@@ -114,6 +132,8 @@ class StreamJoinNode(OperatorNode):
     revise_ms: int
     revise_bytes: int
     combine: Callable[[Any, Any], Any]
+    where: PairCondition | None = None
+    time_side: int | None = None
     output: list[Step] = field(default_factory=list)  # its step, which is created after it
 
     @property
@@ -124,7 +144,9 @@ class StreamJoinNode(OperatorNode):
     def shape(self) -> str:
         updating = "".join(f", side {index} updating" for index, side in enumerate(self.sides) if side.is_updating)
         bound = "with a time to live" if self.is_eager else self._bound_text()
-        return f"the {self.how} join on {self._keys_text()}{' (int)' if self.has_int_key else ''} {bound}{updating}"
+        keys = keys_text(self.sides) + (" (int)" if self.has_int_key else "")
+        time = "" if self.time_side is None else f", with the times of side {self.time_side}"
+        return f"the {self.how} join on {keys} {bound}{condition_text(self.where)}{updating}{time}"
 
     def stored_fields(self, side: int) -> list[str] | None:
         """The fields of a side that later steps read; None if the join needs whole values."""
@@ -133,21 +155,24 @@ class StreamJoinNode(OperatorNode):
         read = None if read is None else [name for name in read if not name.startswith(RECORD_MARK)]
         if result.is_open or any(name not in result for name in read or ()):
             return None
+        tested = [] if self.where is None else self.where.fields
+        if self.where is not None and any(name not in self.where.pair.schema for name in tested):
+            return None
+        if self.how in LEFT_ONLY and not all(each.value.json_names for each in self.sides):
+            return None  # the results are of the left side's own class
+        shown = list(result) if read is None else read
+        wanted = [*shown, *tested], tested if self.how in LEFT_ONLY else [*shown, *tested]
         # A retraction is identified by all its fields.
         fields = [
-            [name for name in each.value.schema if read is None or each.is_updating or each.prefix + name in read]
-            for each in self.sides
+            [name for name in each.value.schema if each.is_updating or each.prefix + name in names]
+            for each, names in zip(self.sides, wanted, strict=True)
         ]
         kinds = [each.value.schema[name] for each, names in zip(self.sides, fields, strict=True) for name in names]
         return fields[side] if all(kind.is_exact for kind in kinds) else None
 
     def __str__(self) -> str:
         kind = "join" if self.how == "inner" else f"{self.how} join"
-        return f"{kind} {self.name}: on {self._keys_text()} {self._bound_text()}"
-
-    def _keys_text(self) -> str:
-        left, right = (", ".join(map(repr, side.by)) or "key" for side in self.sides)
-        return left if left == right else f"{left} = {right}"
+        return f"{kind} {self.name}: on {keys_text(self.sides)} {self._bound_text()}{condition_text(self.where)}"
 
     def _bound_text(self) -> str:
         if self.bound.after_ms == FOREVER:
@@ -156,6 +181,19 @@ class StreamJoinNode(OperatorNode):
             return f"in {Tumbling(self.bound.size_ms)!r}"
         before, after = (timedelta(milliseconds=each) for each in (self.bound.before_ms, self.bound.after_ms))
         return f"within {before}" if before == after else f"within {before} before and {after} after"
+
+
+class SemiJoinNode(StreamJoinNode):
+    """Its results are the left records that have a partner."""
+
+
+def keys_text(sides: tuple[JoinSide, JoinSide]) -> str:
+    left, right = (", ".join(map(repr, side.by)) or "key" for side in sides)
+    return left if left == right else f"{left} = {right}"
+
+
+def join_name(name: str, steps: tuple[Step, Step], register: Callable[[str], None]) -> str:
+    return registered_name(name, f"{steps[LEFT].label}-{steps[RIGHT].label}-join"[-140:], register)
 
 
 def join_bound(
@@ -198,9 +236,24 @@ def join_key(on: JoinKey, value: ValueType, like: Sequence[FieldType] = ()) -> t
     exprs = [inferred(as_expr(each), value.schema, kind) for each, kind in zip(given, wanted, strict=False)]
     kinds = [type_of(expr, value.schema) for expr in exprs]
     for expr, kind in zip(exprs, kinds, strict=True):
-        if kind is FieldType.FLOAT or kind.family in ("list", "struct"):
+        if kind is FieldType.FLOAT:
             raise TypeError(f"{expr!r} cannot be a join key: its type is {kind.value}")
     return exprs, kinds
+
+
+def join_sides(
+    steps: tuple[Step, Step], keys: tuple[JoinKey, JoinKey], how: str, prefix: str
+) -> tuple[JoinSide, JoinSide]:
+    """`keys` are `on` and `right_on`. Raises TypeError if they cannot be equal."""
+    left, right = steps
+    right_on = keys[LEFT] if keys[RIGHT] is None else keys[RIGHT]
+    left_by, left_kinds = join_key(keys[LEFT], left.value, join_key(right_on, right.value)[1])
+    right_by, right_kinds = join_key(right_on, right.value, left_kinds)
+    _check_comparable((left_kinds, right_kinds), (left.value, right.value))
+    return (
+        JoinSide(left.value, left_by, "", LEFT in OUTER_SIDES[how], left.is_updating),
+        JoinSide(right.value, right_by, prefix, RIGHT in OUTER_SIDES[how], right.is_updating),
+    )
 
 
 def join_streams(
@@ -214,10 +267,15 @@ def join_streams(
     is_eager: bool,
     revise_for: timedelta,
     revise_bytes: int,
+    where: Expr | None,
+    timestamp: str,
 ) -> Step:
     """`name` registers the join's name. It is called once the arguments are known to be valid."""
-    if how not in _OUTER_SIDES:
-        raise ValueError(f"how must be 'inner', 'left', 'right' or 'outer', not {how!r}")
+    check_how(how)
+    if timestamp not in _TIME_SIDES:
+        raise ValueError(f"timestamp must be 'later', 'left' or 'right', not {timestamp!r}")
+    if how in LEFT_ONLY and timestamp == "right":
+        raise ValueError(f"with how={how!r} a result has the left record's time: remove timestamp=")
     if not isinstance(revise_bytes, int) or revise_bytes < 0:
         raise ValueError(f"revise_bytes must be a number of bytes, not {revise_bytes!r}")
     revise_ms = milliseconds(revise_for, "revise_for")
@@ -227,19 +285,14 @@ def join_streams(
             f"{TIMELESS} have no event time, so within= and window= cannot pair them: "
             "give that step a window or a bound, or join with ttl=None"
         )
-    left_by, left_kinds = join_key(keys[0], left.value, join_key(keys[1], right.value)[1])
-    right_by, right_kinds = join_key(keys[1], right.value, left_kinds)
-    _check_comparable((left_kinds, right_kinds), (left.value, right.value))
-    outer = _OUTER_SIDES[how]
-    value, combine = combined_type(
-        left.value, right.value, prefix, left_optional=RIGHT in outer, right_optional=LEFT in outer
+    sides = join_sides(steps, keys, how, prefix)
+    value, combine = result_type(left.value, right.value, how, prefix)
+    condition = pair_condition(where, left.value, right.value, prefix)
+    has_int_key = all([type_of(key, side.value.schema) for key in side.by] == [FieldType.INT] for side in sides)
+    time_side = LEFT if how in LEFT_ONLY else _TIME_SIDES[timestamp]
+    node = (SemiJoinNode if how == "semi" else StreamJoinNode)(
+        name(), sides, how, bound, is_eager, has_int_key, revise_ms, revise_bytes, combine, condition, time_side
     )
-    sides = (
-        JoinSide(left.value, left_by, "", LEFT in outer, left.is_updating),
-        JoinSide(right.value, right_by, prefix, RIGHT in outer, right.is_updating),
-    )
-    has_int_key = left_kinds == right_kinds == [FieldType.INT]
-    node = StreamJoinNode(name(), sides, how, bound, is_eager, has_int_key, revise_ms, revise_bytes, combine)
     _warn_of_session_times(node, steps)
     inputs = [
         OperatorInput(step, side.by, partial(node.stored_fields, index), side.is_outer, bound.grace_ms != FOREVER)
@@ -247,8 +300,8 @@ def join_streams(
     ]
     node.output.append(add_operator(node, value, inputs, is_updating=node.is_updating))
     node.output[0].becomes_final = not is_eager and all(each.becomes_final or not each.is_updating for each in steps)
-    if outer and bound.grace_ms == FOREVER:  # a row without a partner may be retracted after any watermark
-        node.output[0].has_event_time = False
+    if (OUTER_SIDES[how] or time_side is not None) and bound.grace_ms == FOREVER:
+        node.output[0].has_event_time = False  # a result may be emitted or retracted after any watermark
     return node.output[0]
 
 

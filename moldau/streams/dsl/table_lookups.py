@@ -26,6 +26,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any
 
+from moldau.streams.dsl.join_results import PairCondition, pair_condition
 from moldau.streams.dsl.key_types import check_key_types, key_types
 from moldau.streams.dsl.merging import registered_name
 from moldau.streams.dsl.row_versions import row_versions, source_tables
@@ -80,6 +81,7 @@ class TableLookupNode(OperatorNode):
     history_rows: int
     combine: Callable[[Any, Any], Any]
     has_spans: bool = False
+    valid_if: PairCondition | None = None
 
     shape = "the versions of a table's rows"
 
@@ -161,6 +163,7 @@ def join_computed_table(
     name: str,
     register: Callable[[str], None],
     history: HistoryLimits,
+    valid_if: Expr | None,
 ) -> Step:
     history_ms, history_rows = _history_limits(*history)
     if history[0] is None:
@@ -170,11 +173,14 @@ def join_computed_table(
     limits, kinds = (history_ms, history_rows), key_types(table)
     by, (value, combine) = _checked(stream, table.value, on, how, prefix, kinds)
     check_key_types(stream, join_key(on, stream.value, kinds)[1], table)
+    validity = pair_condition(valid_if, stream.value, table.value, prefix)
     name = registered_name(name, f"{stream.label}-{table.label}-join"[-140:], register)
     versions = row_versions(table, f"{name}-versions", register, limits)
     has_spans = versions is not None and versions.has_spans
     has_event_time = table.has_event_time and not table.is_table
-    node = TableLookupNode(name, by, how == "left", has_event_time, versions is not None, *limits, combine, has_spans)
+    node = TableLookupNode(
+        name, by, how == "left", has_event_time, versions is not None, *limits, combine, has_spans, validity
+    )
     inputs = [
         OperatorInput(stream, by, keeps_null_keys=how == "left", is_timed=False),
         OperatorInput(versions.step if versions else table, is_timed=False),

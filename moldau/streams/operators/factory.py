@@ -8,8 +8,10 @@ from typing import Any
 from moldau.streams.aggregation.dynamic.sessions import Sessions
 from moldau.streams.aggregation.dynamic.sliding import SlidingWindows
 from moldau.streams.aggregation.stored.stored_aggregation import StoredAggregation
+from moldau.streams.dsl.asof_joins import AsofJoinNode
 from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
+from moldau.streams.dsl.current_joins import CurrentJoinNode
 from moldau.streams.dsl.final_results import FinalResultsNode
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
 from moldau.streams.dsl.materialized import MaterializedNode, RecentResultsNode
@@ -24,7 +26,7 @@ from moldau.streams.dsl.row_versions import (
     TopicVersionsNode,
 )
 from moldau.streams.dsl.sinks import OutputKeysNode
-from moldau.streams.dsl.stream_joins import StreamJoinNode
+from moldau.streams.dsl.stream_joins import SemiJoinNode, StreamJoinNode
 from moldau.streams.dsl.table_lookups import JoinedRowsNode, TableLookupNode
 from moldau.streams.dsl.tables import ForeignKeyJoinNode, LatestRowsNode, MatchNode, TableJoinNode
 from moldau.streams.dsl.topology import OperatorNode
@@ -34,6 +36,9 @@ from moldau.streams.operators.captured_table import CapturedTable
 from moldau.streams.operators.deduplication import DeduplicationOperator
 from moldau.streams.operators.final_results import FinalResults
 from moldau.streams.operators.joined_rows import JoinedRows
+from moldau.streams.operators.joins.asof import AsofJoin
+from moldau.streams.operators.joins.current_rows import CurrentJoin
+from moldau.streams.operators.joins.semi import SemiJoinOperator
 from moldau.streams.operators.keyed_rows import KeyedRows, OutputKeys
 from moldau.streams.operators.materialized import MaterializedRows
 from moldau.streams.operators.merge import MergeOperator
@@ -51,8 +56,10 @@ from moldau.streams.operators.versions.topic_versions import TopicVersions
 
 # Each class takes its node and the context.
 OPERATORS: dict[type[OperatorNode], Callable[[Any, OperatorContext], Operator]] = {
+    AsofJoinNode: AsofJoin,
     AsyncNode: AsyncOperator,
     CapturedRowsNode: CapturedTable,
+    CurrentJoinNode: CurrentJoin,
     DeduplicationNode: DeduplicationOperator,
     FinalResultsNode: FinalResults,
     ForeignKeyJoinNode: ForeignKeyJoin,
@@ -69,6 +76,7 @@ OPERATORS: dict[type[OperatorNode], Callable[[Any, OperatorContext], Operator]] 
     ProcessNode: ProcessOperator,
     RecentResultsNode: RecentResults,
     RowVersionsNode: RowVersions,
+    SemiJoinNode: SemiJoinOperator,
     SessionNode: Sessions,
     SlidingNode: SlidingWindows,
     StoredAggregationNode: StoredAggregation,

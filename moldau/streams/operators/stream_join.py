@@ -5,7 +5,7 @@ partition. A record whose partners may have been evicted is counted as `expired`
 
 The join stores only the fields that later steps read, if all are numbers, booleans, strings or bytes. Otherwise it
 stores whole values. So it needs a rebuild if a later step starts to read another field. It also needs one if the sides
-are swapped, or the key, `how` or the bound changes. `grace` may change.
+are swapped, or the key, `how`, `where`, `timestamp` or the bound changes. `grace` may change.
 
 The state may exceed the memory budget. In addition, each partition caches up to 16 MiB of decoded rows. Large state is
 fastest with integer keys that grow with time. With random keys, each match may read 256 KiB.
@@ -18,6 +18,7 @@ The join of two streams. Each commit's records are looked up in the stored rows 
     "0", "1"   the rows of the left and of the right side, by their key's code
     "2", "3"   outer joins: rows without a partner so far, by the time at which they close
     "4", "5"   outer joins: rows that were emitted without a partner and may have to be retracted, by their key's code
+               semi joins: the left rows that have no partner
 
 The prefixes are those of `SortedRows`. The code of an int key is the int, so that keys that grow with time stay
 together; that of any other key is its hash. Results that the next steps had no time for wait in a `RowQueue`.
@@ -36,10 +37,12 @@ from moldau.streams.aggregation.partial.partial_aggregates import OFFSET, PARTIT
 from moldau.streams.columnar.batch import CHANGE, KEY, STREAM_TIME, TIME, ChangeKind, concat_rows, internal_columns
 from moldau.streams.columnar.keys import partitions_of
 from moldau.streams.columnar.polars_expressions import DTYPES
-from moldau.streams.dsl.stream_joins import FOREVER, LEFT, RIGHT, StreamJoinNode
+from moldau.streams.dsl.join_results import LEFT, LEFT_ONLY, RIGHT
+from moldau.streams.dsl.stream_joins import FOREVER, StreamJoinNode
 from moldau.streams.engine.error_handling import EXPIRED, LATE, reported_row
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.errors import StateMismatch
+from moldau.streams.operators.joins.pairs import PairTest
 from moldau.streams.operators.operator import GROUP_KEY, TOPIC, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.state.row_queue import RowQueue
 from moldau.streams.state.sorted_rows import CODE, SEQUENCE, ChunkCache, Numbers, SortedRows, in_order, row_order
@@ -66,6 +69,8 @@ class StreamJoinOperator:
         self._node = node
         self._bound = node.bound
         self._context = context
+        self._test = None if node.where is None else PairTest(node.where)
+        self._has_pairs = node.how not in LEFT_ONLY
         cache = ChunkCache()
         stores = [SortedRows(context.store, b"%d" % number, cache) for number in range(6)]
         self._rows, self._waiting, self._unmatched = stores[:2], stores[2:4], stores[4:]
@@ -77,7 +82,7 @@ class StreamJoinOperator:
         self._check_columns()
         # Whether any row that was emitted without a partner may get one, not only those that idleness closed.
         self._always_revises = node.is_eager or any(side.is_updating for side in node.sides)
-        self._keeps_stream_time = node.is_eager and not node.is_updating
+        self._keeps_stream_time = node.is_eager and not node.is_updating and node.time_side is None
         self._new: tuple[list[pl.DataFrame], list[pl.DataFrame]] = ([], [])
         self._candidates: tuple[list[pl.DataFrame], list[pl.DataFrame]] = ([], [])  # may have no partner
         self._retracted: list[pl.DataFrame] = []
@@ -164,14 +169,38 @@ class StreamJoinOperator:
             matched = self._unmatched[other].remove(matches[1])
             assert matched is not None
             self._retracted.append(self._alone(other, matched))
-        if matches := self._partners(side, stored, self._rows[other]):
+        located = stored if self._test is None else frame[order]  # a failure names the record's offset
+        if (matches := self._partners(side, located, self._rows[other], is_new=True)) and self._has_pairs:
             self._results.append(self._pairs(side, frame[order[matches[0]]], matches[1]))
         if self._is_outer(side):
-            self._candidates[side].append(_without(stored, matches))
+            self._candidates[side].append(without_matches(stored, matches))
         self._rows[side].add(stored)
 
-    def _partners(self, side: int, frame: pl.DataFrame, rows: SortedRows) -> tuple[Numbers, pl.DataFrame] | None:
-        """The rows that pair with a row of `frame`, which is `in_order`; and for each, the index of that row."""
+    def _partners(
+        self, side: int, frame: pl.DataFrame, rows: SortedRows, *, is_new: bool = False
+    ) -> tuple[Numbers, pl.DataFrame] | None:
+        """The rows that pair with a row of `frame`, which is `in_order`; and for each, the index of that row.
+
+        `is_new`: these pairs have not been reported yet, if their condition fails.
+        """
+        near = self._near(side, frame, rows)
+        if near is None or self._test is None:
+            return near
+        indexes, partners = near
+        left, right = (frame[indexes], partners) if side == LEFT else (partners, frame[indexes])
+        if None in self._fields:
+            outcomes = self._test.of_values(self._context.values(LEFT, left), self._context.values(RIGHT, right))
+        else:
+            columns = [left[TIME], *self._values(LEFT, left), *self._values(RIGHT, right)]
+            outcomes = self._test.of_columns(pl.DataFrame(columns))
+        for index, outcome in zip(indexes.tolist(), outcomes, strict=True) if is_new else ():
+            if isinstance(outcome, BaseException):
+                self._context.fail(side, reported_row(frame, index), outcome)  # type: ignore[arg-type]
+        is_match = np.array([outcome is True for outcome in outcomes])
+        return (indexes[is_match], partners.filter(is_match)) if is_match.any() else None
+
+    def _near(self, side: int, frame: pl.DataFrame, rows: SortedRows) -> tuple[Numbers, pl.DataFrame] | None:
+        """Like `_partners`, but by key and time alone."""
         if not rows.chunks:
             return None
         times = frame[TIME].to_numpy()
@@ -234,7 +263,8 @@ class StreamJoinOperator:
             candidates = self._candidates[side]
             candidates[:] = [each.join(rows, on=SEQUENCE, how="anti") for each in candidates]
         if matches := self._partners(side, rows, self._rows[other]):
-            self._retracted.append(self._pairs(side, rows[matches[0]], matches[1]))
+            if self._has_pairs:
+                self._retracted.append(self._pairs(side, rows[matches[0]], matches[1]))
             if self._is_outer(other):
                 partners = matches[1].unique(SEQUENCE)
                 self._waiting[other].remove(self._by_closing(other, partners))
@@ -261,7 +291,7 @@ class StreamJoinOperator:
         if not due:
             return
         rows = in_order(pl.concat(due, how="diagonal"))
-        rows = _without(rows, self._partners(side, rows, self._rows[1 - side]))
+        rows = without_matches(rows, self._partners(side, rows, self._rows[1 - side]))
         self._results.append(self._alone(side, rows))
         if not self._always_revises:
             rows = rows.filter(self._bound.closing(side, rows[TIME].to_numpy()) >= time.shown)
@@ -274,10 +304,14 @@ class StreamJoinOperator:
         left, right = (own, others) if side == LEFT else (others, own)
         sequences = own[SEQUENCE].to_numpy(), others[SEQUENCE].to_numpy()
         times = (TIME, STREAM_TIME) if self._keeps_stream_time else (TIME,)
+        if self._node.time_side is None:
+            stamps = [pl.Series(name, np.maximum(own[name].to_numpy(), others[name].to_numpy())) for name in times]
+        else:
+            stamps = [(left, right)[self._node.time_side][TIME]]
         return pl.DataFrame(
             [
                 self._keys(own),
-                *(pl.Series(name, np.maximum(own[name].to_numpy(), others[name].to_numpy())) for name in times),
+                *stamps,
                 pl.Series(_ORDER[0], np.maximum(*sequences)),
                 pl.Series(_ORDER[1], np.minimum(*sequences)),
                 *(own[name] for name in _PLACES if name in own.columns),
@@ -291,7 +325,7 @@ class StreamJoinOperator:
         other = self._node.sides[1 - side]
         nulls = {_VALUES[1 - side]: pl.Binary()}
         if (fields := self._fields[1 - side]) is not None:
-            nulls = {other.prefix + name: DTYPES[other.value.schema[name]] for name in fields}
+            nulls = {other.prefix + name: DTYPES[other.value.schema[name]] for name in fields if self._has_pairs}
         return pl.DataFrame(
             [
                 self._keys(rows),
@@ -363,7 +397,12 @@ class StreamJoinOperator:
         if time == UNKNOWN or self._keeps_stream_time or self._bound.grace_ms == FOREVER:
             return time
         first = self._bound.first_open(time)
-        return min([first, *(int(self._bound.earliest(1 - side, first)) for side in _SIDES if self._is_outer(side))])
+        stamping = [side for side in _SIDES if self._is_outer(side) or side == self._node.time_side]
+        return min([first, *(int(self._bound.earliest(1 - side, first)) for side in stamping)])
+
+    def _is_awaited(self, side: int) -> bool:
+        """Whether a row of the other side looks for its partners again, until it closes."""
+        return self._is_outer(1 - side) and not self._node.is_eager
 
     def _is_outer(self, side: int) -> bool:
         return self._node.sides[side].is_outer
@@ -374,8 +413,7 @@ class StreamJoinOperator:
         """Remove the chunks that no record can need, and those that idleness closed, once they exceed a limit."""
         closed = []
         for side, rows in enumerate(self._rows):
-            # A row of the other side that waits for a partner looks for it when it closes.
-            is_awaited = self._is_outer(1 - side) and not self._node.is_eager
+            is_awaited = self._is_awaited(side)
             for number, info in list(rows.chunks.items()):
                 needed = self._bound.latest(side, info.last_time)
                 needed = self._bound.closing(1 - side, needed) if is_awaited else self._bound.deadline(needed)
@@ -416,7 +454,7 @@ def _passed_on(frame: pl.DataFrame) -> list[str]:
     return [name for name in internal_columns(frame) if name not in _OWN]
 
 
-def _without(rows: pl.DataFrame, matches: tuple[Numbers, pl.DataFrame] | None) -> pl.DataFrame:
+def without_matches(rows: pl.DataFrame, matches: tuple[Numbers, pl.DataFrame] | None) -> pl.DataFrame:
     if matches is None:
         return rows
     is_kept = np.ones(rows.height, np.bool_)

@@ -1,0 +1,117 @@
+"""`join_asof` pairs each left record with the nearest right record that has the same join key.
+
+Of right records with the same value of `right_by`, the one that arrived last counts. A result has the join key and the
+headers of its left record.
+
+Without `grace`, both sides are stored until they are retracted. A result is emitted at once, with the clock's
+timestamp, and is replaced whenever its nearest record changes.
+
+With `grace`, the state is bounded, and a result has the timestamp of its left record:
+
+- A left record waits until both sides have passed its time plus `grace`, are idle, or have ended with `--once`. In the
+  last two cases its result can be corrected for 24 hours, for up to `revise_bytes` in each partition.
+- A right record is counted as `late` if it arrives after a later result became final. Other results still use it.
+- Each key's latest right record stays, and a replaced one stays for `history`. A left record is dropped as `expired` if
+  its partner may have been deleted.
+
+Implementation:
+
+The as-of join in the topology. Does not import polars.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Any
+
+from moldau.streams.dsl.join_results import result_type
+from moldau.streams.dsl.stream_joins import JoinKey, JoinSide, join_name, join_sides, keys_text
+from moldau.streams.dsl.tables import Register
+from moldau.streams.dsl.topology import TIMELESS, OperatorInput, OperatorNode, Step, add_operator
+from moldau.streams.dsl.values.expression_types import inferred
+from moldau.streams.dsl.values.expressions import Expr, as_expr, fields_of, record_timestamp
+from moldau.streams.dsl.values.field_types import RECORD_MARK
+from moldau.streams.dsl.values.schema import type_of
+from moldau.streams.dsl.windows import milliseconds
+
+ASOF_HISTORY = timedelta(hours=1)
+_COMPARISONS = (">=", ">", "<=", "<")
+
+
+@dataclass(frozen=True, eq=False)
+class AsofJoinNode(OperatorNode):
+    """`order` has the compared value of each side. `grace_ms` is None if no result becomes final."""
+
+    sides: tuple[JoinSide, JoinSide]
+    how: str
+    order: tuple[Expr, Expr]
+    comparison: str
+    grace_ms: int | None
+    history_ms: int
+    revise_bytes: int
+    combine: Callable[[Any, Any], Any]
+
+    @property
+    def shape(self) -> str:
+        fields = " and ".join(f"({', '.join(side.value.schema)})" for side in self.sides)
+        kind = type_of(self.order[0], self.sides[0].value.schema).value
+        timed = "" if self.grace_ms is None else " in event time"
+        return f"the {self.how} as-of join of {fields} {self._condition_text()} ({kind}){timed}"
+
+    def __str__(self) -> str:
+        return f"{'left ' if self.how == 'left' else ''}join {self.name}: {self._condition_text()}"
+
+    def _condition_text(self) -> str:
+        return f"on {keys_text(self.sides)}, the nearest with {self.order[0]!r} {self.comparison} {self.order[1]!r}"
+
+
+def add_asof_join(
+    steps: tuple[Step, Step],
+    keys: tuple[JoinKey, JoinKey],
+    by: tuple[str | Expr | None, str | Expr | None],
+    register: Register,
+    *,
+    comparison: str,
+    how: str,
+    prefix: str,
+    name: str,
+    grace: timedelta | None,
+    history: timedelta,
+    revise_bytes: int,
+) -> Step:
+    left, right = steps
+    if how not in ("inner", "left"):
+        raise ValueError(f"how must be 'inner' or 'left' in an as-of join, not {how!r}")
+    if comparison not in _COMPARISONS:
+        raise ValueError(f"comparison must be one of {', '.join(map(repr, _COMPARISONS))}, not {comparison!r}")
+    if not isinstance(revise_bytes, int) or revise_bytes < 0:
+        raise ValueError(f"revise_bytes must be a number of bytes, not {revise_bytes!r}")
+    if grace is not None and comparison.startswith("<"):
+        raise ValueError(f"with comparison={comparison!r} a partner may come at any later time: remove grace=")
+    if grace is not None and not (left.has_event_time and right.has_event_time):
+        raise ValueError(f"{TIMELESS} have no event time: remove grace=")
+    order = _order(by[0], left), _order(by[0] if by[1] is None else by[1], right)
+    kinds = type_of(order[0], left.value.schema), type_of(order[1], right.value.schema)
+    if kinds[0].value != kinds[1].value or kinds[0].family in ("list", "struct"):
+        raise TypeError(f"by and right_by need the same scalar type, not {kinds[0].value} and {kinds[1].value}")
+    value, combine = result_type(left.value, right.value, how, prefix)
+    sides = join_sides(steps, keys, how, prefix)
+    limits = None if grace is None else milliseconds(grace, "grace"), milliseconds(history, "history"), revise_bytes
+    node = AsofJoinNode(join_name(name, steps, register), sides, how, order, comparison, *limits, combine)
+    inputs = [
+        OperatorInput(step, side.by, keeps_null_keys=True, is_timed=grace is not None)
+        for step, side in zip(steps, sides, strict=True)
+    ]
+    joined = add_operator(node, value, inputs, is_updating=True)
+    joined.has_event_time = grace is not None
+    joined.becomes_final = grace is not None and all(step.becomes_final or not step.is_updating for step in steps)
+    return joined
+
+
+def _order(by: str | Expr | None, step: Step) -> Expr:
+    order = record_timestamp() if by is None else inferred(as_expr(by), step.value.schema, "int")
+    if not step.has_event_time and any(name.startswith(RECORD_MARK) for name in fields_of(order)):
+        raise ValueError(f"{TIMELESS} have no event time: name the fields to compare in by= and right_by=")
+    return order

@@ -1,0 +1,266 @@
+"""Pairs each left row with the nearest right row before it, in the order of their places.
+
+A place is key_prefix(join key) + the sort key of the compared value + one byte. That byte puts a left row after the
+right rows with an equal value, or before them if the comparison is strict. A left row's id is its place + digest(value
+and event time) + sequence. A right row's id is its place + sequence.
+
+    "s"                 an `AsofState` in msgpack
+    "r" + id            a right value
+    "l" + id            an `AsofRow` in msgpack, whose result was emitted and may be corrected
+
+With event time, also:
+
+    "w" + time + id     an `AsofRow` that waits for its time
+    "f" + time + id     empty: the order in which the "l" rows become final
+    "x" + time + id     the join key of a right row. Once that time is history, the key's earlier rows are deleted.
+
+Input that a commit had no time for waits in the `RowQueue`s "0" and "1".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from itertools import islice
+from typing import Any
+
+import msgspec
+import polars as pl
+
+from moldau.streams.aggregation.elements import sort_keys
+from moldau.streams.columnar.batch import HEADERS, ROW, STREAM_TIME, TIME, ColumnBatch, evaluated, row_numbers
+from moldau.streams.columnar.polars_expressions import to_polars
+from moldau.streams.dsl.asof_joins import AsofJoinNode
+from moldau.streams.dsl.join_results import LEFT, RIGHT
+from moldau.streams.dsl.topology import REVISE_FOR
+from moldau.streams.dsl.values.expressions import fields_of
+from moldau.streams.dsl.windows import milliseconds
+from moldau.streams.engine.error_handling import EXPIRED, LATE, reported_row
+from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress
+from moldau.streams.operators.joins.pairs import outcomes
+from moldau.streams.operators.joins.stored_values import Result, Results, StoredValues, digest, signs
+from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
+from moldau.streams.state.keyed_store import key_prefix, key_time, prefix_end, time_key
+from moldau.streams.state.row_queue import RowQueue
+
+_STATE, _RIGHT, _EMITTED, _WAITING, _FINAL, _REPLACING = b"s", b"r", b"l", b"w", b"f", b"x"
+_ID = slice(9, None)  # of an entry that starts with a time
+_REVISE_MS = milliseconds(REVISE_FOR, "revise_for")
+
+
+class AsofState(msgspec.Struct):
+    sequence: int = 0
+    final: int = UNKNOWN  # the latest time of a left row that can no longer be corrected
+    pruned: int = UNKNOWN  # the latest time of a right row whose predecessors were deleted
+    revisable_bytes: int = 0
+
+
+class AsofRow(msgspec.Struct, array_like=True):
+    key: bytes | None
+    value: bytes
+    time: int
+    stream_time: int
+    headers: bytes | None
+    partner: bytes | None = None
+
+
+_encode = msgspec.msgpack.encode
+_decode = msgspec.msgpack.Decoder(AsofRow).decode
+
+
+class AsofJoin:
+    def __init__(self, node: AsofJoinNode, context: OperatorContext) -> None:
+        self._node = node
+        self._context = context
+        self._store = context.store
+        self._is_timed = node.grace_ms is not None
+        self._order = [to_polars(node.order[side], node.sides[side].value.schema) for side in (LEFT, RIGHT)]
+        self._tiebreaks = b"2" if node.comparison.endswith("=") else b"0", b"1"
+        self._state = msgspec.msgpack.decode(self._store.get(_STATE) or _encode(AsofState()), type=AsofState)
+        self._queues = [RowQueue(context.store, name) for name in (b"0", b"1")]
+        self._values = StoredValues(context)
+        self._results = Results(context, self._values, node.combine)
+        self._now_ms = 0
+
+    def add(self, sender: Sender, frame: pl.DataFrame) -> None:
+        self._queues[sender.input].append(frame)
+
+    def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
+        self._now_ms, before = now_ms, _encode(self._state)
+        time, grace_ms = progress.combined, self._node.grace_ms or 0
+        time = time._replace(shown=max(time.shown - grace_ms, UNKNOWN), closing=max(time.closing - grace_ms, UNKNOWN))
+        is_done = self._context.in_pieces(partial(self._work, time))
+        if (state := _encode(self._state)) != before:
+            self._store.put(_STATE, state)
+        for queue in self._queues:
+            queue.save()
+        if not self._is_timed:
+            return TimeProgress(idle=True)
+        if is_done:
+            return time
+        pending = [queue.earliest - grace_ms for queue in self._queues if len(queue)]
+        pending += [key_time(entry[1:]) for entry, _ in islice(self._starting(_WAITING), 1)]
+        return TimeProgress(min([time.shown, *pending]), min([time.closing, *pending]))
+
+    def _work(self, time: TimeProgress, most: int) -> int:
+        """Each stage starts only when those before it have nothing left to do."""
+        count = self._take(RIGHT, most) or self._take(LEFT, most)
+        if self._is_timed and not count:
+            final = max(time.shown, time.closing - _REVISE_MS)
+            count = self._release(time, most) or self._finalize(final, most) or self._prune(final, most)
+        self._results.flush()
+        return count
+
+    # Input.
+
+    def _take(self, side: int, most: int) -> int:
+        if not len(queue := self._queues[side]):
+            return 0
+        frame = queue.peek(most)
+        values = self._context.values(side, frame)
+        orders = outcomes(lambda part: self._sort_keys(side, frame[part], values[part]), frame.height)
+        keys, times, stream_times = (frame[name].to_list() for name in (GROUP_KEY, TIME, STREAM_TIME))
+        headers = frame[HEADERS].to_list() if HEADERS in frame.columns else [None] * frame.height
+        rows = map(AsofRow, keys, self._values.encoded(side, values), times, stream_times, headers)
+        dropped: dict[str, list[int]] = {}
+        changed: dict[bytes, bytes] = {}  # the join key of each place where right rows have changed
+        for index, (row, order, sign) in enumerate(zip(rows, orders, signs(frame), strict=True)):
+            if isinstance(order, BaseException):
+                if sign > 0:
+                    self._context.fail(side, reported_row(frame, index), order)  # type: ignore[arg-type]
+            elif row.key is not None and order is not None:
+                place = key_prefix(row.key) + order + self._tiebreaks[side]
+                if reason := self._apply(side, place, row, sign):
+                    dropped.setdefault(reason, []).append(index)
+                if side == RIGHT:
+                    changed[place] = row.key
+            elif side == LEFT:
+                self._emit(row, sign)
+        for place, key in changed.items():
+            self._correct(key, place)
+        for reason, indexes in dropped.items():
+            self._context.drop(reason, frame[indexes])
+        queue.consume(frame.height)
+        return frame.height
+
+    def _sort_keys(self, side: int, frame: pl.DataFrame, values: list[Any]) -> list[bytes | None]:
+        batch = ColumnBatch(frame.with_columns(row_numbers(ROW, frame.height)), self._node.sides[side].value, values)
+        columns = batch.with_fields(dict.fromkeys(fields_of(self._node.order[side])))
+        order = evaluated(columns, [self._order[side]]).to_series()
+        keys = iter(sort_keys(order.drop_nulls(), descending=self._node.comparison.startswith("<")))
+        return [None if is_null else next(keys) for is_null in order.is_null().to_list()]
+
+    def _apply(self, side: int, place: bytes, row: AsofRow, sign: int) -> str | None:
+        """Return the reason if the row has to be counted as dropped."""
+        if side == LEFT:
+            place += digest(row.value + (time_key(row.time) if self._is_timed else b""))
+        if sign < 0:
+            return self._remove_left(place, row) if side == LEFT else self._remove_right(place, row)
+        self._state.sequence += 1
+        identity = place + time_key(self._state.sequence)
+        if side == RIGHT:
+            self._store.put(_RIGHT + identity, row.value)
+            if self._is_timed:
+                self._store.put(_REPLACING + time_key(row.time) + identity, row.key or b"")
+            return LATE if row.time <= self._state.final else None
+        if row.time <= self._state.pruned:
+            return EXPIRED
+        if self._is_timed:
+            self._store.put(_WAITING + time_key(row.time) + identity, _encode(row))
+        else:
+            self._join(identity, row)
+            self._store.put(_EMITTED + identity, _encode(row))
+        return None
+
+    def _remove_left(self, start: bytes, row: AsofRow) -> str | None:
+        if waiting := next(self._starting(_WAITING + time_key(row.time) + start), None):
+            self._store.delete(waiting[0])
+        elif emitted := next(self._starting(_EMITTED + start), None):
+            self._emit(self._forget(emitted[0][1:]), -1)
+        else:
+            return EXPIRED
+        return None
+
+    def _remove_right(self, place: bytes, row: AsofRow) -> str | None:
+        entry = next((entry for entry, value in self._starting(_RIGHT + place) if value == row.value), None)
+        if entry is None:
+            return EXPIRED
+        self._store.delete(entry)
+        self._store.delete(_REPLACING + time_key(row.time) + entry[1:])
+        return LATE if row.time <= self._state.final else None
+
+    # Results.
+
+    def _nearest(self, key: bytes | None, identity: bytes) -> bytes | None:
+        earlier = self._store.range(_RIGHT + key_prefix(key or b""), _RIGHT + identity, reverse=True)
+        return next((value for _, value in earlier), None)
+
+    def _join(self, identity: bytes, row: AsofRow) -> None:
+        row.partner = self._nearest(row.key, identity)
+        self._emit(row, 1)
+
+    def _correct(self, key: bytes, place: bytes) -> None:
+        """Update the emitted rows from a place up to the next right row."""
+        start, stop = prefix_end(place) or b"", prefix_end(key_prefix(key)) or b""
+        if next(self._store.range(_EMITTED + start, _EMITTED + stop), None) is None:
+            return
+        stop = next((entry[1:] for entry, _ in self._store.range(_RIGHT + start, _RIGHT + stop)), stop)
+        partner = self._nearest(key, start)
+        for entry, stored in self._store.range(_EMITTED + start, _EMITTED + stop):
+            if (row := _decode(stored)).partner != partner:
+                self._emit(row, -1)
+                row.partner = partner
+                self._emit(row, 1)
+                self._store.put(entry, _encode(row))
+
+    def _emit(self, row: AsofRow, sign: int) -> None:
+        if row.partner is not None or self._node.how == "left":
+            times = (row.time, max(row.time, row.stream_time)) if self._is_timed else (self._now_ms, self._now_ms)
+            self._results.add(Result(row.value, row.partner, row.key, *times, row.headers), sign)
+
+    # Event time. Each method returns how many entries it has handled.
+
+    def _release(self, time: TimeProgress, most: int) -> int:
+        due = list(islice(self._before(_WAITING, FUTURE if time.ended else time.closing), most))
+        for entry, stored in due:
+            self._store.delete(entry)
+            self._join(entry[_ID], row := _decode(stored))
+            if row.time < time.shown:
+                self._state.final = max(self._state.final, row.time)
+            else:
+                self._store.put(_EMITTED + entry[_ID], _encode(row))
+                self._store.put(_FINAL + entry[1:], b"")
+                self._state.revisable_bytes += len(row.value)
+        return len(due)
+
+    def _finalize(self, final: int, most: int) -> int:
+        count = 0
+        for entry, _ in islice(self._starting(_FINAL), most):
+            if key_time(entry[1:]) >= final and self._state.revisable_bytes <= self._node.revise_bytes:
+                break
+            self._state.final = max(self._state.final, self._forget(entry[_ID]).time)
+            count += 1
+        return count
+
+    def _forget(self, identity: bytes) -> AsofRow:
+        row = _decode(self._store.get(_EMITTED + identity) or b"")
+        self._store.delete(_EMITTED + identity)
+        if self._is_timed:
+            self._store.delete(_FINAL + time_key(row.time) + identity)
+            self._state.revisable_bytes -= len(row.value)
+        return row
+
+    def _prune(self, final: int, most: int) -> int:
+        due = list(islice(self._before(_REPLACING, final - self._node.history_ms), most))
+        for entry, key in due:
+            self._store.delete(entry)
+            for replaced, _ in self._store.range(_RIGHT + key_prefix(key), _RIGHT + entry[_ID]):
+                self._store.delete(replaced)
+                self._state.pruned = max(self._state.pruned, key_time(entry[1:]))
+        return len(due)
+
+    def _starting(self, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
+        return self._store.range(prefix, prefix_end(prefix))
+
+    def _before(self, kind: bytes, time: int) -> Iterator[tuple[bytes, bytes]]:
+        return self._store.range(kind, kind + time_key(time))

@@ -1,0 +1,38 @@
+"""The semi join of two streams. A left row is a result exactly while it is not among the unmatched rows."""
+
+from __future__ import annotations
+
+import polars as pl
+
+from moldau.streams.dsl.join_results import LEFT, RIGHT
+from moldau.streams.operators.stream_join import StreamJoinOperator, without_matches
+from moldau.streams.state.sorted_rows import SEQUENCE, in_order
+
+
+class SemiJoinOperator(StreamJoinOperator):
+    def _insert(self, side: int, frame: pl.DataFrame) -> None:
+        frame = in_order(frame)
+        stored = self._stored(side, frame)
+        if side == LEFT:
+            unmatched = without_matches(stored, self._partners(LEFT, frame, self._rows[RIGHT], is_new=True))
+            self._unmatched[LEFT].add(unmatched)
+            self._results.append(self._alone(LEFT, stored.join(unmatched, on=SEQUENCE, how="anti")))
+        elif matches := self._partners(RIGHT, frame, self._unmatched[LEFT], is_new=True):
+            self._unmatched[LEFT].remove(matches[1])
+            self._results.append(self._alone(LEFT, matches[1].unique(SEQUENCE)))
+        self._rows[side].add(stored)
+
+    def _remove(self, side: int, rows: pl.DataFrame) -> None:
+        self._rows[side].remove(rows)
+        if side == LEFT:
+            unmatched = self._unmatched[LEFT].remove(rows)
+            emitted = rows if unmatched is None else rows.join(unmatched, on=SEQUENCE, how="anti")
+            self._retracted.append(self._alone(LEFT, emitted))
+        elif matches := self._partners(RIGHT, rows, self._rows[LEFT]):
+            partners = in_order(matches[1].unique(SEQUENCE))
+            unmatched = without_matches(partners, self._partners(LEFT, partners, self._rows[RIGHT]))
+            self._unmatched[LEFT].add(unmatched)
+            self._retracted.append(self._alone(LEFT, unmatched))
+
+    def _is_awaited(self, side: int) -> bool:
+        return side == RIGHT and self._node.sides[RIGHT].is_updating
