@@ -1,0 +1,63 @@
+"""Opens DuckDB for scalar expressions, and classifies its built-in functions."""
+
+from __future__ import annotations
+
+import re
+from functools import cache
+
+import duckdb
+
+_CONFIG: dict[str, str | bool | int | float | list[str]] = {
+    "threads": 1,
+    "enable_external_access": False,
+    "autoinstall_known_extensions": False,
+    "autoload_known_extensions": False,
+    "python_enable_replacements": False,
+}
+
+# DuckDB's catalog does not tell these from the functions that depend only on the time zone.
+CLOCK_FUNCTIONS = frozenset(
+    {"ago", "now", "today", "transaction_timestamp", "get_current_time", "get_current_timestamp", "proctime"}
+    | {"current_date", "current_time", "current_timestamp", "current_localtime", "current_localtimestamp"}
+    | {"localtime", "localtimestamp"}
+)
+_SESSION_FUNCTIONS = frozenset({"current_setting", "getvariable", "txid_current", "version", "get_block_size"})
+AGGREGATE_MACROS = frozenset(
+    {"geomean", "geometric_mean", "wavg", "weighted_avg"}
+    | {"json_group_array", "json_group_object", "json_group_structure", "variant_group_array"}
+)
+ROW_GENERATORS = frozenset({"unnest", "unlist", "generate_subscripts", "regexp_split_to_table"})
+
+
+def connect() -> duckdb.DuckDBPyConnection:
+    """Open a database that reaches no files or networks, and does not depend on the host's locale."""
+    connection = duckdb.connect(config=_CONFIG)
+    connection.execute("SET GLOBAL TimeZone = 'UTC'; SET GLOBAL Calendar = 'gregorian'")
+    return connection
+
+
+def reason_of(error: Exception) -> str:
+    """Return DuckDB's message without its excerpt of the generated query, and without advice on its settings."""
+    text = re.split(r"\n+LINE \d+:|\n+At:\n|, or SET \w+=", str(error))[0]
+    return re.sub(r"^[\w ]+ Error: (Python exception occurred while executing the UDF: )?", "", text).strip()
+
+
+def is_built_in(name: str) -> bool:
+    return name in _traits()
+
+
+def is_aggregate(name: str) -> bool:
+    return name in AGGREGATE_MACROS or "aggregate" in _traits().get(name, ())
+
+
+def is_repeatable(name: str) -> bool:
+    """Whether the same arguments always give the same result."""
+    is_volatile = "VOLATILE" in _traits().get(name, ()) and name != "error"
+    return not (is_volatile or name in CLOCK_FUNCTIONS or name in _SESSION_FUNCTIONS)
+
+
+@cache
+def _traits() -> dict[str, list[str | None]]:
+    query = "SELECT function_name, list(DISTINCT function_type) || list(DISTINCT stability) FROM duckdb_functions()"
+    with connect() as connection:
+        return dict(connection.execute(f"{query} GROUP BY ALL").fetchall())

@@ -1,0 +1,128 @@
+"""Evaluates a scalar expression in DuckDB, for a batch of columns at a time."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import InitVar, dataclass
+from functools import cached_property
+from typing import Any
+
+import duckdb
+import polars as pl
+import pyarrow as pa
+from duckdb.sqltypes import DuckDBPyType
+from sqlglot import exp
+
+from moldau.streams.sql.syntax.dialect import sql_of
+from moldau.streams.sql.values.catalog import reason_of
+from moldau.streams.sql.values.conversions import arrow_type, carried, carried_column, quoted, restored, to_arrow
+from moldau.streams.sql.values.types import field_type
+
+_EXPLAINED_FAILURES = 16  # of one batch; DuckDB's reason costs a query for each row
+_NEVER_FAIL = (
+    *(exp.Column, exp.Identifier, exp.Literal, exp.Null, exp.Boolean, exp.Paren),
+    *(exp.Not, exp.And, exp.Or, exp.Is, exp.In, exp.Between, exp.EQ, exp.NEQ, exp.LT, exp.LTE, exp.GT, exp.GTE),
+)
+
+
+def may_fail(value: exp.Expr) -> bool:
+    return not all(isinstance(node, _NEVER_FAIL) for node in value.walk())
+
+
+def short_circuited(value: exp.Expr) -> exp.Expr:
+    """Return a copy in which AND and OR skip an operand once the result is known. DuckDB does so only in WHERE."""
+    root = exp.Paren(this=value.copy())
+    for chain in reversed([node for node in root.find_all(exp.And, exp.Or) if not node.same_parent]):
+        operands = list(chain.flatten(unnest=False))
+        if any(map(may_fail, operands[1:])):
+            is_or = isinstance(chain, exp.Or)
+            guards = [exp.paren(operand) if is_or else exp.Not(this=exp.paren(operand)) for operand in operands[:-1]]
+            cases = [exp.If(this=guard, true=exp.Boolean(this=is_or)) for guard in guards]
+            chain.replace(exp.Case(ifs=cases, default=chain.copy()))
+    return root
+
+
+class _Input:
+    """An Arrow source whose rows can be replaced. That is faster than registering each batch."""
+
+    def __init__(self, schema: Any) -> None:
+        self.schema = schema
+        self.table: Any = None
+
+    def __arrow_c_schema__(self) -> Any:
+        return self.schema.__arrow_c_schema__()
+
+    def __arrow_c_stream__(self, requested_schema: object = None) -> Any:
+        return (self.schema.empty_table() if self.table is None else self.table).__arrow_c_stream__()
+
+
+@dataclass(eq=False)
+class DuckDbFunction:
+    """A function for `map_columns`. Its fields are all that decides a result, and make up its fingerprint."""
+
+    connection: InitVar[duckdb.DuckDBPyConnection]
+    value: InitVar[exp.Expr]
+    parameters: InitVar[Mapping[str, DuckDBPyType]]
+    result: InitVar[DuckDBPyType]
+    text: str
+    signature: Sequence[str]
+    time_zone: str
+    python_functions: Sequence[Callable[..., Any]]
+
+    def __post_init__(
+        self,
+        connection: duckdb.DuckDBPyConnection,
+        value: exp.Expr,
+        parameters: Mapping[str, DuckDBPyType],
+        result: DuckDBPyType,
+    ) -> None:
+        self._connection = connection
+        self._kind = field_type(result)
+        self._input = _Input(pa.schema({name: arrow_type(field_type(kind)) for name, kind in parameters.items()}))
+        self._lock = threading.Lock()
+        self._relations: dict[str, duckdb.DuckDBPyRelation] = {}
+        columns = ", ".join(f"{restored(quoted(name), kind)} AS {quoted(name)}" for name, kind in parameters.items())
+        rows, sql = f"(SELECT {columns} FROM batch)", sql_of(short_circuited(value))
+        self._results_query = f"SELECT {carried('_result', result)} FROM (SELECT {sql} AS _result FROM {rows})"
+        self._failures_query = f"SELECT TRY(({carried(sql, result)}) IS NULL) IS NULL FROM {rows}"
+
+    def __call__(self, *columns: pl.Series) -> pl.Series:
+        """Raises ValueError if any row fails."""
+        return carried_column(self._run(self._results_query, columns), self._kind)
+
+    def find_failures(self, *columns: pl.Series) -> list[str | None]:
+        """Return the reason for each row that fails. Raises ValueError for what SQL's TRY cannot catch."""
+        reasons: list[str | None] = [None] * len(columns[0])
+        positions = [0] if len(reasons) == 1 else pl.Series(self._run(self._failures_query, columns)).arg_true()
+        example = ""
+        for number, position in enumerate(positions):
+            if number >= _EXPLAINED_FAILURES and example:
+                reasons[position] = example
+                continue
+            try:
+                self(*(column.slice(position, 1) for column in columns))
+            except ValueError as error:
+                reasons[position] = str(error)
+                example = f"this record fails in the same expression as an earlier one, whose error was: {error}"
+        return reasons
+
+    @cached_property
+    def _cursor(self) -> duckdb.DuckDBPyConnection:
+        cursor = self._connection.cursor()
+        cursor.execute("SET SESSION TimeZone = ?", [self.time_zone])
+        cursor.execute("PRAGMA disable_optimizer")  # it would run again for each batch
+        return cursor.register("batch", self._input)
+
+    def _run(self, query: str, columns: Sequence[pl.Series]) -> Any:
+        with self._lock:
+            try:
+                self._input.table = pa.Table.from_arrays(list(map(to_arrow, columns)), schema=self._input.schema)
+                if query not in self._relations:
+                    self._relations[query] = self._cursor.sql(query)
+                return self._relations[query].to_arrow_table().column(0)
+            except (duckdb.Error, OSError) as error:  # Arrow's reader raises OSError
+                self._relations.pop(query, None)
+                raise ValueError(f"{self.text:.200}: {reason_of(error):.1000}") from None
+            finally:
+                self._input.table = None
