@@ -14,7 +14,7 @@ from moldau.streams.dsl.stream import Stream
 from moldau.streams.dsl.topology import WINDOW_END, WINDOW_START
 from moldau.streams.dsl.values.expressions import Expr, col
 from moldau.streams.dsl.windows import Session
-from moldau.streams.sql.nodes import Aggregation, field, fields_in
+from moldau.streams.sql.nodes import Aggregation, Call, field, fields_in
 from moldau.streams.sql.relations import Changes, Relation, WindowBound
 from moldau.streams.sql.steps.grouping.aggregates import translate_call
 from moldau.streams.sql.steps.grouping.columns import AggregateColumns
@@ -33,9 +33,7 @@ def build_aggregation(node: Aggregation, needed: set[str], translation: Translat
         raise SqlError("a window of proctime() needs rows that are not updated: use a table without a key", node.at)
     has_event_time = source.changes is not Changes.UPDATES and source.stream._step.has_event_time
     columns = AggregateColumns(translation, has_event_time=has_event_time)
-    groups = node.groups if window is None else window.groups
-    results: dict[str, exp.Expr] = {name: field(columns.column_for(name)) for name in groups}
-    by = {results[name].name: columns.input(value) for name, value in groups.items()}
+    by, results = _groups(node.groups if window is None else window.groups, columns)
     results |= {name: translate_call(name, call, columns) for name, call in calls.items()}
     table = _aggregated(source, by, columns, window)
     if window is None:
@@ -49,6 +47,21 @@ def build_aggregation(node: Aggregation, needed: set[str], translation: Translat
             relation = translation.build(deferred, {*node.fields, *fields_in(*later.values())})
             relation = translation.selected(relation, node.fields, later)
     return replace(relation, key=tuple(node.groups))
+
+
+def _groups(groups: Mapping[str, exp.Expr], columns: AggregateColumns) -> tuple[dict[str, Expr], dict[str, exp.Expr]]:
+    """Return the groups for the DSL, and each one's value in the results."""
+    by: dict[str, Expr] = {}
+    results: dict[str, exp.Expr] = {}
+    for name, value in groups.items():
+        if (key := columns.equality_key(value)) is value:
+            column = columns.column_for(name)
+            results[name] = field(column)
+        else:  # '30 days' equals '1 month', but the result must be a value that occurs
+            column = columns.translation.new_field(name, columns.translation.types[name])
+            results[name] = translate_call(name, Call("min", [value], value), columns)
+        by[column] = columns.input(key)
+    return by, results
 
 
 def _aggregated(

@@ -15,12 +15,12 @@ from moldau.streams.dsl.values.expressions import Expr
 from moldau.streams.sql.nodes import Call, Ordering, fields_in
 from moldau.streams.sql.steps.grouping.columns import AggregateColumns, formula
 from moldau.streams.sql.syntax.errors import SqlError
+from moldau.streams.sql.values.types import INTEGERS, TIMESTAMPTZ
 
-INTEGERS = {f"{sign}{size}" for sign in ("", "u") for size in ("tinyint", "smallint", "integer", "bigint", "hugeint")}
 FLOATS = {"float", "double"}
 NUMBERS = {*INTEGERS, *FLOATS, "decimal"}
 # The DSL's aggregates compare these as DuckDB does. For other types they get DuckDB's sort keys.
-COMPARABLE = {*NUMBERS, "varchar", "blob", "boolean", "date", "timestamp", "timestamp with time zone"}
+COMPARABLE = {*NUMBERS, "varchar", "blob", "boolean", "date", "timestamp", TIMESTAMPTZ}
 
 
 class AggregateCall:
@@ -33,7 +33,6 @@ class AggregateCall:
         self.is_distinct = call.is_distinct
         self.has_event_time = columns.has_event_time
         self.result_type = columns.translation.types[name]
-        self.input = columns.input
         self.type_of = columns.translation.type_of
         self._name = name
         self._call = call
@@ -56,11 +55,17 @@ class AggregateCall:
             raise self.error(f"argument {index + 1} of {self.function} must be a constant")
         return self._columns.translation.scalars.constant(self.arguments[index])
 
+    def input(self, value: exp.Expr) -> Expr:
+        """Return the field that has a value. It is not computed for rows that FILTER rejects, so they cannot fail."""
+        if self._call.where is not None and not isinstance(value, exp.Column):
+            value = formula("CASE WHEN x THEN y END", x=self._call.where, y=value)
+        return self._columns.input(value)
+
     def column(self, aggregate: Aggregate, kind: DuckDBPyType | None = None) -> exp.Column:
         """Add an aggregate over the rows that FILTER selects. By default, it has the type of the result."""
         if (where := self._call.where) is not None:
             is_boolean = self.type_of(where).id == "boolean"
-            condition = self.input(where if is_boolean else formula("CAST(x AS BOOLEAN)", x=where))
+            condition = self._columns.input(where if is_boolean else formula("CAST(x AS BOOLEAN)", x=where))
             aggregate = replace(aggregate, where=condition)
         return self._columns.add(self._name, aggregate, self.result_type if kind is None else kind)
 
@@ -69,13 +74,14 @@ class AggregateCall:
         arguments: list[exp.Expr] = []
         for value, is_descending, has_nulls_first in order:
             direction = f"{'DESC' if is_descending else 'ASC'} NULLS {'FIRST' if has_nulls_first else 'LAST'}"
-            arguments += [value.copy(), exp.Literal.string(direction)]
+            arguments += [self._columns.equality_key(value).copy(), exp.Literal.string(direction)]
         return self.input(exp.Anonymous(this="create_sort_key", expressions=arguments))
 
     def comparable(self, value: exp.Expr) -> Expr:
         """Return a field with the order, the equality and the nulls of a value. It is never NaN."""
         if self.type_of(value).id in COMPARABLE - FLOATS:
             return self.input(value)
+        value = self._columns.equality_key(value)
         return self.input(formula("CASE WHEN x IS NOT NULL THEN create_sort_key(x, 'ASC NULLS LAST') END", x=value))
 
     def best(self, value: exp.Expr, by: Expr, size: int = 1, *, is_highest: bool) -> exp.Column:
@@ -85,7 +91,7 @@ class AggregateCall:
 
     def values(self, *, with_nulls: bool = False) -> exp.Expr:
         """Return the list of the first argument's values, after DISTINCT and ORDER BY."""
-        value = self.value
+        value = self._columns.equality_key(self.value) if self.is_distinct else self.value
         if self.is_distinct and self.type_id in FLOATS:
             value = formula("x + 0", x=value)  # -0.0 equals 0.0
         if with_nulls:

@@ -23,6 +23,7 @@ def formula(text: str, **operands: exp.Expr) -> exp.Expr:
 
     def filled(node: exp.Expr) -> exp.Expr:
         if not isinstance(node, exp.Column):
+            node.meta.pop("start", None)  # it is no place in the user's text
             return node
         operand = operands[node.name].copy()
         return operand if isinstance(operand, exp.Column) else exp.Paren(this=operand)
@@ -52,6 +53,9 @@ class AggregateColumns:
                 name = self.translation.new_field(like, self.translation.type_of(value))
             self._inputs_by_text[text], self.inputs[name] = name, value
         return col(self._inputs_by_text[text])
+
+    def equality_key(self, value: exp.Expr) -> exp.Expr:
+        return self.translation.scalars.equality_key(value, self.translation.types)
 
     def add(self, name: str, aggregate: Aggregate, kind: DuckDBPyType) -> exp.Column:
         """Return the field with an aggregate's result. It is `name` if that is free and has this type."""

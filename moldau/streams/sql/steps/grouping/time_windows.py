@@ -48,13 +48,10 @@ def window_of(node: TimeWindows, translation: Translation) -> Tumbling | Hopping
 def _duration(value: exp.Expr, translation: Translation) -> timedelta:
     if fields_in(value) or translation.type_of(value).id not in ("interval", "varchar"):
         raise SqlError("a window needs a constant duration, such as INTERVAL '1 minute'", value)
-    interval, constant = formula("CAST(x AS INTERVAL)", x=value), translation.scalars.constant
-    if constant(formula("year(x) <> 0 OR month(x) <> 0", x=interval)):
-        raise SqlError("months and years have no fixed length: use days, or GROUP BY date_trunc(...)", value)
-    microseconds = constant(formula("epoch_us(x)", x=interval))
-    if microseconds is None or microseconds <= 0 or microseconds % 1000:
+    duration: timedelta | None = translation.scalars.constant(formula("CAST(x AS INTERVAL)", x=value))
+    if duration is None or duration <= timedelta(0) or duration.microseconds % 1000:
         raise SqlError("a window's duration must be a positive, whole number of milliseconds", value)
-    return timedelta(microseconds=microseconds)
+    return duration
 
 
 def slide_ms(window: Tumbling | Hopping) -> int:
