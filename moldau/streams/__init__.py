@@ -45,6 +45,7 @@ from moldau.streams.dsl.values.column_functions import map_columns
 from moldau.streams.dsl.values.expressions import Expr, col, header, lit, record_key, record_timestamp, when
 from moldau.streams.dsl.windows import Tumbling, Window, calendar, hopping, session, sliding, tumbling
 from moldau.streams.errors import MissingExtra, StateMismatch, TableUnavailable, TaskFailed, require_streams_extra
+from moldau.streams.sql.syntax.errors import SqlError, UnboundedStateWarning
 
 if TYPE_CHECKING:
     from moldau.streams.testing import TestDriver
@@ -60,6 +61,7 @@ __all__ = [
     "Grouped",
     "MissingExtra",
     "SourceTable",
+    "SqlError",
     "StateMismatch",
     "Stream",
     "StreamRecord",
@@ -68,6 +70,7 @@ __all__ = [
     "TaskFailed",
     "TestDriver",
     "Tumbling",
+    "UnboundedStateWarning",
     "Window",
     "accumulate",
     "approx_count_distinct",

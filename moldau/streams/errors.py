@@ -78,7 +78,7 @@ class NotCopartitioned(MoldauError):
 
 
 class MissingExtra(MoldauError):
-    """The `streams` extra is not installed. It is needed to run a program, but not to define one."""
+    """An extra is not installed. `streams` is needed to run a program, but not to define one. SQL needs `sql`."""
 
 
 def require_streams_extra() -> None:
@@ -87,6 +87,13 @@ def require_streams_extra() -> None:
     os.environ.setdefault("POLARS_MAX_THREADS", "1")
     if find_spec("polars") is None or find_spec("numpy") is None:
         raise MissingExtra(f"running a stream program needs polars and numpy: {install_command('streams')}")
+
+
+def require_sql_extra() -> None:
+    """Like `require_streams_extra`, for SQL."""
+    if not all(map(find_spec, ("duckdb", "sqlglot", "polars", "pyarrow", "numpy"))):
+        raise MissingExtra(f"SQL needs DuckDB and sqlglot: {install_command('sql')}")
+    require_streams_extra()
 
 
 class SourceTopicRecreated(MoldauError):

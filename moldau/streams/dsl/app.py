@@ -35,7 +35,7 @@ from moldau.streams.dsl.topology import (
 from moldau.streams.dsl.values.schema import value_type
 from moldau.streams.dsl.values.timestamps import check_timestamp
 from moldau.streams.dsl.windows import milliseconds
-from moldau.streams.errors import require_streams_extra
+from moldau.streams.errors import require_sql_extra, require_streams_extra
 from moldau.streams.faust_apps.changelog import FaustChangelog
 from moldau.worker.unguarded_run import skips_run
 
@@ -43,6 +43,7 @@ if TYPE_CHECKING:
     from moldau.streams.engine.engine import StreamEngine
     from moldau.streams.runtime.queries.peers import QueryPeers
     from moldau.streams.runtime.queries.table_views import TableView
+    from moldau.streams.sql.program import SqlProgram
 
 DEFAULT_SERVERS = "localhost:9092"
 ERRORS = ("stop", "skip")
@@ -88,6 +89,7 @@ class App:
         self._tables: set[str] = set()
         self._engine: Callable[[], StreamEngine | None] = lambda: None
         self._peers: QueryPeers | None = None
+        self._sql: SqlProgram | None = None
 
     def stream(
         self,
@@ -322,6 +324,56 @@ class App:
         self._faust_changelogs[topic] = FaustChangelog(windowed, value is str)
         # Faust partitions a changelog like the events that changed it, so a join must copy it.
         return self.table(topic, value=value, format=JSON, partitioned_by_key=False, **options)
+
+    def sql(
+        self,
+        text: str,
+        *,
+        tables: Mapping[str, Stream] | None = None,
+        functions: Mapping[str, Callable[..., Any]] | Sequence[Callable[..., Any]] = (),
+        name: str = "",
+        file: str = "",
+    ) -> Any:
+        """Add SQL statements to the program. Later calls can use their tables, views and functions.
+
+        A query whose state grows without bound gives an `UnboundedStateWarning`.
+
+        Args:
+            text: Statements in DuckDB's dialect, separated by semicolons: CREATE TABLE, CREATE VIEW, CREATE
+                MATERIALIZED VIEW, CREATE FUNCTION and SET TimeZone. The last one may be a SELECT.
+            tables: Streams and tables of this app, by the names under which SQL reads them.
+            functions: Python functions that SQL can call, as a list or by name. They need type annotations, and must
+                give the same result for the same arguments.
+            name: The name of a final SELECT's stored state. The default is "query-N", so give a name if you may add or
+                reorder queries later.
+            file: The name of the file that the text is from, for messages. A file cannot end with a SELECT.
+
+        Returns:
+            The rows of a final SELECT as a `Stream`, or as a `Table` if they can be updated. Otherwise None.
+
+        Raises:
+            SqlError: A statement is not valid or not supported. The app may have some of its steps, so discard it.
+            TypeError: A table is not a stream.
+            MissingExtra: The `sql` extra is not installed.
+
+        Example:
+            >>> app = App("shop")
+            >>> orders = app.stream("orders", value=Order)
+            >>> query = "SELECT upper(customer) AS name FROM orders WHERE cents > 500"
+            >>> app.sql(query, tables={"orders": orders}).to("names")
+            >>> driver = TestDriver(app)
+            >>> for order in Order("ann", 250), Order("bob", 900):
+            ...     driver.send("orders", order)
+            >>> [record.json() for record in driver.read("names")]
+            [{'name': 'BOB'}]
+        """
+        require_sql_extra()
+        from moldau.streams.sql.program import SqlProgram
+
+        self._sql = self._sql or SqlProgram(self)
+        self._sql.add_streams(tables or {})
+        self._sql.add_functions(functions)
+        return self._sql.add_script(text.removeprefix("\ufeff"), name, file)
 
     def lifespan(self, function: Callable[[], AsyncIterator[None]]) -> Callable[[], AsyncIterator[None]]:
         """Register a function that opens and closes the resources that the program's async functions share.

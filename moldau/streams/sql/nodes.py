@@ -2,7 +2,7 @@
 
 Expressions are sqlglot trees without subqueries, aggregates or window functions. Each `exp.Column` in them names a
 field. A field's name is a lower-case identifier that is unique in its view, and `Translation.types` has its type.
-Only `Aggregation` and `Union` hide their input's fields. The others pass all on, and unused ones are never computed.
+Only `Aggregation`, `Lookup` and `Union` hide their input's fields. A field that nothing needs is never computed.
 """
 
 from __future__ import annotations
@@ -92,6 +92,23 @@ class Filter(Node):
     @property
     def fields(self) -> list[str]:
         return self.input.fields
+
+
+@dataclass(frozen=True, eq=False)
+class Lookup(Node):
+    """A subquery's rows, of which each value of the fields `key` has at most one. `names` renames the input's fields.
+
+    If only the input's own key can show that, `unproven` is the subquery, for the error.
+    """
+
+    input: Node
+    names: Mapping[str, str]
+    key: Sequence[str]
+    unproven: exp.Expr | None
+
+    @property
+    def fields(self) -> list[str]:
+        return list(self.names.values())
 
 
 @dataclass(frozen=True, eq=False)

@@ -31,6 +31,10 @@ class SqlError(ValueError):
         self.column: int | None = None
 
 
+class UnboundedStateWarning(UserWarning):
+    """A continuous query stores more the longer it runs. The message says what it stores, and how to limit that."""
+
+
 def start_of(node: exp.Expr) -> int | None:
     """Return the index in the text at which a node starts. For a generated node, that of the nearest parsed one."""
     starts: list[int] = [each.meta["start"] for each in node.walk() if "start" in each.meta]

@@ -1,0 +1,154 @@
+"""Moves the aggregates and window functions of a query's expressions into nodes, and leaves fields in their place."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from sqlglot import exp
+
+from moldau.streams.sql.binding.trees import bare, identity, placed, reject_other_clauses, unsupported
+from moldau.streams.sql.nodes import Call, Node, Ordering, Over, field, fields_in
+from moldau.streams.sql.syntax.errors import SqlError
+from moldau.streams.sql.syntax.window_calls import function_name
+from moldau.streams.sql.translation import Translation
+
+_MODIFIERS = (exp.Filter, exp.WithinGroup, exp.IgnoreNulls, exp.RespectNulls)
+_ORDERED_SETS = {"percentile_cont": "quantile_cont", "percentile_disc": "quantile_disc", "mode": "mode"}
+
+
+def is_aggregate(node: exp.Expr, translation: Translation) -> bool:
+    """Whether the node is a whole call of an aggregate, with its FILTER and without OVER."""
+    if node.arg_key == "this" and isinstance(node.parent, (exp.Window, *_MODIFIERS)):
+        return False
+    while isinstance(node, _MODIFIERS):
+        node = node.this
+    name = function_name(node)
+    return bool(name) and (name in _ORDERED_SETS or translation.scalars.is_aggregate(name))
+
+
+def first_call(value: exp.Expr, translation: Translation) -> exp.Expr | None:
+    """Return an aggregate or a window function in an expression."""
+    calls = (each for each in value.walk() if isinstance(each, exp.Window) or is_aggregate(each, translation))
+    return next(calls, None)
+
+
+def reject_calls(value: exp.Expr, clause: str, translation: Translation) -> None:
+    if (call := first_call(value, translation)) is not None:
+        what, later = ("a window function", "QUALIFY") if isinstance(call, exp.Window) else ("an aggregate", "HAVING")
+        raise SqlError(f"{clause} cannot contain {what}: use {later}, or compute it in a subquery", call)
+
+
+def orderings(order: exp.Expr | None) -> list[Ordering]:
+    terms = order.expressions if order else []
+    return [Ordering(bare(each.this), bool(each.args.get("desc")), bool(each.args["nulls_first"])) for each in terms]
+
+
+def call_of(node: exp.Expr, frame: exp.WindowSpec | None = None) -> Call:
+    options: dict[str, Any] = {}
+    function = _without_modifiers(node, options)
+    if not (name := function_name(function)):
+        raise unsupported(None, node)
+    arguments = [_without_modifiers(each, options) for each in function.expressions]
+    if arguments and isinstance(arguments[0], exp.Distinct):
+        arguments, options["is_distinct"] = arguments[0].expressions, True
+    arguments = [bare(each) for each in arguments if each is not None and not isinstance(each, exp.Star)]
+    if options.pop("is_ordered_set", False):
+        (order,) = options.pop("order")
+        if name not in _ORDERED_SETS or order.is_descending:
+            raise unsupported("this WITHIN GROUP", node, "use quantile_cont or quantile_disc")
+        name, arguments = _ORDERED_SETS[name], [order.value, *arguments]
+    return Call("count" if name == "count_star" else name, arguments, node, frame=frame, **options)
+
+
+def _without_modifiers(node: exp.Expr, options: dict[str, Any]) -> exp.Expr:
+    while isinstance(node, (exp.Order, *_MODIFIERS)):
+        match node:
+            case exp.Filter():
+                options["where"] = bare(node.expression.this)
+            case exp.WithinGroup():
+                options |= {"order": orderings(node.expression), "is_ordered_set": True}
+            case exp.Order():
+                options["order"] = orderings(node)
+            case exp.IgnoreNulls():
+                options["ignores_nulls"] = True
+        node = node.this
+    return node
+
+
+class AggregateCalls:
+    """`prepare` removes the subqueries from an expression of the aggregation's input."""
+
+    def __init__(self, translation: Translation, prepare: Callable[[exp.Expr], exp.Expr]) -> None:
+        self.groups: dict[str, exp.Expr] = {}
+        self.calls: dict[str, Call] = {}
+        self._translation = translation
+        self._prepare = prepare
+        self._fields: dict[object, str] = {}
+
+    def add_group(self, value: exp.Expr, like: str) -> None:
+        reject_calls(value, "GROUP BY", self._translation)
+        if identity(value) not in self._fields:
+            prepared = bare(self._prepare(value))
+            name = prepared.name if isinstance(prepared, exp.Column) else self._new_field(like, prepared)
+            self.groups[name] = prepared
+            if fields_in(prepared):  # a constant stays one wherever else it is written
+                self._fields[identity(value)] = name
+
+    def replaced(self, value: exp.Expr, like: str = "") -> exp.Expr:
+        """Return an expression of the aggregation's results. `like` names the field if all of it is one call."""
+
+        def replace(node: exp.Expr) -> exp.Expr:
+            if node.arg_key == "this" and isinstance(node.parent, (exp.Window, *_MODIFIERS)):
+                return node
+            key = identity(node)
+            if key not in self._fields and is_aggregate(node, self._translation):
+                self._fields[key] = self._add_call(self._prepare(node), "" if node.parent else like)
+            if key in self._fields:
+                return placed(field(self._fields[key]), node)
+            if isinstance(node, exp.Column):
+                name = node.meta.get("name", node.name)
+                raise SqlError(f"the column {name} must be in GROUP BY, or in an aggregate such as max({name})", node)
+            return node
+
+        return value.transform(replace)
+
+    def _add_call(self, node: exp.Expr, like: str) -> str:
+        kind = self._translation.type_of(node)
+        call = call_of(node)
+        name = self._translation.new_field(like or call.name, kind)
+        self.calls[name] = call
+        return name
+
+    def _new_field(self, like: str, value: exp.Expr) -> str:
+        return self._translation.new_field(like, self._translation.type_of(value))
+
+
+class WindowCalls:
+    """`keys`: the fields by which a correlated subquery is divided."""
+
+    def __init__(self, translation: Translation, keys: Sequence[exp.Expr]) -> None:
+        self._translation = translation
+        self._keys = keys
+        self._fields: dict[object, str] = {}
+        self._windows: dict[object, tuple[exp.Window, dict[str, Call]]] = {}
+
+    def replaced(self, value: exp.Expr, like: str = "") -> exp.Expr:
+        return value.transform(lambda node: self._field(node, like) if isinstance(node, exp.Window) else node)
+
+    def added_to(self, node: Node) -> Node:
+        for window, calls in self._windows.values():
+            partition = [*self._keys, *map(bare, window.args.get("partition_by") or ())]
+            node = Over(node, partition, orderings(window.args.get("order")), calls, window)
+        return node
+
+    def _field(self, window: exp.Window, like: str) -> exp.Expr:
+        if identity(window) not in self._fields:
+            reject_other_clauses(window, ("this", "partition_by", "order", "spec", "over"))
+            kind = self._translation.type_of(window)
+            call = call_of(window.this, window.args.get("spec"))
+            name = self._translation.new_field(call.name if window.parent or not like else like, kind)
+            parts = [*(window.args.get("partition_by") or ()), window.args.get("order") or exp.Order()]
+            self._windows.setdefault(tuple(map(identity, parts)), (window, {}))[1][name] = call
+            self._fields[identity(window)] = name
+        return placed(field(self._fields[identity(window)]), window)

@@ -1,0 +1,170 @@
+"""The tables, time windows and joins of FROM."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+from duckdb.sqltypes import TIMESTAMP_TZ
+from sqlglot import exp
+
+from moldau.streams.dsl.topology import WINDOW_END, WINDOW_START
+from moldau.streams.sql.binding.calls import reject_calls
+from moldau.streams.sql.binding.names import Names
+from moldau.streams.sql.binding.placement import as_fields, filtered, joined
+from moldau.streams.sql.binding.scopes import Column, Scope, renamed, unknown
+from moldau.streams.sql.binding.subqueries import as_condition
+from moldau.streams.sql.binding.trees import bare, conjuncts, filled, placed, reject_other_clauses, unsupported
+from moldau.streams.sql.nodes import Join, JoinKind, Node, TimeWindows, Unnest, field
+from moldau.streams.sql.syntax.errors import SqlError
+from moldau.streams.sql.syntax.statements import WindowCall
+from moldau.streams.sql.syntax.window_calls import function_name, window_call
+from moldau.streams.sql.translation import Translation
+
+if TYPE_CHECKING:
+    from moldau.streams.sql.binding.queries import Binder
+
+_KINDS: dict[str, JoinKind] = {"": "inner", "INNER": "inner", "CROSS": "inner", "SEMI": "semi", "ANTI": "anti"}
+_KINDS |= {"LEFT": "left", "RIGHT": "right", "FULL": "outer", "LEFT SEMI": "semi", "LEFT ANTI": "anti"}
+
+
+class Rows(NamedTuple):
+    node: Node
+    columns: list[Column]
+
+
+def bind_from(binder: Binder, select: exp.Select) -> Rows:
+    if not select.args.get("from_"):
+        raise unsupported("SELECT without FROM", select, "a view reads tables")
+    return _with_joins(binder, _table(binder, select.args["from_"].this), select)
+
+
+def unnested(node: Node, arguments: Sequence[exp.Expr], like: str, at: exp.Expr, translation: Translation) -> Unnest:
+    if len(arguments) != 1 or translation.type_of(arguments[0]).id not in ("list", "array"):
+        raise unsupported("this unnest", at, "it takes one list; for a STRUCT, write NAME.*")
+    kind = translation.type_of(filled("items[1]", items=arguments[0]))
+    return Unnest(node, bare(arguments[0]), translation.new_field(like, kind))
+
+
+def _table(binder: Binder, given: exp.Expr) -> Rows:
+    if not isinstance(given, exp.Table | exp.Subquery):
+        raise unsupported(f"{given.key.upper()} at this place", given, "read a table, or use CASE or a join")
+    if given.args.get("db"):
+        raise SqlError(f'write a name with dots in double quotes: "{given.text("db")}.{given.name}"', given)
+    reject_other_clauses(given, ("this", "alias", "joins"))
+    inner = given.this
+    if isinstance(given, exp.Subquery):
+        is_join = isinstance(inner, exp.Table) or (isinstance(inner, exp.Subquery) and inner.args.get("joins"))
+        rows = _table(binder, inner) if is_join else binder.derived_table(inner)
+    elif call := window_call(given):
+        rows = _time_windows(binder, call, given)
+    elif isinstance(inner, exp.Identifier):
+        rows = binder.table(given.name, given)
+    else:
+        key = ", with a PRIMARY KEY" * (function_name(inner) == "latest")
+        raise unsupported(None, inner, f"declare a topic with CREATE TABLE{key}")
+    return _with_joins(binder, Rows(rows.node, _aliased(rows.columns, given)), given)
+
+
+def _aliased(columns: list[Column], given: exp.Expr) -> list[Column]:
+    if not given.alias:
+        return columns
+    shown = [each for each in columns if not (each.is_hidden or each.is_merged)]
+    names = renamed({each.name: each.field for each in shown}, given.alias_column_names, given)
+    if len(names) < len(shown):
+        raise SqlError(f"{given.alias} has two columns with the same name: select them in a subquery", given)
+    hidden = [each._replace(table=given.alias) for each in columns if each.is_hidden]
+    return [*(Column(name, each, given.alias) for name, each in names.items()), *hidden]
+
+
+def _time_windows(binder: Binder, call: WindowCall, at: exp.Expr) -> Rows:
+    node, columns = _table(binder, call.source)
+    names, translation = Names(binder, Scope(columns)), binder.translation
+    time = None if call.time is None else bare(names.resolved(call.time))
+    kind = TIMESTAMP_TZ if time is None else translation.type_of(time)
+    bounds = [Column(name, translation.new_field(name, kind), columns[0].table) for name in (WINDOW_START, WINDOW_END)]
+    size, slide = names.resolved(call.size), call.slide and names.resolved(call.slide)
+    windows = TimeWindows(node, call.kind, time, size, slide, bounds[0].field, bounds[1].field, at)
+    return Rows(windows, [*(each for each in columns if each.name.lower() not in (WINDOW_START, WINDOW_END)), *bounds])
+
+
+def _with_joins(binder: Binder, rows: Rows, owner: exp.Expr) -> Rows:
+    follows_comma = False
+    for join in owner.args.get("joins") or ():
+        reject_other_clauses(join, ("this", "on", "using", "side", "kind", "method"))
+        kind = _KINDS.get(f"{join.side} {join.kind}".removesuffix("OUTER").strip())
+        if kind is None or join.method not in ("", "ASOF", "NATURAL"):
+            raise unsupported("this kind of join", join)
+        if follows_comma and (kind in ("right", "outer") or join.method == "NATURAL"):
+            raise SqlError("after a comma, this join needs parentheses around its two tables", join)
+        has_condition = join.args.get("on") or join.args.get("using") or join.method == "NATURAL"
+        if not has_condition and join.kind != "CROSS":
+            if not join.meta.get("is_comma"):
+                raise SqlError("this join needs ON or USING; CROSS JOIN pairs all rows", join)
+            follows_comma = True
+        rows = _join(binder, rows, join, kind)
+    return rows
+
+
+def _join(binder: Binder, left: Rows, join: exp.Join, kind: JoinKind) -> Rows:
+    given = join.this.this if isinstance(join.this, exp.Lateral) else join.this
+    if isinstance(given, exp.Unnest):
+        return _join_items(binder, left, join, given)
+    right = _table(binder, join.this)
+    if both := {each.table.lower() for each in left.columns} & {each.table.lower() for each in right.columns} - {""}:
+        raise SqlError(f"two tables are named {min(both)}: give one an alias with AS", given)
+    pairs = _using(join, Scope(left.columns), Scope(right.columns))
+    conditions = _on(binder, join, [*left.columns, *right.columns])
+    for ours, theirs in pairs:
+        template = "a >= b" if join.method == "ASOF" and ours == pairs[-1][0] else "a = b"
+        condition = placed(filled(template, a=field(ours.field), b=field(theirs.field)), join)
+        conditions.append(as_condition(condition, binder.translation))
+    node: Node = joined(Join(left.node, right.node, kind, [], join, join.method == "ASOF"), conditions)
+    if kind in ("semi", "anti"):
+        return Rows(node, left.columns)
+    columns = [*left.columns, *right.columns]
+    for ours, theirs in pairs:
+        value = {"right": "b", "outer": "coalesce(a, b)"}.get(kind, "a")
+        values = [(ours.name, filled(value, a=field(ours.field), b=field(theirs.field)))]
+        node, (merged,) = as_fields(node, values, binder.translation)
+        columns[columns.index(theirs)] = theirs._replace(is_merged=True)
+        at = columns.index(ours)
+        columns[at : at + 1] = ours._replace(field=merged, table=""), ours._replace(is_merged=True)
+    return Rows(node, columns)
+
+
+def _on(binder: Binder, join: exp.Join, columns: Sequence[Column]) -> list[exp.Expr]:
+    if not join.args.get("on"):
+        return []
+    condition = Names(binder, Scope(columns)).resolved(join.args["on"])
+    reject_calls(condition, "ON", binder.translation)
+    return [as_condition(each, binder.translation) for each in conjuncts(condition)]
+
+
+def _using(join: exp.Join, left: Scope, right: Scope) -> list[tuple[Column, Column]]:
+    names = [each.name for each in join.args.get("using") or ()]
+    if join.method == "NATURAL":
+        names = [each.name for each in left.of_table("") if not each.is_hidden and right.find("", each.name, join)]
+        if not names:
+            raise SqlError("the tables have no column in common: write the condition with ON", join)
+    pairs = []
+    for name in names:
+        ours, theirs = left.find("", name, join), right.find("", name, join)
+        if ours is None or theirs is None:
+            raise unknown("column", name, (each.name for each in (right if ours else left).columns), join)
+        pairs.append((ours, theirs))
+    return list(dict.fromkeys(pairs))
+
+
+def _join_items(binder: Binder, left: Rows, join: exp.Join, unnest: exp.Unnest) -> Rows:
+    if join.side or join.method or join.kind in ("SEMI", "ANTI") or join.args.get("using"):
+        raise unsupported("this join with unnest", join, "write FROM t, unnest(if(len(items) > 0, items, [NULL]))")
+    if unnest.args.get("offset") or join.this.args.get("ordinality"):
+        raise unsupported("WITH ORDINALITY", unnest, "unnest generate_series(1, len(items)), and index the list")
+    arguments = list(map(Names(binder, Scope(left.columns)).resolved, unnest.expressions))
+    step = unnested(left.node, arguments, "item", unnest, binder.translation)
+    columns = [*left.columns, *_aliased([Column("unnest", step.item)], join.this if join.this.alias else unnest)]
+    node: Node = step
+    for condition in _on(binder, join, columns):
+        node = filtered(node, condition)
+    return Rows(node, columns)

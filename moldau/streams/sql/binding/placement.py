@@ -1,0 +1,100 @@
+"""Puts filters and computations as early as they can stand, so that joins and rankings store fewer rows."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from sqlglot import exp
+
+from moldau.streams.sql.binding.trees import bare
+from moldau.streams.sql.nodes import Computation, Filter, Join, Node, Over, TimeWindows, fields_in
+from moldau.streams.sql.translation import Translation
+
+_RANKS = ("row_number", "rank", "dense_rank")
+_MIRRORED: dict[type, type] = {exp.GT: exp.LT, exp.GTE: exp.LTE, exp.EQ: exp.EQ}
+
+
+def filtered(node: Node, condition: exp.Expr) -> Node:
+    """Return the rows that meet a condition. Earlier conditions stay before it, because they may guard it."""
+    match node:
+        case Filter() | Computation() if _provides(node.input, condition):
+            moved = filtered(node.input, condition)
+            if isinstance(node, Computation) or not _precedes(condition, moved):
+                return replace(node, input=moved)
+        case TimeWindows() if _provides(node.input, condition):
+            return replace(node, input=filtered(node.input, condition))
+        case Join(kind="inner", is_asof=False):
+            return joined(node, [condition])
+        case Join(kind="inner" | "left" | "semi" | "anti") if _provides(node.left, condition):
+            return replace(node, left=filtered(node.left, condition))
+        case Join(kind="right", is_asof=False) if _provides(node.right, condition):
+            return replace(node, right=filtered(node.right, condition))
+        case Over(limit=None):
+            return _limited(node, condition)
+    return Filter(node, condition)
+
+
+def _precedes(condition: exp.Expr, node: Node) -> bool:
+    """Whether a condition has only passed stateless steps, which saves no state."""
+    while isinstance(node, Filter | Computation | TimeWindows):
+        if isinstance(node, Filter) and node.condition is condition:
+            return not isinstance(node.input, Over) or node.input.limit is None
+        if isinstance(node, TimeWindows):
+            return False
+        node = node.input
+    return False
+
+
+def joined(join: Join, conditions: Sequence[exp.Expr]) -> Join:
+    """Add conditions for the pairs. One that reads a single side filters it, unless its unmatched rows are results."""
+    for condition in conditions:
+        if condition == exp.true():
+            continue
+        if not join.is_asof and join.kind in ("inner", "semi", "right") and _provides(join.left, condition):
+            join = replace(join, left=filtered(join.left, condition))
+        elif not join.is_asof and join.kind not in ("right", "outer") and _provides(join.right, condition):
+            join = replace(join, right=filtered(join.right, condition))
+        else:
+            join = replace(join, conditions=[*join.conditions, condition])
+    return join
+
+
+def computed(node: Node, values: Mapping[str, exp.Expr]) -> Node:
+    if isinstance(node, TimeWindows) and (early := {n: v for n, v in values.items() if _provides(node.input, v)}):
+        node = replace(node, input=Computation(node.input, early))
+        values = {name: value for name, value in values.items() if name not in early}
+    return Computation(node, values) if values else node
+
+
+def as_fields(node: Node, values: Sequence[tuple[str, exp.Expr]], translation: Translation) -> tuple[Node, list[str]]:
+    """Return a field for each expression. A new field is named like the text beside its expression."""
+    names, added = [], {}
+    for like, value in values:
+        if isinstance(bare(value), exp.Column):
+            names.append(bare(value).name)
+        else:
+            names.append(translation.new_field(like, translation.type_of(value)))
+            added[names[-1]] = bare(value)
+    return computed(node, added), names
+
+
+def _provides(node: Node, value: exp.Expr) -> bool:
+    return fields_in(value) <= set(node.fields)
+
+
+def _limited(node: Over, condition: exp.Expr) -> Node:
+    kind: type | None = type(condition)
+    if not isinstance(condition, exp.Binary | exp.Between) or condition.args.get("symmetric"):
+        return Filter(node, condition)
+    rank, bound = bare(condition.this), bare(condition.args.get("high") or condition.expression)
+    if rank.is_int:
+        rank, bound, kind = bound, rank, _MIRRORED.get(type(condition))
+    call = node.calls.get(rank.name) if isinstance(rank, exp.Column) else None
+    if call is None or call.name not in _RANKS or call.order or not bound.is_int:
+        return Filter(node, condition)
+    most = bound.to_py() - (kind is exp.LT)
+    if most < 1 or kind not in (exp.LT, exp.LTE, exp.EQ, exp.Between):
+        return Filter(node, condition)
+    limited = replace(node, limit=(rank.name, most))
+    return Filter(limited, condition) if kind is exp.Between or (kind is exp.EQ and most > 1) else limited

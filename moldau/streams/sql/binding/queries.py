@@ -1,0 +1,144 @@
+"""Whole queries: WITH, the names of tables and views, and set operations."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from duckdb import Error as DuckDBError
+from duckdb.sqltypes import DuckDBPyType
+from sqlglot import exp
+
+from moldau.streams.sql.binding.from_clause import Rows
+from moldau.streams.sql.binding.scopes import BoundQuery, Column, Scope, renamed, unknown
+from moldau.streams.sql.binding.selects import SelectBinder
+from moldau.streams.sql.binding.trees import cast, filled, reject_other_clauses, unsupported
+from moldau.streams.sql.nodes import Aggregation, Computation, Join, Node, Scan, Union, field
+from moldau.streams.sql.relations import Source
+from moldau.streams.sql.syntax.errors import SqlError
+from moldau.streams.sql.translation import Translation
+
+_ROW_CLAUSES = ("order", "limit", "offset")
+
+
+@dataclass(frozen=True)
+class NamedQuery:
+    """A WITH query, or a view that is not materialized. Each use computes it anew from `tables`."""
+
+    query: exp.Expr
+    columns: Sequence[str]
+    tables: Mapping[str, Source | NamedQuery]
+
+
+@dataclass(frozen=True)
+class Binder:
+    """The names of `tables` are in lower case. Methods raise `SqlError`."""
+
+    translation: Translation
+    tables: Mapping[str, Source | NamedQuery]
+
+    def query(self, query: exp.Expr, outer: Scope | None = None) -> BoundQuery:
+        if not isinstance(query, exp.Select | exp.Subquery | exp.SetOperation):
+            raise unsupported(query.key.upper(), query, "write a SELECT")
+        if not isinstance(query, exp.Select) and any(map(query.args.get, _ROW_CLAUSES)):
+            inner = query.copy()
+            clauses = {name: inner.args.pop(name, None) for name in _ROW_CLAUSES}
+            query = exp.Select(expressions=[exp.Star()], from_=exp.From(this=exp.Subquery(this=inner)), **clauses)
+        binder = self._with(query.args["with_"]) if query.args.get("with_") else self
+        if isinstance(query, exp.Select):
+            return SelectBinder(binder, query, outer).bound()
+        if isinstance(query, exp.SetOperation):
+            return binder._set_operation(query)
+        reject_other_clauses(query, ("this", "with_"))
+        return binder.query(query.this, outer)
+
+    def derived_table(self, query: exp.Expr, table: str = "", names: Sequence[str] = ()) -> Rows:
+        bound = self.query(query)
+        return Rows(bound.node, [Column(*each, table) for each in renamed(bound.columns, names, query).items()])
+
+    def table(self, name: str, at: exp.Expr) -> Rows:
+        found = self.tables.get(name.lower())
+        if found is None:
+            raise unknown("table", name, self.tables, at, "declare it with CREATE TABLE before this statement")
+        if isinstance(found, NamedQuery):
+            return replace(self, tables=found.tables).derived_table(found.query, name, found.columns)
+        shown = set(map(str.lower, found.columns))
+        hidden = {column: kind for column, kind in found.hidden_columns.items() if column.lower() not in shown}
+        columns = [
+            Column(column, self.translation.new_field(column, kind), name, is_hidden=column in hidden)
+            for column, kind in {**found.columns, **hidden}.items()
+        ]
+        return Rows(Scan(found, {each.field: each.name for each in columns}), columns)
+
+    def _with(self, clause: exp.With) -> Binder:
+        reject_other_clauses(clause, ("expressions",))
+        tables = self.tables
+        for each in clause.expressions:
+            reject_other_clauses(each, ("this", "alias", "materialized"))
+            if tables.get(each.alias.lower()) is not self.tables.get(each.alias.lower()):
+                raise SqlError(f"WITH has two queries named {each.alias}", each)
+            tables = {**tables, each.alias.lower(): NamedQuery(each.this, each.alias_column_names, tables)}
+        return replace(self, tables=tables)
+
+    def _set_operation(self, query: exp.SetOperation) -> BoundQuery:
+        reject_other_clauses(query, ("this", "expression", "distinct", "with_", "by_name"))
+        is_union, is_distinct = isinstance(query, exp.Union), query.args.get("distinct")
+        if not (is_union or is_distinct):
+            raise unsupported(f"{query.key.upper()} ALL", query.expression, "leave out ALL, or compare counts")
+        sides = list(map(self.query, _operands(query)))
+        columns, values = {}, {}
+        for name, given in _aligned(sides, query).items():
+            kind = self._common_type(name, given, query)
+            columns[name] = self.translation.new_field(name, kind)
+            values[columns[name]] = [
+                each if isinstance(each, exp.Column) and self.translation.types[each.name] == kind else cast(each, kind)
+                for each in given
+            ]
+        node: Node = Union([side.node for side in sides], values)
+        if not is_union:
+            node = Computation(sides[0].node, {name: given[0] for name, given in values.items()})
+        if is_distinct:
+            node = Aggregation(node, {name: field(name) for name in values}, {}, query)
+        if not is_union:
+            same = [filled("a IS NOT DISTINCT FROM b", a=field(name), b=given[1]) for name, given in values.items()]
+            node = Join(node, sides[1].node, "anti" if isinstance(query, exp.Except) else "semi", same, query)
+        return BoundQuery(node, columns)
+
+    def _common_type(self, name: str, values: Sequence[exp.Expr], at: exp.Expr) -> DuckDBPyType:
+        kinds = [str(self.translation.types[each.name]) for each in values if isinstance(each, exp.Column)]
+        query = " UNION ALL ".join(f"SELECT NULL::{kind}" for kind in kinds or ["INTEGER"])
+        try:
+            return self.translation.scalars.connection.sql(query).types[0]
+        except DuckDBError:
+            raise SqlError(f"the column {name} has the types {' and '.join(kinds)}: cast them to one", at) from None
+
+
+def _operands(query: exp.SetOperation) -> list[exp.Expr]:
+    """A chain of equal unions is one operation."""
+    left = query.this
+    is_chain = isinstance(query, exp.Union) and isinstance(left, exp.Union)
+    is_chain &= all(bool(left.args.get(name)) == bool(query.args.get(name)) for name in ("distinct", "by_name"))
+    return [*(_operands(left) if is_chain else [left]), query.expression]
+
+
+def _aligned(sides: Sequence[BoundQuery], query: exp.SetOperation) -> dict[str, list[exp.Expr]]:
+    """Return each result column with its value in each side."""
+    values = [{name.lower(): _value(side.node, each) for name, each in side.columns.items()} for side in sides]
+    if query.args.get("by_name"):
+        names: dict[str, str] = {}
+        for name in (name for side in sides for name in side.columns):
+            names.setdefault(name.lower(), name)
+        return {name: [each.get(key) or exp.null() for each in values] for key, name in names.items()}
+    if len(set(map(len, values))) > 1:
+        counts = " and ".join(str(len(each)) for each in values)
+        raise SqlError(f"the queries need the same number of columns, but have {counts}", query.expression)
+    return {name: [list(each.values())[at] for each in values] for at, name in enumerate(sides[0].columns)}
+
+
+def _value(node: Node, name: str) -> exp.Expr:
+    """A selected NULL takes the type of the other sides."""
+    while not isinstance(node, Computation) or name not in node.values:
+        if not hasattr(node, "input"):
+            return field(name)
+        node = node.input
+    return exp.null() if isinstance(node.values[name], exp.Null) else field(name)

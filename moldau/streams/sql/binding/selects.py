@@ -1,0 +1,230 @@
+"""Applies the clauses of one SELECT, in SQL's order."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING
+
+from duckdb.sqltypes import BIGINT
+from sqlglot import exp
+
+from moldau.streams.sql.binding.calls import (
+    AggregateCalls,
+    WindowCalls,
+    first_call,
+    is_aggregate,
+    orderings,
+    reject_calls,
+)
+from moldau.streams.sql.binding.from_clause import bind_from, unnested
+from moldau.streams.sql.binding.names import Names
+from moldau.streams.sql.binding.placement import as_fields
+from moldau.streams.sql.binding.scopes import BoundQuery, Scope, named
+from moldau.streams.sql.binding.select_list import Item, select_items
+from moldau.streams.sql.binding.subqueries import Subqueries, SubqueryUse, correlation_keys
+from moldau.streams.sql.binding.trees import bare, cast, conjuncts, identity, reject_other_clauses, unsupported
+from moldau.streams.sql.nodes import Aggregation, Call, Filter, Ordering, Over, field, fields_in
+from moldau.streams.sql.syntax.errors import SqlError
+from moldau.streams.sql.syntax.window_calls import function_name
+
+if TYPE_CHECKING:
+    from moldau.streams.sql.binding.queries import Binder
+
+_CLAUSES = ("with_", "expressions", "from_", "joins", "where", "group", "having", "windows", "qualify", "distinct")
+_COUNTS = ("count", "approx_count_distinct")
+
+
+class SelectBinder:
+    def __init__(self, binder: Binder, select: exp.Select, outer: Scope | None) -> None:
+        reject_other_clauses(select, (*_CLAUSES, "order", "limit", "offset"))
+        self._select, self._translation = select, binder.translation
+        node, columns = bind_from(binder, select)
+        scope = Scope(columns, outer)
+        self._own_fields = set(node.fields)
+        self._rows = Subqueries(node, self._translation)
+        self._names = Names(binder, scope, self._rows)
+        for window in select.args.get("windows") or ():
+            self._names.windows[window.name.lower()] = self._names.full_window(window)
+        self._items = select_items(select, scope, self._names, self._translation)
+        self._qualify = self._conditions("qualify")
+        self._order = self._order_by()
+        on = select.args["distinct"].args.get("on") if select.args.get("distinct") else None
+        self._distinct_on = [self._term(each) for each in on.expressions] if on else []
+        self._correlations: list[exp.Expr] = []
+        self._is_single = False
+        self._when_empty: exp.Expr | None = None
+
+    def bound(self) -> BoundQuery:
+        self._rewrite(lambda value, _: self._uncorrelated(value))
+        self._where()
+        self._group()
+        self._rewrite(lambda value, _: self._rows.joined(value))
+        if any(value.find(exp.Window) for value in self._values()):
+            windows = WindowCalls(self._translation, self._keys())
+            self._rewrite(windows.replaced)
+            self._rows.node = windows.added_to(self._rows.node)
+        self._rows.filter(self._qualify)
+        self._unnest()
+        self._rows.node, fields = as_fields(self._rows.node, self._items, self._translation)
+        self._distinct(fields)
+        self._limit()
+        columns = named((item.name for item in self._items), fields)
+        return BoundQuery(self._rows.node, columns, self._correlations, self._is_single, self._when_empty)
+
+    def _values(self) -> list[exp.Expr]:
+        ordered = [each.value for each in self._order]
+        return [*(item.value for item in self._items), *self._qualify, *ordered, *self._distinct_on]
+
+    def _rewrite(self, change: Callable[[exp.Expr, str], exp.Expr]) -> None:
+        """Change the expressions that are evaluated after HAVING. `change` also gets the name of an item."""
+        self._items = [Item(name, change(value, name)) for name, value in self._items]
+        self._qualify = [change(value, "") for value in self._qualify]
+        self._order = [each._replace(value=change(each.value, "")) for each in self._order]
+        self._distinct_on = [change(value, "") for value in self._distinct_on]
+
+    def _conditions(self, clause: str, grouped: Sequence[str] | None = None) -> list[exp.Expr]:
+        given = self._select.args.get(clause)
+        return conjuncts(self._names.resolved(given.this, grouped)) if given else []
+
+    def _term(self, given: exp.Expr, *, prefers_items: bool = True) -> exp.Expr:
+        """Resolve a term of ORDER BY, DISTINCT ON or GROUP BY, which may be the number or the name of an item."""
+        given = bare(given)
+        if given.is_int:
+            if not 1 <= given.to_py() <= len(self._items):
+                raise SqlError(f"the number of a column must be from 1 to {len(self._items)}", given)
+            return self._items[int(given.to_py()) - 1].value
+        if prefers_items and isinstance(given, exp.Column) and not given.table:
+            name = given.name.lower()
+            same = [item.value for item in self._items if item.name.lower() == name]
+            if name in self._names.aliases or len(same) == 1:
+                return self._names.aliases.get(name) or same[0]
+        return self._names.resolved(given)
+
+    def _order_by(self) -> list[Ordering]:
+        given = orderings(self._select.args.get("order"))
+        if given and isinstance(given[0].value, exp.Var):  # ALL
+            return [given[0]._replace(value=item.value) for item in self._items]
+        return [each._replace(value=self._term(each.value)) for each in given]
+
+    def _uncorrelated(self, value: exp.Expr) -> exp.Expr:
+        for column in value.find_all(exp.Column):
+            if column.name not in self._own_fields:
+                raise unsupported("a column of the outer query here", column, "use it in the subquery's WHERE")
+        return value
+
+    def _keys(self) -> list[exp.Expr]:
+        """Return the fields by which a correlated subquery must keep the rows for different outer rows apart."""
+        self._rows.node, self._correlations = correlation_keys(self._rows.node, self._correlations, self._translation)
+        return [each.this for each in self._correlations]
+
+    def _where(self) -> None:
+        own: list[exp.Expr] = []
+        for condition in self._conditions("where"):
+            reject_calls(condition, "WHERE", self._translation)
+            (own if fields_in(condition) <= self._own_fields else self._correlations).append(condition)
+        self._rows.filter(own)
+        self._correlations = list(map(self._rows.joined, self._correlations))
+
+    def _group(self) -> None:
+        clause, having = self._select.args.get("group"), self._select.args.get("having")
+        nodes = (node for value in self._values() for node in value.walk())
+        if not (clause or having or any(is_aggregate(node, self._translation) for node in nodes)):
+            return
+        calls = AggregateCalls(self._translation, self._rows.joined)
+        labels = {identity(item.value): item.name for item in self._items}
+        groups = self._groups(clause) if clause else []
+        for value in *self._keys(), *map(self._uncorrelated, groups):
+            calls.add_group(value, labels.get(identity(value), "group"))
+        self._rewrite(calls.replaced)
+        conditions = [calls.replaced(self._uncorrelated(each)) for each in self._conditions("having", [*calls.groups])]
+        for condition in conditions:
+            reject_calls(condition, "HAVING", self._translation)
+        if not groups and not calls.calls:
+            raise SqlError("this query has neither a group nor an aggregate: add one, or use WHERE", clause or having)
+        self._rows.node = Aggregation(self._rows.node, calls.groups, calls.calls, clause or self._select)
+        self._rows.filter(conditions)
+        self._is_single = not groups
+        if self._correlations and not groups:
+            self._when_empty = self._empty_result(calls)
+
+    def _groups(self, clause: exp.Group) -> list[exp.Expr]:
+        reject_other_clauses(clause, ("expressions", "all"))
+        if sets := clause.find(exp.Rollup, exp.Cube, exp.GroupingSets):
+            raise unsupported("ROLLUP, CUBE or GROUPING SETS", sets, "combine several groupings with UNION ALL")
+        if clause.args.get("all") and not clause.expressions:
+            plain = [item.value for item in self._items if first_call(item.value, self._translation) is None]
+            return [value for value in plain if value.find(exp.Column, SubqueryUse)]
+        lists = [each.expressions if isinstance(each, exp.Tuple) else [each] for each in clause.expressions]
+        return [self._term(each, prefers_items=False) for terms in lists for each in terms]
+
+    def _empty_result(self, calls: AggregateCalls) -> exp.Expr:
+        value = self._items[0].value
+        has_more = any(self._select.args.get(name) for name in ("having", "qualify", "limit", "offset"))
+        if has_more or value.find(exp.Window, SubqueryUse) or not fields_in(value) <= set(calls.calls):
+            raise unsupported("this correlated aggregate", self._select, "group it in a WITH query, and join that")
+
+        def empty(node: exp.Expr) -> exp.Expr:
+            if not isinstance(node, exp.Column):
+                return node
+            result = exp.Literal.number(0) if calls.calls[node.name].name in _COUNTS else exp.null()
+            return cast(result, self._translation.types[node.name])
+
+        return value.transform(empty)
+
+    def _unnest(self) -> None:
+        items: dict[object, str] = {}
+
+        def replace(like: str, node: exp.Expr) -> exp.Expr:
+            if function_name(node) != "unnest" and not isinstance(node, exp.Unnest):
+                return node
+            if not items:
+                self._rows.node = step = unnested(self._rows.node, node.expressions, like, node, self._translation)
+                items[identity(node)], self._is_single = step.item, False
+            if identity(node) not in items:
+                raise unsupported("a second unnest in one SELECT", node, "use list_zip, or unnest in FROM")
+            return field(items[identity(node)])
+
+        self._rewrite(lambda value, like: value.transform(partial(replace, like)))
+
+    def _distinct(self, fields: Sequence[str]) -> None:
+        if self._distinct_on:
+            self._first_rows(self._distinct_on, 0, 1, self._select.args["distinct"])
+        elif self._select.args.get("distinct"):
+            selected = {identity(item.value): name for item, name in zip(self._items, fields, strict=True)}
+            for each in self._order:
+                if identity(each.value) not in selected:
+                    raise SqlError("with DISTINCT, ORDER BY can have only selected columns", each.value)
+            self._order = [each._replace(value=field(selected[identity(each.value)])) for each in self._order]
+            groups = {name: field(name) for name in (*(key.name for key in self._keys()), *fields)}
+            self._rows.node = Aggregation(self._rows.node, groups, {}, self._select)
+
+    def _limit(self) -> None:
+        limit, offset = self._select.args.get("limit"), self._select.args.get("offset")
+        if not limit:
+            if offset or (self._order and not self._distinct_on):
+                advice = "the rows of a view have no order, so add LIMIT, or sort them when you read the view"
+                raise unsupported("ORDER BY or OFFSET without LIMIT", offset or self._select.args["order"], advice)
+            return
+        if options := limit.args.get("limit_options"):
+            reject_other_clauses(options, ("rows",))
+        most = self._count(limit.expression or limit.args.get("count") or exp.Literal.number(1), 1)
+        if not offset and (self._is_single or isinstance(self._select.parent, exp.Exists)):
+            return
+        if not self._order:
+            raise unsupported("LIMIT without ORDER BY", limit, "add ORDER BY to say which rows the view keeps")
+        self._first_rows([], self._count(offset.expression, 0) if offset else 0, most, limit)
+        self._is_single |= most == 1
+
+    def _count(self, given: exp.Expr, least: int) -> int:
+        if not given.is_int or given.to_py() < least:
+            raise SqlError(f"expected a number of rows, at least {least}", given)
+        return int(given.to_py())
+
+    def _first_rows(self, partition: Sequence[exp.Expr], skipped: int, most: int, at: exp.Expr) -> None:
+        number = self._translation.new_field("row_number", BIGINT)
+        partition, calls = [*self._keys(), *map(bare, partition)], {number: Call("row_number", [], at)}
+        order = [each._replace(value=bare(each.value)) for each in self._order]
+        self._rows.node = Over(self._rows.node, partition, order, calls, at, (number, skipped + most))
+        if skipped:
+            self._rows.node = Filter(self._rows.node, field(number) > skipped)

@@ -1,0 +1,151 @@
+"""Turns the subqueries in expressions into joins.
+
+EXISTS and IN that must hold for a row become semi and anti joins. Any other subquery is reduced to at most one row for
+each outer row, which a left join adds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+from sqlglot import exp
+
+from moldau.streams.sql.binding.calls import AggregateCalls
+from moldau.streams.sql.binding.placement import as_fields, filtered, joined
+from moldau.streams.sql.binding.scopes import BoundQuery
+from moldau.streams.sql.binding.trees import bare, cast, filled, placed, unsupported
+from moldau.streams.sql.nodes import Aggregation, Join, JoinKind, Lookup, Node, field, fields_in
+from moldau.streams.sql.syntax.errors import SqlError
+from moldau.streams.sql.translation import Translation
+
+EXISTS, VALUE = "exists", "value"
+
+_HAS_MATCH = {"<": "x < high", "<=": "x <= high", ">": "x > low", ">=": "x >= low", "<>": "x <> low OR x <> high"}
+
+
+class SubqueryUse(exp.Expression):
+    """Stands for subquery number `this`. `kind` is EXISTS, VALUE, or the operator of `expressions = ANY (...)`."""
+
+    arg_types: Any = {"this": True, "kind": True, "expressions": False}
+
+
+def correlation_keys(
+    node: Node, correlations: Sequence[exp.Expr], translation: Translation
+) -> tuple[Node, list[exp.Expr]]:
+    """Rewrite each correlation as `FIELD = outer value`, so that the rows for an outer row are one group."""
+    own, found = set(node.fields), []
+    for condition in correlations:
+        sides = [condition.this, condition.expression] if isinstance(condition, exp.EQ | exp.NullSafeEQ) else []
+        sides.sort(key=lambda side: (not fields_in(side) <= own, not fields_in(side)))
+        if not sides or not fields_in(sides[0]) <= own or fields_in(sides[1]) & own:
+            advice = "compare the two queries only with =, or use a join or a window function"
+            raise unsupported("this condition of a subquery", condition, advice)
+        inner, outer = sides
+        kinds = [translation.type_of(each) for each in (inner, filled("coalesce(a, b)", a=inner, b=outer))]
+        if kinds[0] != kinds[1] and "INT" not in str(kinds[1]):  # different values may become equal
+            inner = cast(inner, kinds[1])
+        node, (name,) = as_fields(node, [("key", inner)], translation)
+        found.append(placed(type(condition)(this=field(name), expression=outer.copy()), condition))
+    return node, found
+
+
+class Subqueries:
+    """The rows of one SELECT while its clauses are applied to `node`."""
+
+    def __init__(self, node: Node, translation: Translation) -> None:
+        self.node = node
+        self._translation = translation
+        self._queries: list[BoundQuery] = []
+
+    def use(self, query: BoundQuery, kind: str, operands: Sequence[exp.Expr], at: exp.Expr) -> exp.Expr:
+        if kind != EXISTS and len(query.columns) != (len(operands) or 1):
+            raise SqlError(f"the subquery has {len(query.columns)} columns, but needs {len(operands) or 1}", at)
+        if kind != VALUE and query.when_empty is not None:
+            raise unsupported("this use of a correlated aggregate", at, "it has one row, so compare its value")
+        if len(operands) > 1 and kind != "=":
+            raise unsupported("this comparison of several columns", at, "use EXISTS")
+        self._queries.append(query)
+        return placed(SubqueryUse(this=len(self._queries), kind=kind, expressions=list(operands)), at)
+
+    def filter(self, conditions: Sequence[exp.Expr]) -> None:
+        for condition in sorted(conditions, key=lambda each: each.find(SubqueryUse) is not None):
+            use, is_negated = condition, False
+            while isinstance(use, exp.Not):
+                use, is_negated = bare(use.this), not is_negated
+            if isinstance(use, SubqueryUse) and use.args["kind"] in ((EXISTS,) if is_negated else (EXISTS, "=")):
+                query = self._queries[use.this - 1]
+                equalities = self._equalities(query, list(map(self.joined, use.expressions)))
+                self._join(query.node, "anti" if is_negated else "semi", [*query.correlations, *equalities], use)
+            else:
+                checked = as_condition(self.joined(condition), self._translation)
+                self.node = filtered(self.node, checked)
+
+    def joined(self, value: exp.Expr) -> exp.Expr:
+        """Join the subqueries of an expression, and return it with their fields."""
+        return value.transform(lambda each: placed(self._value(each), each) if isinstance(each, SubqueryUse) else each)
+
+    def _value(self, use: SubqueryUse) -> exp.Expr:
+        query, kind = self._queries[use.this - 1], use.args["kind"]
+        if kind == EXISTS:
+            return self._exists(query, use)
+        column = field(next(iter(query.columns.values())))
+        if kind == VALUE:
+            return self._scalar(query, column, use)
+        if len(use.expressions) > 1:
+            raise unsupported("this IN with several columns", use, "use EXISTS or NOT EXISTS")
+        x = self.joined(use.expressions[0])
+        calls = ["bool_or(v IS NULL)", *(() if kind == "=" else ("min(v)", "max(v)"))]
+        has_null, *bounds = self._summary(query, [filled(each, v=column) for each in calls], use)
+        if bounds:
+            found = filled(_HAS_MATCH[kind], x=x, low=bounds[0], high=bounds[1])
+        else:
+            found = self._exists(replace(query, correlations=[*query.correlations, *self._equalities(query, [x])]), use)
+        unknown = "WHEN has_null IS NULL THEN false WHEN has_null OR x IS NULL THEN NULL"
+        return filled(f"CASE WHEN found THEN true {unknown} ELSE false END", found=found, has_null=has_null, x=x)
+
+    def _equalities(self, query: BoundQuery, operands: Sequence[exp.Expr]) -> list[exp.Expr]:
+        return [filled("a = b", a=field(a), b=b) for a, b in zip(query.columns.values(), operands, strict=False)]
+
+    def _exists(self, query: BoundQuery, at: exp.Expr) -> exp.Expr:
+        return filled("(NOT found IS NULL)", found=self._summary(query, [filled("bool_or(true)")], at)[0])
+
+    def _scalar(self, query: BoundQuery, column: exp.Expr, at: exp.Expr) -> exp.Expr:
+        node, keys = correlation_keys(query.node, query.correlations, self._translation)
+        value, found = self._look_up(node, keys, [column, exp.true()], at, is_single=query.is_single)
+        if query.when_empty is None:
+            return value
+        return filled("CASE WHEN found THEN v ELSE other END", found=found, v=value, other=query.when_empty)
+
+    def _summary(self, query: BoundQuery, values: Sequence[exp.Expr], at: exp.Expr) -> list[exp.Expr]:
+        node, keys = correlation_keys(query.node, query.correlations, self._translation)
+        calls = AggregateCalls(self._translation, lambda value: value)
+        results = [calls.replaced(placed(value, at)) for value in values]
+        groups = {each.this.name: each.this for each in keys}
+        return self._look_up(Aggregation(node, groups, calls.calls, at), keys, results, at)
+
+    def _look_up(
+        self, node: Node, keys: Sequence[exp.Expr], values: Sequence[exp.Expr], at: exp.Expr, *, is_single: bool = True
+    ) -> list[exp.Expr]:
+        node, names = as_fields(node, [("found", value) for value in values], self._translation)
+        # A subquery may be joined twice, and the sides of a join must not share a field.
+        types = self._translation.types
+        used = dict.fromkeys([*(each.this.name for each in keys), *names])
+        new = {name: self._translation.new_field(name, types[name]) for name in used}
+        conditions = [type(each)(this=field(new[each.this.name]), expression=each.expression.copy()) for each in keys]
+        lookup = Lookup(node, new, [each.this.name for each in keys], None if is_single else at)
+        self._join(lookup, "left", conditions, at)
+        return [field(new[name]) for name in names]
+
+    def _join(self, right: Node, kind: JoinKind, conditions: Sequence[exp.Expr], at: exp.Expr) -> None:
+        for condition in conditions:
+            if not fields_in(condition) <= {*self.node.fields, *right.fields}:
+                reason = "a subquery can use only columns of the query directly around it, after its GROUP BY"
+                raise SqlError(reason, condition)
+        checked = [as_condition(each, self._translation) for each in conditions]
+        self.node = joined(Join(self.node, right, kind, [], at), checked)
+
+
+def as_condition(value: exp.Expr, translation: Translation) -> exp.Expr:
+    return bare(value) if translation.type_of(value).id == "boolean" else filled("CAST(v AS BOOLEAN)", v=value)

@@ -1,0 +1,89 @@
+"""Small operations on sqlglot's trees."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from duckdb.sqltypes import DuckDBPyType
+from sqlglot import exp
+
+from moldau.streams.sql.syntax.dialect import parse, sql_of
+from moldau.streams.sql.syntax.errors import SqlError, start_of
+
+_CLAUSE_NAMES = {"pivots": "PIVOT", "by_name": "BY NAME", "laterals": "LATERAL", "when": "AT", "ilike": "ILIKE"}
+
+
+def bare(node: exp.Expr) -> exp.Expr:
+    """Return an expression without its outer parentheses."""
+    while isinstance(node, exp.Paren):
+        node = node.this
+    return node
+
+
+def operand(node: exp.Expr) -> exp.Expr:
+    """Return a copy that can stand beside any operator."""
+    is_closed = isinstance(node, exp.Column | exp.Literal | exp.Paren | exp.Anonymous)
+    return node.copy() if is_closed else exp.Paren(this=node.copy())
+
+
+def conjuncts(condition: exp.Expr) -> list[exp.Expr]:
+    condition = bare(condition)
+    if isinstance(condition, exp.And):
+        return [part for each in condition.flatten(unnest=False) for part in conjuncts(each)]
+    return [condition]
+
+
+def identity(node: exp.Expr) -> object:
+    """Return a value that is equal for equal expressions, however they are parenthesized."""
+    node = bare(node)
+    return type(node), tuple((name, _argument(node, each)) for name, each in sorted(node.args.items()) if each)
+
+
+def _argument(node: exp.Expr, value: object) -> object:
+    if isinstance(value, list):
+        return tuple(_argument(node, each) for each in value)
+    if isinstance(value, str) and isinstance(node, exp.Anonymous | exp.Identifier | exp.Var | exp.WindowSpec):
+        return value.lower()
+    return identity(value) if isinstance(value, exp.Expr) else value
+
+
+def placed(node: exp.Expr, at: exp.Expr) -> exp.Expr:
+    """Give a generated node the place of a parsed one, for errors."""
+    if (start := start_of(at)) is not None:
+        node.meta["start"] = start
+    return node
+
+
+def filled(template: str, /, **values: exp.Expr) -> exp.Expr:
+    """Parse an expression, and replace its columns with `values`."""
+    return _unplaced(template).transform(
+        lambda each: operand(values[each.name]) if isinstance(each, exp.Column) else each
+    )
+
+
+def cast(value: exp.Expr, kind: DuckDBPyType) -> exp.Expr:
+    found = _unplaced(f"CAST(NULL AS {kind})")
+    found.set("this", value.copy())
+    return found
+
+
+def _unplaced(text: str) -> exp.Expr:
+    tree = parse(text)
+    for node in tree.walk():
+        node.meta.clear()
+    return tree
+
+
+def reject_other_clauses(node: exp.Expr, known: Iterable[str]) -> None:
+    """A clause that nothing reads would be ignored silently."""
+    for name, value in node.args.items():
+        if value and name not in known:
+            first = value[0] if isinstance(value, list) else value
+            clause = _CLAUSE_NAMES.get(name, name.replace("_", " ").strip().upper())
+            raise unsupported(clause, first if isinstance(first, exp.Expr) else node)
+
+
+def unsupported(
+    what: str | None, at: exp.Expr, advice: str = "`moldau sql` can run it over stored records"
+) -> SqlError:
+    return SqlError(f"{what or sql_of(at)[:60]} is not supported in a continuous query: {advice}", at)

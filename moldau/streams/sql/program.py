@@ -1,0 +1,147 @@
+"""Adds the statements of SQL scripts to an app."""
+
+from __future__ import annotations
+
+import pkgutil
+import warnings
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from sqlglot import exp
+
+from moldau.streams.dsl.stream import Stream
+from moldau.streams.dsl.topology import checked_name
+from moldau.streams.sql.binding.queries import Binder, NamedQuery
+from moldau.streams.sql.relations import Relation, Source
+from moldau.streams.sql.steps.builder import build
+from moldau.streams.sql.syntax.errors import SqlError, UnboundedStateWarning, located
+from moldau.streams.sql.syntax.script import parse_query, parse_script
+from moldau.streams.sql.syntax.statements import CreateFunction, CreateTable, CreateView, SetTimeZone, Statement
+from moldau.streams.sql.topics.streams import StreamSource, as_stream
+from moldau.streams.sql.topics.tables import DeclaredTable
+from moldau.streams.sql.topics.views import write_view
+from moldau.streams.sql.translation import Translation
+from moldau.streams.sql.values.scalars import Scalars
+from moldau.streams.sql.view_sources import ViewSource
+
+if TYPE_CHECKING:
+    from moldau.streams.dsl.app import App
+
+_AS_VIEW = "to write a query's rows to a topic, use CREATE MATERIALIZED VIEW name AS SELECT ..."
+
+
+class SqlProgram:
+    """The tables, views and functions that an app's scripts have declared so far."""
+
+    def __init__(self, app: App) -> None:
+        self._app = app
+        self._scalars = Scalars()
+        self._tables: dict[str, Source | NamedQuery] = {}
+        self._streams: dict[str, Stream] = {}
+        self._warnings: list[SqlError] = []
+        self._is_zone_used = False
+        self._unnamed_queries = 0
+
+    def add_streams(self, streams: Mapping[str, Stream]) -> None:
+        for name, stream in streams.items():
+            if not isinstance(stream, Stream):
+                raise TypeError(f"tables[{name!r}] must be a stream or a table of the app, not {stream!r}")
+            if self._streams.get(name) is not stream:
+                self._check_unused(name)
+                self._tables[name.lower()], self._streams[name] = StreamSource(stream), stream
+
+    def add_functions(self, functions: Mapping[str, Callable[..., Any]] | Sequence[Callable[..., Any]]) -> None:
+        named = functions if isinstance(functions, Mapping) else {each.__name__: each for each in functions}
+        for name, function in named.items():
+            self._scalars.add_function(name, function)
+
+    def add_script(self, text: str, name: str, file: str) -> Stream | None:
+        """See `App.sql`."""
+        result, start = None, 0
+        try:
+            for statement in parse_script(text):
+                if result is not None:
+                    raise SqlError(f"only the last statement can be a query; {_AS_VIEW}")
+                start, self._warnings = statement.start, []
+                result = self._add(statement, name, is_file=bool(file))
+                for warning in self._warnings:
+                    message = str(located(warning, text, file, start)).partition("\n")[0]
+                    warnings.warn(message, UnboundedStateWarning, stacklevel=3)
+        except SqlError as error:
+            raise located(error, text, file, start) from error.__cause__
+        except (TypeError, ValueError) as error:  # of the DSL
+            raise located(SqlError(str(error)), text, file, start) from error
+        except RecursionError:
+            raise located(SqlError("the query is nested too deeply: divide it"), text, file, start) from None
+        return result
+
+    def _add(self, statement: Statement, name: str, *, is_file: bool) -> Stream | None:
+        match statement:
+            case SetTimeZone():
+                if self._is_zone_used and statement.zone != self._scalars.time_zone:
+                    raise SqlError("a program has one time zone: set it before the first table or query")
+                self._scalars.set_time_zone(statement.zone)
+                return None
+            case CreateFunction():
+                self._scalars.add_function(statement.name, imported_function(statement))
+                return None
+        self._is_zone_used = True
+        if not isinstance(statement, CreateTable | CreateView):
+            return self._query(statement, name, is_file=is_file)
+        self._check_unused(statement.name)
+        if isinstance(statement, CreateTable):
+            self._tables[statement.name.lower()] = DeclaredTable(statement, self._app, self._scalars)
+        else:
+            self._tables[statement.name.lower()] = self._view(statement)
+        return None
+
+    def _check_unused(self, name: str) -> None:
+        if name.lower() in self._tables:
+            raise SqlError(f"there is already a table or view named {name}: choose another name")
+
+    def _view(self, statement: CreateView) -> Source | NamedQuery:
+        query = parse_query(statement.query)
+        translation = Translation(statement.name, self._scalars, build)
+        if not statement.is_materialized:
+            if statement.options:
+                raise SqlError(f"only a materialized view has a topic and options; {_AS_VIEW}")
+            Binder(translation, self._tables).derived_table(query, "", statement.columns)  # finds errors early
+            return NamedQuery(query, statement.columns, dict(self._tables))
+        checked_name(statement.name, "a view")
+        relation, columns = self._translated(query, statement.columns, translation)
+        write_view(statement, relation, columns, translation)
+        self._keep_warnings(translation)
+        return ViewSource(relation, columns, translation.types)
+
+    def _query(self, statement: Statement, name: str, *, is_file: bool) -> Stream:
+        query = parse_query(statement)
+        if is_file or not isinstance(query, exp.Query):
+            kinds = "CREATE TABLE, CREATE VIEW, CREATE FUNCTION and SET TimeZone"
+            raise SqlError(f"this statement is not supported: a program consists of {kinds}; {_AS_VIEW}")
+        self._unnamed_queries += not name
+        name = checked_name(name or f"query-{self._unnamed_queries}", "a query")
+        translation = Translation(name, self._scalars, build)
+        stream = as_stream(*self._translated(query, (), translation), translation)
+        self._keep_warnings(translation)
+        return stream
+
+    def _translated(
+        self, query: exp.Expr, names: Sequence[str], translation: Translation
+    ) -> tuple[Relation, dict[str, str]]:
+        node, columns = Binder(translation, self._tables).derived_table(query, "", names)
+        fields = {column.name: column.field for column in columns}
+        return translation.build(node, fields.values()), fields
+
+    def _keep_warnings(self, translation: Translation) -> None:
+        """Later steps grow because the first one does, so only that is reported."""
+        self._warnings += [SqlError(*each) for each in translation.warnings[:1]]
+
+
+def imported_function(statement: CreateFunction) -> Callable[..., Any]:
+    try:
+        function: Callable[..., Any] = pkgutil.resolve_name(statement.target)
+    except (ImportError, AttributeError, ValueError) as error:
+        raise SqlError(f"cannot import {statement.target!r} as MODULE:FUNCTION: {error}", statement.start) from None
+    if not callable(function):
+        raise SqlError(f"{statement.target} is not a function: write 'MODULE:FUNCTION'", statement.start)
+    return function

@@ -1,0 +1,40 @@
+"""Chooses the steps for a node."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from moldau.streams.sql import nodes
+from moldau.streams.sql.relations import Relation
+from moldau.streams.sql.steps.grouping.aggregation import build_aggregation
+from moldau.streams.sql.steps.grouping.time_windows import build_time_windows
+from moldau.streams.sql.steps.joins.join import build_join
+from moldau.streams.sql.steps.over.over import build_over
+from moldau.streams.sql.steps.stateless import build_computation, build_filter, build_lookup, build_scan, build_unnest
+from moldau.streams.sql.steps.unions import build_union
+from moldau.streams.sql.syntax.errors import SqlError
+from moldau.streams.sql.translation import Translation
+
+_BUILDERS: dict[type[nodes.Node], Callable[[Any, set[str], Translation], Relation]] = {
+    nodes.Aggregation: build_aggregation,
+    nodes.Computation: build_computation,
+    nodes.Filter: build_filter,
+    nodes.Join: build_join,
+    nodes.Lookup: build_lookup,
+    nodes.Over: build_over,
+    nodes.Scan: build_scan,
+    nodes.TimeWindows: build_time_windows,
+    nodes.Union: build_union,
+    nodes.Unnest: build_unnest,
+}
+
+
+def build(node: nodes.Node, needed: set[str], translation: Translation) -> Relation:
+    """What the DSL rejects becomes a `SqlError` at the node's place."""
+    try:
+        return _BUILDERS[type(node)](node, needed, translation)
+    except SqlError:
+        raise
+    except (TypeError, ValueError) as error:
+        raise SqlError(str(error), getattr(node, "at", None)) from error

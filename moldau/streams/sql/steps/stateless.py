@@ -1,0 +1,63 @@
+"""The steps that look at one row at a time."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from typing import Any
+
+import msgspec
+from sqlglot import exp
+
+from moldau.streams.dsl.values.schema import struct_type
+from moldau.streams.dsl.values.value_classes import ValueField
+from moldau.streams.sql.nodes import Computation, Filter, Lookup, Scan, Unnest, field, fields_in
+from moldau.streams.sql.relations import Relation
+from moldau.streams.sql.syntax.errors import SqlError
+from moldau.streams.sql.translation import Translation
+from moldau.streams.sql.values.types import field_type
+
+
+def build_scan(node: Scan, needed: set[str], translation: Translation) -> Relation:
+    return node.source.read(node.columns, needed, translation)
+
+
+def build_filter(node: Filter, needed: set[str], translation: Translation) -> Relation:
+    return translation.filtered(translation.build(node.input, needed | fields_in(node.condition)), node.condition)
+
+
+def build_computation(node: Computation, needed: set[str], translation: Translation) -> Relation:
+    values: dict[str, exp.Expr] = {name: value for name, value in node.values.items() if name in needed}
+    relation = translation.build(node.input, needed | fields_in(*values.values()))
+    return translation.selected(relation, needed, values) if values else relation
+
+
+def build_lookup(node: Lookup, needed: set[str], translation: Translation) -> Relation:
+    names = {old: new for old, new in node.names.items() if new in needed or old in node.key}
+    relation = translation.build(node.input, names)
+    if node.unproven is not None and (relation.key is None or not set(relation.key) <= set(node.key)):
+        advice = "use an aggregate such as max(), or ORDER BY with LIMIT 1, or compare the whole primary key"
+        raise SqlError(f"this subquery may have more than one row: {advice}", node.unproven)
+    renamed = translation.selected(replace(relation, key=None), (), {new: field(old) for old, new in names.items()})
+    return replace(renamed, key=tuple(dict.fromkeys(names[each] for each in node.key)))
+
+
+def build_unnest(node: Unnest, needed: set[str], translation: Translation) -> Relation:
+    relation = replace(translation.build(node.input, needed | fields_in(node.items)), key=None)
+    items = translation.new_field("items", translation.type_of(node.items))
+    relation = translation.selected(relation, needed, {items: node.items})
+    item = ValueField(node.item, node.item, field_type(translation.types[node.item]).python | None, None)
+    row = struct_type("Unnested", [*relation.stream._step.value.fields[:-1], item]).type
+    return replace(relation, stream=relation.stream.flat_map(_ItemRows(row), value=row))
+
+
+@dataclass(frozen=True)
+class _ItemRows:
+    """Gives a `row` for each item in the last field of a value."""
+
+    row: type
+
+    __name__ = "unnest"
+
+    def __call__(self, value: Any) -> list[Any]:
+        *others, items = msgspec.structs.astuple(value)
+        return [self.row(*others, item) for item in items or ()]

@@ -1,0 +1,60 @@
+"""UNION ALL. If every input has a key, the result's key is the input's number together with that key."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import TypeVar
+
+from duckdb.sqltypes import INTEGER
+from sqlglot import exp
+
+from moldau.streams.sql.binding.trees import cast
+from moldau.streams.sql.nodes import Union, field, fields_in
+from moldau.streams.sql.relations import Relation
+from moldau.streams.sql.translation import Translation
+
+T = TypeVar("T")
+
+
+def build_union(node: Union, needed: set[str], translation: Translation) -> Relation:
+    values = {name: each for name, each in node.values.items() if name in needed}
+    inputs = [
+        translation.build(side, fields_in(*(each[index] for each in values.values())))
+        for index, side in enumerate(node.inputs)
+    ]
+    key = _key_values(inputs, translation) if all(each.key is not None for each in inputs) else {}
+    values = {**values, **key} or {translation.new_field("row", INTEGER): [exp.Literal.number(1)] * len(inputs)}
+    sides = [
+        translation.selected(replace(side, key=None), (), {name: each[index] for name, each in values.items()})
+        for index, side in enumerate(inputs)
+    ]
+    first, *others = (side.stream for side in sides)
+    return Relation(
+        first.merge(*others, name=translation.step_name("union"), ordered=False),
+        max(side.changes for side in sides),
+        tuple(key) or None,
+        _shared([side.times for side in sides]),
+        _shared([side.windows for side in sides]),
+        max(side.grace for side in sides),
+        any(side.grows for side in sides),
+    )
+
+
+def _key_values(inputs: Sequence[Relation], translation: Translation) -> dict[str, list[exp.Expr]]:
+    """Inputs share a field where their keys have the same type at the same position."""
+    numbers: list[exp.Expr] = [exp.Literal.number(index + 1) for index in range(len(inputs))]
+    values = {translation.new_field("input", INTEGER): numbers}
+    fields: dict[tuple[int, str], str] = {}
+    for index, side in enumerate(inputs):
+        for position, name in enumerate(side.key or ()):
+            kind = translation.types[name]
+            if (slot := (position, str(kind))) not in fields:
+                fields[slot] = translation.new_field(name, kind)
+                values[fields[slot]] = [cast(exp.null(), kind)] * len(inputs)
+            values[fields[slot]][index] = field(name)
+    return values
+
+
+def _shared(mappings: Sequence[Mapping[str, T]]) -> dict[str, T]:
+    return {name: value for name, value in mappings[0].items() if all(each.get(name) == value for each in mappings)}

@@ -1,0 +1,184 @@
+"""sqlglot's DuckDB dialect, without the rewrites that translate between databases.
+
+DuckDB gets the text of our trees, so a tree must say what the user wrote. Function calls therefore stay anonymous, and
+JSON paths stay strings.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from functools import reduce
+from typing import Any, NoReturn, TypeVar
+
+from sqlglot import ErrorLevel, exp
+from sqlglot.dialects.duckdb import DuckDB
+from sqlglot.errors import ParseError, TokenError, UnsupportedError
+from sqlglot.generator import Generator
+from sqlglot.generators.duckdb import DuckDBGenerator
+from sqlglot.parsers.duckdb import DuckDBParser
+from sqlglot.tokens import Token, TokenType
+
+from moldau.streams.sql.syntax.errors import SqlError
+
+T = TypeVar("T")
+
+_WITH_KEYWORDS = ("CAST", "TRY_CAST", "EXTRACT", "POSITION", "SUBSTRING", "TRIM")
+
+
+class _ParseErrorAt(ParseError):
+    """sqlglot catches its own errors to backtrack."""
+
+    index = 0
+
+
+class VerbatimParser(DuckDBParser):
+    FUNCTIONS: Any = {}
+    SUPPORTS_MULTI_PART_INTERVAL_ADD = False
+    LAMBDAS: Any = {TokenType.FARROW: DuckDBParser.LAMBDAS[TokenType.FARROW]}  # `->` extracts JSON
+    FUNCTION_PARSERS: Any = {name: DuckDBParser.FUNCTION_PARSERS[name] for name in _WITH_KEYWORDS}
+    FUNC_TOKENS: Any = DuckDBParser.FUNC_TOKENS | {TokenType.SESSION}
+
+    def raise_error(self, message: str, token: Any = None) -> NoReturn:
+        token = token or self._curr
+        hint = "" if re.search(r"<class|<Token|Unexpected token", message) else f": {message[0].lower()}{message[1:]}"
+        error = _ParseErrorAt(f"syntax error at {repr(token.text) if token else 'the end of the statement'}{hint}")
+        error.index = token.start if token else self._prev.end + 1
+        raise error
+
+    def _warn_unsupported(self) -> None:
+        self.raise_error("this statement is not supported", self._tokens[0])
+
+    def _started(self, parse: Callable[..., Any], *args: Any, **options: Any) -> Any:
+        """sqlglot records only the places of names and literals."""
+        token = self._curr
+        node = parse(*args, **options)
+        if node is not None and token:
+            node.meta.setdefault("start", token.start)
+        return node
+
+    def _parse_unary(self, *args: Any, **options: Any) -> Any:
+        return self._started(super()._parse_unary, *args, **options)
+
+    def _parse_join(self, *args: Any, **options: Any) -> Any:
+        is_comma = self._curr.token_type is TokenType.COMMA
+        if join := self._started(super()._parse_join, *args, **options):
+            join.meta["is_comma"] = is_comma
+        return join
+
+    def _parse_select(self, *args: Any, **options: Any) -> Any:
+        return self._started(super()._parse_select, *args, **options)
+
+    def _parse_expression(self) -> exp.Expr | None:
+        first = self._curr
+        node = super()._parse_expression()
+        if node is not None and first:  # DuckDB names a column after it
+            node.meta["text"] = self.sql[first.start : self._prev.end + 1]
+        return node
+
+    def _parse_extract(self) -> Any:
+        part = self._parse_id_var(any_token=True)
+        if part is None or not self._match(TokenType.FROM):
+            self.raise_error("write extract(PART FROM time)")
+        return exp.Anonymous(this="date_part", expressions=[exp.Literal.string(part.name), self._parse_disjunction()])
+
+    def _parse_interval_span(self, this: exp.Expr, *args: Any, **options: Any) -> Any:
+        if this.is_string and re.search("[A-Za-z:]", this.name):  # it has its own units
+            return exp.Interval(this=this)
+        return super()._parse_interval_span(this, *args, **options)
+
+    def _parse_comprehension(self, this: exp.Expr | None) -> Any:
+        node = super()._parse_comprehension(this)
+        if node is not None:
+            parameters = [each for each in (node.expression, node.args.get("position")) if each]
+            for part in "this", "condition":
+                node.set(part, self._replace_lambda(node.args.get(part), parameters))
+        return node
+
+    def _replace_lambda(self, node: exp.Expr | None, expressions: list[exp.Expr]) -> exp.Expr | None:
+        names = {each.name.lower() for each in expressions}
+
+        def without_column(each: exp.Expr) -> exp.Expr:
+            is_parameter = isinstance(each, exp.Column) and each.parts[0].name.lower() in names
+            return dotted(each.parts) if isinstance(each, exp.Column) and is_parameter else each
+
+        return node and node.transform(without_column)
+
+    def _parse_column_ops(self, this: exp.Expr | None) -> exp.Expr | None:
+        node = super()._parse_column_ops(this)
+        receiver = node
+        while isinstance(receiver, exp.Dot | exp.Bracket | exp.Cast):
+            path = _path(receiver.this) if isinstance(receiver.expression, exp.Func) else []
+            if path:  # `a.b.lower()` calls a function with a column
+                parts = dict(zip(("this", "table"), reversed(path[:2]), strict=False))
+                receiver.set("this", dotted([exp.Column(**parts), *path[2:]]))
+            receiver = receiver.this
+        return node
+
+    def _parse_function_args(self, alias: bool = False) -> Any:
+        self._match(TokenType.TABLE)  # as in Flink's tumble(TABLE bids, ...)
+        return super()._parse_function_args(alias)
+
+
+def dotted(parts: Sequence[exp.Expr]) -> exp.Expr:
+    return reduce(lambda left, right: exp.Dot(this=left, expression=right), (part.copy() for part in parts))
+
+
+def _path(node: exp.Expr) -> list[exp.Expr]:
+    if isinstance(node, exp.Dot) and isinstance(node.expression, exp.Identifier) and (path := _path(node.this)):
+        return [*path, node.expression]
+    return [node] if isinstance(node, exp.Identifier) else []
+
+
+class _VerbatimGenerator(DuckDBGenerator):
+    MULTI_ARG_DISTINCT = True
+
+    withingroup_sql = Generator.withingroup_sql
+    ignorenulls_sql = Generator.ignorenulls_sql
+    respectnulls_sql = Generator.respectnulls_sql
+
+
+class VerbatimDuckDB(DuckDB):
+    Parser = VerbatimParser
+    Generator = _VerbatimGenerator
+
+    def to_json_path(self, path: exp.Expr | None) -> exp.Expr | None:
+        return path
+
+
+DIALECT = VerbatimDuckDB()
+
+
+def tokens_of(text: str) -> list[Token]:
+    tokenizer = DIALECT.tokenizer()
+    try:
+        return tokenizer.tokenize(text)
+    except TokenError:
+        rest = text[tokenizer.tokens[-1].end + 1 :] if tokenizer.tokens else text
+        reason = "a string, a quoted name or a comment is not closed"
+        raise SqlError(reason, len(text) - len(rest.lstrip())) from None
+
+
+def reporting(work: Callable[[], T]) -> T:
+    """Run a parser, and raise its errors as `SqlError`."""
+    try:
+        return work()
+    except ParseError as error:
+        raise SqlError(str(error), getattr(error, "index", None)) from None
+    except RecursionError:
+        raise SqlError("the statement is nested too deeply: move some of it into a view") from None
+
+
+def parse(text: str) -> exp.Expr:
+    """Parse one query or expression. Raises `SqlError`."""
+    trees = [tree for tree in reporting(lambda: DIALECT.parser().parse(tokens_of(text), text)) if tree is not None]
+    if len(trees) != 1:
+        raise SqlError(f"expected one statement, but found {len(trees)}", len(text))
+    return trees[0]
+
+
+def sql_of(node: exp.Expr) -> str:
+    try:
+        return DIALECT.generate(node, comments=False, normalize_functions="lower", unsupported_level=ErrorLevel.RAISE)
+    except UnsupportedError as error:
+        raise SqlError(f"this expression is not supported: {error}", node) from None

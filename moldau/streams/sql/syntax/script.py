@@ -1,0 +1,166 @@
+"""Divides a script into statements, and reads the declarations that DuckDB does not have."""
+
+from __future__ import annotations
+
+from functools import partial
+from itertools import groupby
+from typing import Any
+
+from sqlglot import exp
+from sqlglot.tokens import Token, TokenType
+
+from moldau.streams.sql.syntax.dialect import DIALECT, VerbatimParser, parse, reporting, tokens_of
+from moldau.streams.sql.syntax.errors import SqlError
+from moldau.streams.sql.syntax.statements import (
+    ColumnDeclaration,
+    CreateFunction,
+    CreateTable,
+    CreateView,
+    Option,
+    SetTimeZone,
+    Statement,
+)
+
+_WATERMARK_ADVICE = "instead of WATERMARK, write WITH (timestamp = 'COLUMN', grace = '5 seconds')"
+
+
+def parse_script(text: str) -> list[Statement]:
+    """Queries are not parsed yet. `CREATE TABLE ... AS` and macros are plain statements. Raises `SqlError`."""
+    parts = groupby(tokens_of(text), lambda token: token.token_type is TokenType.SEMICOLON)
+    parser = _DeclarationParser(dialect=DIALECT)
+    return [reporting(partial(parser.statement, list(tokens), text)) for is_gap, tokens in parts if not is_gap]
+
+
+def parse_query(statement: Statement) -> exp.Expr:
+    """The places in the result are those in the script."""
+    return parse(" " * statement.start + statement.text)
+
+
+class _DeclarationParser(VerbatimParser):
+    def statement(self, tokens: list[Token], text: str) -> Statement:
+        read: Any = _DeclarationParser._declaration
+        found: Any = self._parse(read, tokens, text)[0]
+        assert isinstance(found, Statement)
+        return found
+
+    def _declaration(self) -> Statement:
+        whole, found = self._remainder(), None
+        if self._match(TokenType.CREATE):
+            found = self._creation(whole)
+        elif self._match_text_seq("SET", "TIMEZONE") or self._match_text_seq("SET", "TIME", "ZONE"):
+            self._match_texts(("=", "TO"))
+            return SetTimeZone(whole.text, whole.start, self._name("a time zone"))
+        if found is None or isinstance(found, CreateView):
+            self._retreat(len(self._tokens))
+        elif self._curr:
+            self.raise_error("expected ';'")
+        return found or whole
+
+    def _remainder(self) -> Statement:
+        if not self._curr:
+            self.raise_error("expected a query")
+        return Statement(self.sql[self._curr.start : self._tokens[-1].end + 1], self._curr.start)
+
+    def _creation(self, whole: Statement) -> Statement | None:
+        self._match_pair(TokenType.OR, TokenType.REPLACE)
+        is_materialized = bool(self._match_text_seq("MATERIALIZED"))
+        if not self._match_texts(("VIEW",) if is_materialized else ("VIEW", "TABLE", "FUNCTION")):
+            return None
+        kind = self._prev.text.lower()
+        self._parse_exists(not_=True)
+        name = self._name(f"the name of the {kind}")
+        if self._match_set((TokenType.DASH, TokenType.DOT), advance=False):
+            self.raise_error("write a name with dots or dashes in double quotes")
+        has_list = self._match(TokenType.L_PAREN, advance=False)
+        if kind == "table":
+            return self._table(whole, name)
+        if kind == "function":
+            if has_list:
+                return None
+            self._expect("AS")
+            return CreateFunction(whole.text, whole.start, name, self._name("'MODULE:FUNCTION'"))
+        columns = self._names() if has_list else []
+        options = self._options()
+        self._expect("AS")
+        return CreateView(whole.text, whole.start, name, columns, self._remainder(), is_materialized, options)
+
+    def _table(self, whole: Statement, name: str) -> CreateTable | None:
+        columns: list[ColumnDeclaration] = []
+        key: list[str] = []
+        if self._match(TokenType.L_PAREN, advance=False):
+            self._parse_wrapped_csv(lambda: self._table_element(columns, key))
+        options = self._options()
+        if self._match(TokenType.ALIAS):
+            return None
+        spellings = {column.name.lower(): column.name for column in columns}
+        if columns and (unknown := [part for part in key if part.lower() not in spellings]):
+            raise SqlError(f"the primary key has {unknown[0]}, which is not a column of {name}", whole.start)
+        key = [spellings.get(part.lower(), part) for part in key]
+        return CreateTable(whole.text, whole.start, name, columns, key, options)
+
+    def _table_element(self, columns: list[ColumnDeclaration], key: list[str]) -> None:
+        if self._match(TokenType.R_PAREN, advance=False) or self._primary_key(key):
+            return
+        if self._match_text_seq("WATERMARK", "FOR", advance=False):
+            raise SqlError(_WATERMARK_ADVICE, self._curr.start)
+        name, start = self._name("a column"), self._prev.start
+        if name.lower() in (column.name.lower() for column in columns):
+            raise SqlError(f"the column {name} is declared twice", start)
+        first = self._curr
+        if self._parse_types(schema=True) is None:
+            self.raise_error(f"expected the type of {name}; a computed column belongs into a view")
+        kind, is_required = self.sql[first.start : self._prev.end + 1], False
+        while self._curr and self._curr.token_type not in (TokenType.COMMA, TokenType.R_PAREN):
+            if self._match_pair(TokenType.NOT, TokenType.NULL):
+                is_required = True
+            elif not (self._match(TokenType.NULL) or self._primary_key(key, name)):
+                self.raise_error("expected NOT NULL, PRIMARY KEY, ',' or ')'")
+        columns.append(ColumnDeclaration(name, kind, is_required, start))
+
+    def _primary_key(self, key: list[str], column: str = "") -> bool:
+        if not self._match(TokenType.PRIMARY_KEY):
+            return False
+        if key:
+            raise SqlError("a table has one primary key: for two columns, write PRIMARY KEY (a, b)", self._prev.start)
+        key += [column] if column else self._names()
+        self._match_text_seq("NOT", "ENFORCED")
+        return True
+
+    def _options(self) -> dict[str, Option]:
+        options: dict[str, Option] = {}
+        if self._match(TokenType.WITH):
+            self._parse_wrapped_csv(lambda: self._option(options))
+        return options
+
+    def _option(self, options: dict[str, Option]) -> None:
+        if self._match(TokenType.R_PAREN, advance=False):
+            return
+        name, start = self._name("an option").lower(), self._prev.start
+        if name in options:
+            raise SqlError(f"the option {name} is given twice", start)
+        self._expect("=")
+        match self._parse_unary():
+            case exp.Interval() as interval:
+                value = f"{interval.this.name} {interval.text('unit')}".strip()
+            case exp.Boolean() | exp.Null() as constant:
+                value = str(constant.to_py()).lower()
+            case exp.Literal() | exp.Column(table="") as word:
+                value = word.name
+            case _:
+                raise SqlError(f"the option {name} needs a constant, as in {name} = 'text'", start)
+        options[name] = Option(value, start)
+
+    def _names(self) -> list[str]:
+        found: list[str] = []
+        self._parse_wrapped_csv(lambda: found.append(self._name("a column")))
+        return found
+
+    def _name(self, what: str) -> str:
+        name = self._parse_id_var(any_token=True)
+        if name is None or not name.name:
+            self.raise_error(f"expected {what}")
+        return name.name
+
+    def _expect(self, word: str) -> None:
+        if not self._match_text_seq(word):
+            self.raise_error(f"expected {word}")
