@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
+from moldau.streams.dsl.over.step import OverNode
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.stateless import KeyNode
 from moldau.streams.dsl.topology import AggregationNode, FilterNode, MapNode, StatelessNode, Step
@@ -23,7 +24,7 @@ def key_types(step: Step) -> list[FieldType]:
     what, source = step.what, step.previous
     if isinstance(what, StoredAggregationNode):
         what = what.aggregation
-    if source is None:
+    if source is None or isinstance(what, OverNode):
         return []
     if isinstance(what, AggregationNode):
         return list(what.group.kinds.values()) if what.group.by else key_types(source)
@@ -65,6 +66,8 @@ def _key_names(step: Step) -> list[str]:
     what = getattr(step.what, "aggregation", step.what)
     if isinstance(what, AggregationNode) and what.group.by:
         return list(what.group.by)
+    if isinstance(what, OverNode):
+        return []
     keeps_key = what.keeps_key if isinstance(what, StatelessNode) else isinstance(what, FilterNode | MapNode)
     return _key_names(step.previous) if step.previous is not None and (keeps_key or step.is_table) else []
 

@@ -24,6 +24,7 @@ from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
 from moldau.streams.dsl.materialized import MaterializedNode
 from moldau.streams.dsl.merging import MergeNode
+from moldau.streams.dsl.over.step import OverNode
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.row_versions import GroupVersionsNode, KeyedVersionsNode, TopicVersionsNode
 from moldau.streams.dsl.sinks import EncodeNode
@@ -73,7 +74,7 @@ def metadata_read_after(step: Step) -> set[str]:
 def check_clock_timestamps(table: Step) -> None:
     """Raises ValueError if retracting a row would need the clock's time at which the table has emitted it."""
     if table.is_table and isinstance(
-        table.what, AggregationNode | StoredAggregationNode | TableJoinNode | MaterializedNode
+        table.what, AggregationNode | StoredAggregationNode | TableJoinNode | OverNode | MaterializedNode
     ):
         for step in table.next:
             _check_clock_columns(table, step, {TIMESTAMP})

@@ -8,7 +8,7 @@ Fields, types and names are checked here, before the program runs. Does not impo
 from __future__ import annotations
 
 import typing
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from datetime import timedelta
 from functools import cached_property
@@ -26,6 +26,8 @@ from moldau.streams.dsl.join_kinds import JoinOptions, join_steps, join_topic
 from moldau.streams.dsl.keyed_rows import add_keyed_rows
 from moldau.streams.dsl.materialized import MaterializedNode, RecentResultsNode, add_materialized, add_recent_results
 from moldau.streams.dsl.merging import add_deduplication, add_merge
+from moldau.streams.dsl.over.functions import WindowFunction
+from moldau.streams.dsl.over.step import GroupBy, OrderBy, OverOptions, add_over
 from moldau.streams.dsl.processors import Context, add_processor
 from moldau.streams.dsl.regrouping import exploder
 from moldau.streams.dsl.sinks import add_sink
@@ -810,6 +812,58 @@ class Stream:
             [250, 900]
         """
         return Stream(add_deduplication(self._step, by, within, name, self._register), self._register)
+
+    def over(
+        self,
+        name: str,
+        columns: Mapping[str, WindowFunction],
+        *,
+        group_by: GroupBy = (),
+        order_by: OrderBy = (),
+        limit: tuple[str, int] | None = None,
+        window: Tumbling | None = None,
+        grace: timedelta = timedelta(0),
+        revise_for: timedelta = REVISE_FOR,
+    ) -> Stream:
+        """Add columns that depend on the other rows of a group: ranks, neighbouring values and running aggregates.
+
+        With `window`, or in the order of `record_timestamp()`, each row is emitted when the watermark has passed it.
+        Otherwise the result is a table, in which a row is updated whenever one of its columns changes.
+
+        Args:
+            name: The name of the step. It identifies the stored state.
+            columns: The new fields by name, each a function such as `row_number()`, `lag("cents")` or
+                `running(sum("cents"))`.
+            group_by: A field or expression, or a list of them. Null is a group. By default, all rows form one group.
+            order_by: A field, an expression, `ascending(...)` or `descending(...)`, or a list of them. If a range is
+                measured in a key that follows `record_timestamp()`, that key must grow with the timestamp.
+            limit: The name of a column with a rank, and its maximum. Rows beyond it are left out.
+            window: A `tumbling` window. Its rows are ordered separately from those of other windows.
+            grace: How far records may be out of order before they are dropped as late.
+            revise_for: How long to keep rows that were emitted only because a partition was idle, so that they can be
+                corrected.
+
+        Returns:
+            A stream or a table whose values have the input's fields and the columns. To query the table, call
+            `as_table` on it.
+
+        Raises:
+            ValueError: The name is invalid or taken, a field does not exist, or the arguments cannot be combined.
+            TypeError: A column is not a window function, or does not fit the type of its field.
+
+        Example:
+            >>> app = App("shop")
+            >>> orders = app.stream("orders", value=Order)
+            >>> orders.over("top", {"place": row_number()}, order_by=descending("cents"), limit=("place", 2)).to("best")
+            >>> driver = TestDriver(app)
+            >>> for order in Order("ann", 250), Order("bob", 900), Order("ann", 50):
+            ...     driver.send("orders", order)
+            >>> {record.key: record.json()["cents"] for record in driver.read("best")}
+            {b'all#1': 900, b'all#2': 250}
+        """
+        options = OverOptions(group_by, order_by, limit, window, grace, revise_for)
+        step = add_over(self._step, name, columns, options, self._register)
+        return (Table if step.is_table else Stream)(step, self._register)
 
     def to(
         self,

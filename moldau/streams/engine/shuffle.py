@@ -53,6 +53,7 @@ from moldau.streams.engine.source_offsets import Offsets
 from moldau.streams.engine.stream_time import FUTURE, ClockMode, EngineClock, TimeProgress
 from moldau.streams.errors import Unwritable
 from moldau.streams.operators.operator import GROUP_KEY, TOPIC, VALUE
+from moldau.streams.operators.over.candidates import candidate_filter_of
 from moldau.streams.state.formats import shuffle_format
 from moldau.streams.state.formats.shuffle_format import ShuffleChunk, ShuffleProgress
 
@@ -82,8 +83,9 @@ class ShuffleWriter:
         self._by = [_key_column(expr, value.schema).alias(str(index)) for index, expr in enumerate(plan.what.by)]
         named = [*(plan.what.fields or ()), *(name for expr in plan.what.by for name in fields_of(expr))]
         self._fields = list(dict.fromkeys(named))
-        self._combiner = combiner_of(plan.what.operator.what)
-        self._ranks = rank_filter_of(plan.what.operator.what)
+        node = plan.what.operator.what
+        self._combiner = combiner_of(node) or candidate_filter_of(node, of_results=False)
+        self._ranks = rank_filter_of(node) or candidate_filter_of(node, of_results=True)
         serde = ValueSerde(value)
         self._encode = partial(_with_tombstones, serde) if plan.root.is_table else serde.encode_column
         self._check = serde.decode if _has_user_values(plan) else None

@@ -16,6 +16,7 @@ from moldau.streams.dsl.final_results import FinalResultsNode
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
 from moldau.streams.dsl.materialized import MaterializedNode, RecentResultsNode
 from moldau.streams.dsl.merging import DeduplicationNode, MergeNode
+from moldau.streams.dsl.over.step import OverNode
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.row_versions import (
@@ -43,6 +44,7 @@ from moldau.streams.operators.keyed_rows import KeyedRows, OutputKeys
 from moldau.streams.operators.materialized import MaterializedRows
 from moldau.streams.operators.merge import MergeOperator
 from moldau.streams.operators.operator import Operator, OperatorContext
+from moldau.streams.operators.over.operator import OverOperator
 from moldau.streams.operators.processor import ProcessOperator
 from moldau.streams.operators.recent_results import RecentResults
 from moldau.streams.operators.row_versions import RowVersions
@@ -73,6 +75,7 @@ OPERATORS: dict[type[OperatorNode], Callable[[Any, OperatorContext], Operator]] 
     MaterializedNode: MaterializedRows,
     MergeNode: MergeOperator,
     OutputKeysNode: OutputKeys,
+    OverNode: OverOperator,
     ProcessNode: ProcessOperator,
     RecentResultsNode: RecentResults,
     RowVersionsNode: RowVersions,

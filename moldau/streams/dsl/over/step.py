@@ -1,0 +1,283 @@
+"""`over` emits its rows in one of three ways.
+
+| Arguments | A row is emitted | The state of a group |
+|---|---|---|
+| `window=` | when its window closes | its rows in open windows |
+| `order_by=record_timestamp()` | when the watermark is `grace` past it | the rows that later frames can reach |
+| others | at once, and again when a column changes | all rows; of a stream, only those within `limit` |
+
+The first two give a stream with the rows' timestamps and the groups' keys. They drop and count late records. If
+idleness has released a row too early, it is retracted and corrected like the result of a window. With `--once`, the
+end of the input releases all rows that are ordered by time.
+
+The third gives a table. With a limit on `row_number`, its key is the group's key, followed by `#` and the number
+unless the limit is 1. Otherwise `#` is followed by a hash that identifies the row.
+
+Records that are equal in `order_by` are ordered by timestamp, partition and offset, and updated rows by a hash of their
+values. Headers are not passed on. The rows of one group that a commit affects must fit into memory. Without a limit,
+a change to a rank or a running total affects all later rows.
+
+Implementation:
+
+Builds the step, and checks its arguments.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from datetime import timedelta
+from fractions import Fraction
+from functools import cached_property, reduce
+from typing import NamedTuple
+
+from moldau.streams.dsl.over.frames import UNBOUNDED, Bounds, Offset, Reach
+from moldau.streams.dsl.over.functions import RANKS, SortKey, WindowFunction, ascending
+from moldau.streams.dsl.topology import (
+    TIMELESS,
+    OperatorInput,
+    OperatorNode,
+    Step,
+    add_operator,
+    checked_name,
+    is_awaited,
+)
+from moldau.streams.dsl.values.expression_types import inferred
+from moldau.streams.dsl.values.expressions import Expr, FieldExpr, as_expr, fields_of, lit, record_timestamp
+from moldau.streams.dsl.values.field_annotations import has_plain_fields
+from moldau.streams.dsl.values.field_types import RECORD_MARK
+from moldau.streams.dsl.values.schema import CombinedType, FieldType, ValueType, combined_type, struct_type, type_of
+from moldau.streams.dsl.values.value_classes import ValueField
+from moldau.streams.dsl.windows import Tumbling, milliseconds
+
+GroupBy = str | Expr | Sequence[str | Expr]
+OrderBy = str | Expr | SortKey | Sequence[str | Expr | SortKey]
+
+
+class OverOptions(NamedTuple):
+    """See `Stream.over`."""
+
+    group_by: GroupBy
+    order_by: OrderBy
+    limit: tuple[str, int] | None
+    window: Tumbling | None
+    grace: timedelta
+    revise_for: timedelta
+
+
+@dataclass(frozen=True, eq=False)
+class OverNode(OperatorNode):
+    """`of` is the input's type. `limit` has one of RANKS and its maximum."""
+
+    of: ValueType
+    functions: Mapping[str, WindowFunction]
+    by: Sequence[Expr]
+    order: Sequence[SortKey]
+    limit: tuple[str, int] | None
+    window: Tumbling | None
+    takes_retractions: bool
+    grace_ms: int
+    revise_ms: int
+
+    @property
+    def is_ordered_by_time(self) -> bool:
+        return bool(self.order) and _is_timestamp(self.order[0].of) and not self.order[0].is_descending
+
+    @property
+    def is_timed(self) -> bool:
+        """Whether rows wait for the watermark."""
+        return self.window is not None or self.is_ordered_by_time
+
+    @property
+    def expressions(self) -> list[Expr]:
+        """Those of the order and the functions."""
+        aggregates = [function.aggregate for function in self.functions.values() if function.aggregate is not None]
+        arguments = [expr for each in aggregates for expr in (each.of, each.where, *each.by) if expr is not None]
+        return [*(key.of for key in self.order), *arguments]
+
+    @property
+    def columns(self) -> list[str]:
+        """The fields that the order and the functions read as columns."""
+        names = [name for key in self.order for name in fields_of(key.of)]
+        for function in self.functions.values():
+            names += function.aggregate.columns(self.of) if function.aggregate is not None else []
+        return list(dict.fromkeys(names))
+
+    def result_type(self) -> ValueType:
+        """Return a Struct of the functions' results, which JSON writes as an array."""
+        fields = [
+            ValueField(name, name, int if function.aggregate is None else function.aggregate.annotation(self.of) | None)
+            for name, function in self.functions.items()
+        ]
+        return struct_type("Results", fields, array_like=True)
+
+    @cached_property
+    def row(self) -> CombinedType:
+        return combined_type(self.of, self.result_type(), "")
+
+    def bounds(self, function: WindowFunction) -> Bounds:
+        """Raises ValueError for a range that does not fit the order."""
+        frame = function.frame
+        start, end = (
+            None if offset is None else self._number(offset, frame.unit) for offset in (frame.start, frame.end)
+        )
+        return Bounds(
+            start, end, "groups" if frame.unit == "range" and not (start or end) else frame.unit, frame.exclude
+        )
+
+    def reach(self, direction: int) -> Reach:
+        """Return how far back (-1) or ahead (1) the functions read other rows."""
+        reaches = [
+            UNBOUNDED
+            if (reads_all_earlier_rows(function) if direction < 0 else function.frame.end is None)
+            else self.bounds(function).reach(direction)
+            for function in self.functions.values()
+        ]
+        return reduce(Reach.including, reaches)
+
+    def _number(self, offset: Offset, unit: str) -> float:
+        if not offset or (unit != "range" and isinstance(offset, int)):
+            return offset if isinstance(offset, int) else 0
+        if not 1 <= len(self.order) <= 1 + self.is_ordered_by_time:
+            raise ValueError("a range needs exactly one key in the order")
+        key = self.order[-1].of
+        kind = type_of(key, self.of.schema)
+        if isinstance(offset, timedelta):
+            if _is_timestamp(key):
+                return offset // timedelta(milliseconds=1)
+            if kind.family in ("datetime", "date"):
+                return offset // timedelta(microseconds=1)
+        elif kind.family == "float":
+            return float(offset)
+        elif kind.family in ("int", "decimal") and (units := Fraction(offset) * 10**kind.scale).denominator == 1:
+            return int(units)
+        raise ValueError(f"a range of {abs(offset)} does not fit the order by {key!r}, which is {kind.value}")
+
+    @property
+    def shape(self) -> str:
+        fields = ", ".join(f"{name}: {kind.value}" for name, kind in self.of.schema.items())
+        return f"{'updated ' * self.takes_retractions}rows of ({fields}) with {self._text()}"
+
+    def awaits_table(self, input: int, step: Step) -> bool:  # noqa: ARG002
+        return not self.is_timed and is_awaited(step)
+
+    def __str__(self) -> str:
+        return f"over {self.name}: {self._text()}"
+
+    def _text(self) -> str:
+        text = ", ".join(f"{name}={function!r}" for name, function in self.functions.items())
+        text += f" by {', '.join(map(repr, self.by))}" if self.by else ""
+        text += f" in {self.window!r}" if self.window else ""
+        text += f" ordered by {', '.join(map(repr, self.order))}" if self.order else ""
+        return text + (f" up to {self.limit[0]} {self.limit[1]}" if self.limit else "")
+
+
+def is_cumulative(function: WindowFunction) -> bool:
+    """Whether a small state, stored with each row, stands for all rows up to it."""
+    frame = function.frame
+    return frame.start is None and frame.end is not None and not (function.aggregate and function.aggregate.grows)
+
+
+def reads_all_earlier_rows(function: WindowFunction) -> bool:
+    return function.frame.start is None and not is_cumulative(function)
+
+
+def looks_ahead(function: WindowFunction) -> bool:
+    """Whether it reads rows after the current row's peers."""
+    frame = function.frame
+    offsets = (each.total_seconds() if isinstance(each, timedelta) else each or 0 for each in (frame.start, frame.end))
+    return frame.end is None or any(offset > 0 for offset in offsets)
+
+
+def allows_limit(function: WindowFunction) -> bool:
+    """Whether it reads no later row at all."""
+    return function.frame.unit == "rows" and not looks_ahead(function)
+
+
+def add_over(
+    source: Step,
+    name: str,
+    columns: Mapping[str, WindowFunction],
+    options: OverOptions,
+    register: Callable[[str], None],
+) -> Step:
+    value, group_by, order_by = source.value, options.group_by, options.order_by
+    groups = [group_by] if isinstance(group_by, str | Expr) else group_by
+    keys = [order_by] if isinstance(order_by, str | Expr | SortKey) else order_by
+    node = OverNode(
+        checked_name(name, "a step"),
+        value,
+        _checked_functions(columns, value),
+        [inferred(as_expr(group), value.schema) for group in groups],
+        [_checked_key(key if isinstance(key, SortKey) else ascending(key), value) for key in keys],
+        _checked_limit(options.limit, columns),
+        options.window,
+        source.is_updating,
+        milliseconds(options.grace, "grace"),
+        milliseconds(options.revise_for, "revise_for"),
+    )
+    for expr in node.by:
+        type_of(expr, value.schema)
+    for function in node.functions.values():
+        node.bounds(function)
+    _check_time(node, source)
+    row = node.row.value
+    register(name)
+    fields = list(value.schema) if has_plain_fields(value) else None
+    sent = OperatorInput(source, node.by or [lit("all")], fields, is_timed=node.is_timed, groups_nulls=True)
+    step = add_operator(node, row, [sent], is_updating=True)
+    step.has_event_time = step.becomes_final = node.is_timed
+    step.is_table = not node.is_timed
+    return step
+
+
+def _checked_functions(columns: Mapping[str, WindowFunction], value: ValueType) -> dict[str, WindowFunction]:
+    if not columns:
+        raise ValueError('over needs a column, such as {"place": row_number()}')
+    for name, function in columns.items():
+        if not isinstance(function, WindowFunction):
+            raise TypeError(f"{name} must be a window function, such as rank() or running(count()), not {function!r}")
+        if name in value.schema:
+            raise ValueError(f"the input has a field {name} already: give the column another name")
+    return {
+        name: replace(function, aggregate=function.aggregate and function.aggregate.inferred(value.schema))
+        for name, function in columns.items()
+    }
+
+
+def _checked_key(key: SortKey, value: ValueType) -> SortKey:
+    if isinstance(key.of, FieldExpr) and value.schema[key.of.name] is FieldType.ANY:
+        raise TypeError(f"order_by needs the type of {key.of.name!r}: give it as in col({key.of.name!r}, int)")
+    key = replace(key, of=inferred(key.of, value.schema))
+    type_of(key.of, value.schema)
+    return key
+
+
+def _checked_limit(limit: tuple[str, int] | None, columns: Mapping[str, WindowFunction]) -> tuple[str, int] | None:
+    match limit:
+        case None:
+            return None
+        case (str(name), int(maximum)) if name in columns and columns[name].kind in RANKS and maximum > 0:
+            if not all(map(allows_limit, columns.values())):
+                raise ValueError("with a limit, no function may read later rows or peers: use filter() afterwards")
+            return columns[name].kind, maximum
+    raise ValueError(f'limit takes the column of a rank and its maximum, as in ("place", 3), not {limit!r}')
+
+
+def _check_time(node: OverNode, source: Step) -> None:
+    if node.window is not None and not isinstance(node.window, Tumbling):
+        raise TypeError(f"over takes a tumbling window, not {node.window!r}")
+    if node.grace_ms and not node.is_timed:
+        raise ValueError("grace needs window= or order_by=record_timestamp(); without them, no record is late")
+    if node.is_timed and not (source.has_event_time and (source.becomes_final or not source.is_updating)):
+        raise ValueError(f"{node.name} cannot wait for the watermark: {TIMELESS} have no event time")
+    if node.is_ordered_by_time and node.window is None and any(map(looks_ahead, node.functions.values())):
+        raise ValueError("a function that reads later rows is never final: order by a field, or give a window")
+    for expr in node.expressions if source.is_updating else ():
+        is_repeated = node.is_timed and _is_timestamp(expr)  # by a retraction
+        if not is_repeated and any(name.startswith(RECORD_MARK) for name in fields_of(expr)):
+            raise ValueError(f"{node.name} has updated input, so {expr!r} must be a field: add it with with_columns()")
+
+
+def _is_timestamp(expr: Expr) -> bool:
+    return repr(expr) == repr(record_timestamp())

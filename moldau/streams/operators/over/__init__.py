@@ -1,0 +1,1 @@
+"""The operator of `Stream.over`: ranks, neighbouring values and running aggregates."""

@@ -1,0 +1,97 @@
+"""Leaves out, before the repartition, the rows that other rows of their batch push beyond the limit for good.
+
+Only the first key of the order is compared. Its ties, nulls and NaNs stay, and the operator decides about them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+import polars as pl
+
+from moldau.streams.columnar.batch import CHANGE, STREAM_TIME, TIME, ChangeKind, ColumnBatch
+from moldau.streams.columnar.grouping import first_rows
+from moldau.streams.columnar.keys import canonical_column
+from moldau.streams.dsl.over.step import OverNode
+from moldau.streams.dsl.topology import TopologyNode
+from moldau.streams.dsl.values.expressions import FieldExpr, fields_of
+from moldau.streams.engine.error_handling import RECORD_ERRORS
+from moldau.streams.engine.stream_time import TimeProgress
+
+ROWS_MIN = 32  # fewer are cheaper to store than to rank
+
+
+def due_times(node: OverNode, times: pl.Series) -> pl.Series:
+    """Return the times that the watermark must pass: the timestamps, or the last milliseconds of their windows."""
+    if node.window is None:
+        return times
+    size_ms = node.window.size_ms
+    return pl.Series(times.to_numpy() // size_ms * size_ms + (size_ms - 1))
+
+
+class CandidateFilter:
+    def __init__(self, node: OverNode, kind: str, limit: int) -> None:
+        self._node = node
+        self._groups = [name for expr in node.by for name in fields_of(expr)]
+        (self._lead,) = fields_of(node.order[0].of)
+        self._fields = list(dict.fromkeys([*self._groups, *node.columns]))
+        lead, is_descending = pl.col("lead"), node.order[0].is_descending
+        if limit == 1:
+            best = lead.max() if is_descending else lead.min()
+            self._leads_all, self._leads_group = lead == best, lead == best.over("group")
+        else:
+            rank = lead.rank("dense" if kind == "dense_rank" else "min", descending=is_descending)
+            self._leads_all, self._leads_group = rank <= limit, rank.over("group") <= limit
+
+    def combine(self, batch: ColumnBatch) -> list[ColumnBatch]:
+        """For the records of a stream. Late and future ones stay, so that they are counted."""
+        node = self._node
+        if len(batch) >= ROWS_MIN:
+            with suppress(*RECORD_ERRORS):  # the failing record is found later
+                frame = batch.with_fields(self._fields)
+                if node.window is None:
+                    return [batch.having(self._leading(frame, [], None))]
+                dues = due_times(node, frame[TIME])
+                in_time = pl.Series(dues.to_numpy() + node.grace_ms >= frame[STREAM_TIME].to_numpy())
+                return [batch.having(self._leading(frame, [dues], in_time))]
+        return [batch]
+
+    def candidates(self, frame: pl.DataFrame, sent: TimeProgress | None, progress: TimeProgress) -> pl.DataFrame:
+        """For the results of windows; see `RankFilter`. Only those that are final can outrank others."""
+        may_expire = sent is not None and sent.idle
+        if frame.height < ROWS_MIN or may_expire or not set(frame.columns).issuperset(self._fields):
+            return frame
+        if CHANGE in frame.columns and (frame[CHANGE] != ChangeKind.INSERT).any():
+            return frame
+        return self._leading(frame, [due_times(self._node, frame[TIME])], frame[STREAM_TIME] < progress.shown)
+
+    def _leading(self, frame: pl.DataFrame, windows: Sequence[pl.Series], competes: pl.Series | None) -> pl.DataFrame:
+        lead = canonical_column(frame[self._lead])
+        lead = lead.fill_nan(None) if lead.dtype.is_float() else lead
+        if competes is not None and not competes.all():
+            lead = lead.zip_with(competes, lead.clear(len(lead)))
+        columns = [column for column in (*windows, *map(frame.get_column, self._groups)) if not _is_constant(column)]
+        if columns:
+            groups = pl.DataFrame({str(index): column for index, column in enumerate(columns)})
+            leads = pl.DataFrame({"lead": lead, "group": first_rows(groups, groups.columns)}).select(self._leads_group)
+        else:
+            leads = lead.to_frame("lead").select(self._leads_all)
+        return frame.filter(leads.to_series().fill_null(True))
+
+
+def _is_constant(column: pl.Series) -> bool:
+    return column.dtype == pl.Int64 and not column.null_count() and column.min() == column.max()
+
+
+def candidate_filter_of(node: TopologyNode, *, of_results: bool) -> CandidateFilter | None:
+    """Return the filter for the input of an operator, if it has one and the input is of that kind."""
+    if not isinstance(node, OverNode) or node.limit is None or not node.order or node.takes_retractions != of_results:
+        return None
+    # A record for which an expression fails later must not outrank others.
+    if not all(isinstance(expr, FieldExpr) for expr in [*node.by, *node.expressions]):
+        return None
+    (lead,) = fields_of(node.order[0].of)
+    if node.of.schema[lead].family in ("list", "struct") or (node.window is None and (of_results or node.is_timed)):
+        return None
+    return CandidateFilter(node, *node.limit)

@@ -1,0 +1,164 @@
+"""Holds changes until they are due, applies them group by group, and deletes the rows that are no longer read.
+
+    "p" + due + group key + a row's key     a `_Pending` change in msgpack
+    "r" + window + group key + ...          the rows; see `sorted_groups`
+    "a" + due + group key                   msgpack [the group key, the clock's time]: it has rows that are not final
+    "t"                                     the first due time that has not expired
+
+A row is due at its timestamp, or at the last millisecond of its window, which also identifies that window. Where there
+is no such time or window, it is 0. Times are written by `time_key`, and group keys in keys by `key_prefix`.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from functools import partial
+from itertools import islice, repeat
+from typing import NamedTuple
+
+import msgspec
+import polars as pl
+
+from moldau.streams.columnar.batch import CHANGE, STREAM_TIME, TIME
+from moldau.streams.dsl.over.step import OverNode
+from moldau.streams.engine.error_handling import EXPIRED, LATE, RECORD_ERRORS, reported_row
+from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress
+from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.operators.ordered_buffer import held_back
+from moldau.streams.operators.over.candidates import due_times
+from moldau.streams.operators.over.results import Results
+from moldau.streams.operators.over.rows import Row, RowBuilder
+from moldau.streams.operators.over.sorted_groups import RowChange, SortedGroups
+from moldau.streams.state.keyed_store import key_prefix, key_time, prefix_end, time_key
+
+_PENDING, _ROWS, _APPLIED, _EXPIRED_BEFORE = b"p", b"r", b"a", b"t"
+
+
+class _Pending(NamedTuple):
+    group_key: bytes
+    copies: int
+    row: Row
+
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode_pending = msgspec.msgpack.Decoder(_Pending).decode
+_decode_applied = msgspec.msgpack.Decoder(tuple[bytes, int]).decode
+
+
+class OverOperator:
+    def __init__(self, node: OverNode, context: OperatorContext) -> None:
+        self._node = node
+        self._context = context
+        self._store = context.store
+        self._builder = RowBuilder(node)
+        self._groups = SortedGroups(node, context.store)
+        self._results = Results(node, context)
+        self._expired_before = key_time(self._store.get(_EXPIRED_BEFORE) or time_key(UNKNOWN))
+
+    def add(self, sender: Sender, frame: pl.DataFrame) -> None:  # noqa: ARG002
+        node = self._node
+        if node.is_timed:
+            if not node.takes_retractions:  # lateness must not tell a retraction from the row that it takes back
+                frame = self._without(LATE, frame, due_times(node, frame[TIME]) < frame[STREAM_TIME] - node.grace_ms)
+            frame = self._without(EXPIRED, frame, due_times(node, frame[TIME]) < self._expired_before)
+        if frame.height:
+            self._hold(frame)
+
+    def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
+        times, node = progress.combined, self._node
+        if not node.is_timed:
+            is_done = self._context.in_pieces(partial(self._apply, FUTURE, now_ms))
+            return times if is_done else TimeProgress()
+        final, closed = (self._window_start(time - node.grace_ms) for time in (times.shown, times.closing))
+        times = times._replace(shown=final, closing=closed)
+        released = FUTURE if times.ended and node.window is None else closed
+        self._context.in_pieces(partial(self._apply, released, now_ms))
+        for key, _ in self._store.range(_PENDING, _PENDING + time_key(released)):
+            return held_back(times, self._window_start(key_time(key[1:])))
+        self._expire_before(final)
+        self._context.in_pieces(partial(self._forget, closed, now_ms))
+        return times
+
+    def _window_start(self, time: int) -> int:
+        return max(UNKNOWN, time if self._node.window is None else self._node.window.start(time))
+
+    def _without(self, reason: str, frame: pl.DataFrame, is_dropped: pl.Series) -> pl.DataFrame:
+        if not is_dropped.any():
+            return frame
+        self._context.drop(reason, frame.filter(is_dropped))
+        return frame.filter(~is_dropped)
+
+    def _hold(self, frame: pl.DataFrame) -> None:
+        node, store = self._node, self._store
+        values = self._context.values(0, frame) if VALUE in frame.columns else node.of.from_columns(frame)
+        signs = frame[CHANGE].sign().to_list() if CHANGE in frame.columns else [1] * frame.height
+        group_keys = frame[GROUP_KEY].to_list()
+        try:
+            rows = self._builder.rows(frame, values)
+            key_bytes = max(len(key) for key, _ in rows) + max(map(len, group_keys))
+            self._context.clock.size_limit.check(3 * key_bytes, node.name)  # the value repeats most of the key
+        except RECORD_ERRORS as error:
+            if frame.height > 1:
+                self._hold(frame[: frame.height // 2])
+                self._hold(frame[frame.height // 2 :])
+            elif signs[0] > 0:  # otherwise it was reported when it came
+                self._context.fail(0, reported_row(frame, 0), error)
+            return
+        dues = due_times(node, frame[TIME]).to_list() if node.is_timed else repeat(0)
+        for (row_key, row), group_key, due, sign in zip(rows, group_keys, dues, signs, strict=False):
+            key = _PENDING + time_key(due) + key_prefix(group_key) + row_key
+            stored = store.get(key)
+            copies = sign if stored is None else sign + _decode_pending(stored).copies
+            store.put_or_delete(key, _encode((group_key, copies, row)) if copies else None)
+
+    def _apply(self, before: int, now_ms: int, most_rows: int) -> int:
+        count = 0
+        for (window, group_key), changes in self._take_pending(before, most_rows).items():
+            update = self._groups.update(_group(window, group_key), changes)
+            time = max(change.row.time for change in changes)
+            self._results.add(group_key, update, time)
+            if self._node.is_timed:
+                due = time if self._node.window is None else window
+                self._store.put(_APPLIED + time_key(due) + key_prefix(group_key), _encode((group_key, now_ms)))
+            count += len(changes)
+        self._results.flush()
+        return count
+
+    def _take_pending(self, before: int, most_rows: int) -> dict[tuple[int, bytes], list[RowChange]]:
+        """A group's changes with one due time stay together, so that no result is emitted for only some of them."""
+        changes, prefix = defaultdict(list), b""
+        for count, (key, data) in enumerate(self._store.range(_PENDING, _PENDING + time_key(before))):
+            if count >= most_rows and not key.startswith(prefix):
+                break
+            group_key, copies, row = _decode_pending(data)
+            prefix = key[:9] + key_prefix(group_key)
+            window = 0 if self._node.window is None else key_time(key[1:])
+            changes[window, group_key].append(RowChange(key[len(prefix) :], copies, row))
+            self._store.delete(key)
+        return changes
+
+    def _forget(self, closed: int, now_ms: int, most_groups: int) -> int:
+        """Delete rows that are final, or that have been kept for corrections long enough."""
+        count = 0
+        stop = _APPLIED + time_key(max(closed, self._expired_before))
+        for key, data in islice(self._store.range(_APPLIED, stop), most_groups):
+            due, (group_key, applied_ms) = key_time(key[1:]), _decode_applied(data)
+            if due >= self._expired_before and now_ms < applied_ms + self._node.revise_ms:
+                break
+            if self._node.window is None:
+                self._groups.trim(_group(0, group_key), due)
+            else:
+                self._store.delete_range(_group(due, group_key), prefix_end(_group(due, group_key)))
+            self._store.delete(key)
+            self._expire_before(due + 1)
+            count += 1
+        return count
+
+    def _expire_before(self, time: int) -> None:
+        if time > self._expired_before:
+            self._expired_before = time
+            self._store.put(_EXPIRED_BEFORE, time_key(time))
+
+
+def _group(window: int, group_key: bytes) -> bytes:
+    return _ROWS + time_key(window) + key_prefix(group_key)

@@ -1,0 +1,157 @@
+"""Turns input records into the rows that `over` stores.
+
+    a row's key     the sort keys of the order, those of the tiebreak, a hash of the value (16 bytes)
+    its value       a `Row` in msgpack
+
+The tiebreak is timestamp, partition and offset, as far as a retraction repeats them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from hashlib import blake2b
+from itertools import islice, repeat
+from typing import Any
+
+import msgspec
+import polars as pl
+
+from moldau.streams.aggregation.elements import ARRIVAL, sort_keys
+from moldau.streams.columnar.batch import ROW, TIME, ColumnBatch, evaluated, row_numbers
+from moldau.streams.columnar.model_hooks import write_internal
+from moldau.streams.columnar.polars_expressions import to_polars
+from moldau.streams.columnar.serde import ValueSerde, to_json
+from moldau.streams.dsl.aggregates import Aggregate
+from moldau.streams.dsl.over.functions import WindowFunction
+from moldau.streams.dsl.over.step import OverNode
+from moldau.streams.dsl.values.expressions import Expr
+from moldau.streams.dsl.values.field_annotations import is_stored_field
+from moldau.streams.dsl.values.schema import type_of
+
+NULL = b"null"
+_INVERTED = bytes(range(255, -1, -1))
+
+
+class Row(msgspec.Struct, array_like=True, gc=False):
+    """`terms` and `totals` have a state for each function: that of this row alone, and of all rows up to it."""
+
+    value: bytes
+    time: int
+    order: bytes  # equal for peers
+    stored_position: int | float | str | None  # as text if it needs more than 64 bits
+    terms: list[Any]
+    totals: Sequence[Any] = ()
+    ranks: tuple[int, int, int] = (0, 0, 0)  # as in RANKS; valid only if a function is cumulative
+    results: bytes | None = None  # a JSON array; None unless the row was emitted
+    revision: int = 0
+
+    @property
+    def position(self) -> float | None:
+        """What a range measures. It grows with the order, and is None for null and NaN."""
+        return int(self.stored_position) if isinstance(self.stored_position, str) else self.stored_position
+
+
+encode_row = msgspec.msgpack.Encoder().encode
+decode_row = msgspec.msgpack.Decoder(Row).decode
+
+
+class RowBuilder:
+    def __init__(self, node: OverNode) -> None:
+        self._node = node
+        self._serde = ValueSerde(node.of)
+        self._tiebreak = ARRIVAL if not node.takes_retractions else (TIME,) if node.is_timed else ()
+        self._has_range = any(node.bounds(function).unit == "range" for function in node.functions.values())
+
+    def rows(self, frame: pl.DataFrame, values: Sequence[Any]) -> list[tuple[bytes, Row]]:
+        """Return the key and the row of each record. Raises one of RECORD_ERRORS."""
+        node = self._node
+        frame = ColumnBatch(frame.with_columns(row_numbers(ROW, frame.height)), node.of, values).with_fields(
+            node.columns
+        )
+        columns = [self._column(frame, key.of) for key in node.order]
+        parts = [
+            order_keys(column, descending=key.is_descending, nulls_first=key.has_nulls_first)
+            for column, key in zip(columns, node.order, strict=True)
+        ]
+        orders = _joined(parts) if parts else [b""] * frame.height
+        encoded = self._serde.encode_column(values).to_list()
+        identities = map(_canonical_json, values) if node.takes_retractions and node.of.is_nested else encoded
+        hashes = [blake2b(identity, digest_size=16).digest() for identity in identities]
+        keys = _joined([orders, *(sort_keys(frame[name].fill_null(-1)) for name in self._tiebreak), hashes])
+        positions = (
+            _positions(columns[-1], -1 if node.order[-1].is_descending else 1) if self._has_range else repeat(None)
+        )
+        terms = zip(*(self._terms(function, frame, values) for function in node.functions.values()), strict=True)
+        rows = map(Row, encoded, frame[TIME].to_list(), orders, positions, map(list, terms))
+        return list(zip(keys, rows, strict=True))
+
+    def _column(self, frame: pl.DataFrame, expr: Expr) -> pl.Series:
+        return evaluated(frame, [to_polars(expr, self._node.of.schema).alias("value")]).to_series()
+
+    def _terms(self, function: WindowFunction, frame: pl.DataFrame, values: Sequence[Any]) -> list[Any]:
+        """Return each row's state, as `folds` describes it, or None if the function skips the row."""
+        kind, aggregate = function.kind, function.aggregate
+        if aggregate is None:
+            return [None] * frame.height
+        arguments = self._arguments(aggregate, frame, values)
+        terms: list[Any]
+        conditions = [] if aggregate.where is None else [self._column(frame, aggregate.where).to_list()]
+        if kind == "count":
+            terms = [1] * frame.height
+        elif kind in ("sum", "mean"):
+            terms = [[1, number if isinstance(number, int | float) else str(number)] for number in arguments]
+        elif kind in ("nth_value", "collect"):
+            terms = [[to_json(argument, write_internal)] for argument in arguments]
+        else:
+            columns = [self._column(frame, expr) for expr in aggregate.by or [aggregate.of] if expr is not None]
+            conditions += [column.is_not_null().to_list() for column in columns]
+            terms = _joined([order_keys(column, descending=kind in ("max", "top")) for column in columns])
+            if kind != "count_distinct":
+                terms = [[[key, to_json(value, write_internal)]] for key, value in zip(terms, arguments, strict=True)]
+        if kind != "nth_value" or function.ignores_nulls:
+            conditions.append([argument is not None for argument in arguments])
+        return [term if all(met) else None for term, *met in zip(terms, *conditions, strict=True)]
+
+    def _arguments(self, aggregate: Aggregate, frame: pl.DataFrame, values: Sequence[Any]) -> Sequence[Any]:
+        of, value = aggregate.of, self._node.of
+        if of is None:
+            return values
+        if aggregate.passes_values and is_stored_field(of, value):
+            return value.field_values(of.name, values)
+        return type_of(of, value.schema).from_cells(self._column(frame, of).to_list())
+
+
+def order_keys(column: pl.Series, *, descending: bool = False, nulls_first: bool = False) -> list[bytes]:
+    """Like `sort_keys`, but also for nulls, lists and structs. Inside those, null is the largest value."""
+    keys = _nested_keys(column.drop_nulls())
+    present = iter([key.translate(_INVERTED) for key in keys] if descending else keys)
+    null = b"\0" if nulls_first else b"\2"
+    return [null if is_null else b"\1" + next(present) for is_null in column.is_null().to_list()]
+
+
+def _nested_keys(column: pl.Series) -> list[bytes]:
+    if not len(column):
+        return []
+    if isinstance(column.dtype, pl.Struct):
+        return _joined([order_keys(field) for field in column.struct.unnest()])
+    if isinstance(column.dtype, pl.List):
+        sizes = column.list.len()
+        items = iter(order_keys(column.filter(sizes > 0).explode()))
+        return [b"".join(islice(items, size)) + b"\0" for size in sizes.to_list()]
+    return sort_keys(column)
+
+
+def _positions(column: pl.Series, sign: int) -> list[Any]:
+    column = column.cast(pl.Datetime("us")) if column.dtype == pl.Date else column
+    numbers = (column.fill_nan(None) if column.dtype.is_float() else column.to_physical()).to_list()
+    signed = [None if number is None else sign * number for number in numbers]
+    return [str(number) if isinstance(number, int) and abs(number) >> 63 else number for number in signed]
+
+
+def _joined(parts: Sequence[Sequence[bytes]]) -> list[bytes]:
+    return list(map(b"".join, zip(*parts, strict=True)))
+
+
+def _canonical_json(value: Any) -> bytes:
+    """The order of a set differs between processes."""
+    return to_json(msgspec.to_builtins(value, order="deterministic", enc_hook=write_internal))

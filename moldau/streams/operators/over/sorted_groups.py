@@ -1,0 +1,160 @@
+"""The rows of each group in their order. An update reads only the rows that it affects, and those that they read.
+
+    group + a row's key + number (4 bytes)      a `Row`; the number tells equal rows apart
+
+The functions' results are stored with each row, so a retraction repeats exactly what was emitted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from copy import copy
+from heapq import merge
+from itertools import islice
+from typing import NamedTuple
+
+from moldau.streams.dsl.over.frames import UNBOUNDED, Reach
+from moldau.streams.dsl.over.functions import RANKS
+from moldau.streams.dsl.over.step import OverNode
+from moldau.streams.operators.over.evaluation import Evaluator, set_ranks
+from moldau.streams.operators.over.rows import Row, decode_row, encode_row
+from moldau.streams.state.keyed_store import KeyedStore, prefix_end, time_key
+
+Entry = tuple[bytes, Row]
+_NUMBER_BYTES = 4
+_NO_REACH = Reach()
+
+
+class RowChange(NamedTuple):
+    """`copies` is negative for retractions."""
+
+    key: bytes
+    copies: int
+    row: Row
+
+
+class GroupUpdate(NamedTuple):
+    """The results that are taken back, and the new ones. `revision` is 0 if the first are none."""
+
+    old: list[Entry]
+    new: list[Entry]
+    revision: int
+
+
+class SortedGroups:
+    """A `group` is the prefix of its keys in the store."""
+
+    def __init__(self, node: OverNode, store: KeyedStore) -> None:
+        self._node = node
+        self._store = store
+        self._evaluator = Evaluator(node)
+        self._back, self._ahead = node.reach(-1), node.reach(1)
+
+    def update(self, group: bytes, changes: Sequence[RowChange]) -> GroupUpdate:
+        """`changes` are in the order of their keys."""
+        added, removed = self._numbered(group, changes)
+        if not added and not removed:
+            return GroupUpdate([], [], 0)
+        if self._node.limit is None:
+            old, new = self._around(group, added, sorted([*added, *removed]))
+        else:
+            old, new = self._leading(group, added, *self._node.limit)
+        old_results, new_results = ({key: row.results for key, row in entries} for entries in (old, new))
+        outdated = [(key, row) for key, row in [*removed, *old] if row.results not in (None, new_results.get(key))]
+        changed = [(key, row) for key, row in new if row.results not in (None, old_results.get(key))]
+        revision = max((row.revision + 1 for _, row in outdated), default=0)
+        for _, row in changed:
+            row.revision = revision
+        for key, row in new:
+            # In a stream, a row that is beyond the limit never returns.
+            is_kept = row.results is not None or self._node.takes_retractions
+            self._store.put_or_delete(key, encode_row(row) if is_kept else None)
+        return GroupUpdate(outdated, changed, revision)
+
+    def trim(self, group: bytes, time: int) -> None:
+        """In the order of time: delete the rows that no row after `time` reads."""
+        if self._back.is_unbounded or self._node.limit is not None:
+            return
+        stop = group + b"\1" + time_key(time + 1)
+        for last in islice(self._entries(group, stop, reverse=True), 1):
+            first_kept, _ = [*self._before(group, last, self._back, one_more=True), last][0]
+            self._store.delete_range(group, first_kept)
+
+    def _numbered(self, group: bytes, changes: Iterable[RowChange]) -> tuple[list[Entry], list[Entry]]:
+        """Return the rows to add, and those that it has deleted. A retraction of an unknown row is ignored."""
+        added, removed = [], []
+        for key, copies, row in changes:
+            prefix = group + key
+            stored = self._copies(prefix)
+            added += [(_with_number(prefix, number), copy(row)) for number in range(stored, stored + copies)]
+            for number in range(max(0, stored + copies), stored):
+                numbered = _with_number(prefix, number)
+                removed.append((numbered, decode_row(self._store.get(numbered) or b"")))
+                self._store.delete(numbered)
+        return added, removed
+
+    def _copies(self, prefix: bytes) -> int:
+        for number in (0, 1):  # cheaper than a range
+            if self._store.get(_with_number(prefix, number)) is None:
+                return number
+        last, _ = next(self._store.range(prefix, prefix_end(prefix), reverse=True))
+        return int.from_bytes(last[-_NUMBER_BYTES:]) + 1
+
+    def _around(self, group: bytes, added: list[Entry], changed: list[Entry]) -> tuple[list[Entry], list[Entry]]:
+        """Return the affected rows before and after the update."""
+        first, last = changed[0], changed[-1]
+        earlier = self._before(group, first, self._ahead)
+        later = self._after(group, last, UNBOUNDED if self._evaluator.is_cumulative else self._back)
+        old = [*earlier, *(self._entries(first[0], last[0]) if len(changed) > 1 else ()), *later]
+        new = sorted([*((key, copy(row)) for key, row in old), *added])
+        before = self._before(group, earlier[0] if earlier else first, self._back, one_more=True)
+        after = self._after(group, later[-1] if later else last, self._ahead)
+        rows = [row for _, row in (*before, *new, *after)]
+        self._evaluator.evaluate(rows, range(len(before), len(before) + len(new)))
+        return old, new
+
+    def _leading(self, group: bytes, added: list[Entry], kind: str, limit: int) -> tuple[list[Entry], list[Entry]]:
+        """Like `_around`, for the rows that are or were within the limit."""
+        which, new, old = RANKS.index(kind), dict(added), []
+        leading: list[Row] = []
+        previous = None
+        for key, row in merge(self._entries(group, prefix_end(group)), added):
+            if is_shown := row.results is not None:
+                old.append((key, copy(row)))
+            set_ranks(row, previous)
+            if row.ranks[which] <= limit:
+                leading.append(row)
+            elif not is_shown and key not in new:
+                break
+            row.results = None
+            new[key] = previous = row
+        self._evaluator.evaluate(leading, range(len(leading)))
+        return old, sorted(new.items())
+
+    def _before(self, group: bytes, edge: Entry, reach: Reach, *, one_more: bool = False) -> list[Entry]:
+        return _within(self._entries(group, edge[0], reverse=True), edge[1], reach, one_more=one_more)[::-1]
+
+    def _after(self, group: bytes, edge: Entry, reach: Reach) -> list[Entry]:
+        return _within(self._entries(edge[0] + b"\0", prefix_end(group)), edge[1], reach, one_more=False)
+
+    def _entries(self, start: bytes, stop: bytes | None, *, reverse: bool = False) -> Iterator[Entry]:
+        return ((key, decode_row(data)) for key, data in self._store.range(start, stop, reverse=reverse))
+
+
+def _with_number(prefix: bytes, number: int) -> bytes:
+    return prefix + number.to_bytes(_NUMBER_BYTES)
+
+
+def _within(entries: Iterator[Entry], edge: Row, reach: Reach, *, one_more: bool) -> list[Entry]:
+    """Return the first `entries`, which lead away from `edge`, as far as they are within its reach."""
+    if reach.is_unbounded:
+        return list(entries)
+    taken: list[Entry] = []
+    groups, order, origin = 0, edge.order, edge.position
+    for key, row in entries if one_more or reach != _NO_REACH else ():
+        groups, order = groups + (row.order != order), row.order
+        is_near = origin is not None and row.position is not None and abs(row.position - origin) <= reach.distance
+        if len(taken) >= reach.rows and groups > reach.groups and not is_near:
+            return [*taken, (key, row)] if one_more else taken
+        taken.append((key, row))
+    return taken
