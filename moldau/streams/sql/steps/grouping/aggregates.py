@@ -168,6 +168,16 @@ def _statistic(text: str, call: AggregateCall) -> exp.Expr:
     return formula(text, **operands)
 
 
+def _composed(text: str, call: AggregateCall) -> exp.Expr:
+    """For DuckDB's macros. `text` has aggregates of the arguments x and y."""
+
+    def translated(node: exp.Expr) -> exp.Expr:
+        is_aggregate = isinstance(node, exp.Anonymous) and node.name in AGGREGATES
+        return AGGREGATES[node.name](call.part(node)) if is_aggregate else node
+
+    return formula(text, x=call.value, y=call.arguments[-1]).transform(translated)
+
+
 _STATISTICS = {
     "var_samp variance": "CASE WHEN n > 1 THEN xx / (n - 1) END",
     "var_pop": "CASE WHEN n = 1 THEN 0 ELSE xx / n END",
@@ -206,6 +216,9 @@ _FUNCTIONS: dict[str, Callable[[AggregateCall], exp.Expr]] = {
     "median quantile_cont approx_quantile": _quantile,
     "string_agg group_concat listagg quantile quantile_disc reservoir_quantile mode mad histogram": _from_list,
     "product bit_and bit_or bit_xor entropy skewness kurtosis kurtosis_pop": _from_list,
+    "geomean geometric_mean": partial(_composed, "exp(avg(ln(x)))"),
+    "weighted_avg wavg": partial(_composed, "sum(x * y) / sum(CASE WHEN x IS NULL THEN 0 ELSE y END)"),
+    "json_group_array": partial(_composed, "to_json(list(x))"),
     **{names: partial(_statistic, text) for names, text in _STATISTICS.items()},
 }
 AGGREGATES = {name: translate for names, translate in _FUNCTIONS.items() for name in names.split()}

@@ -47,6 +47,12 @@ class AggregateCall:
         """The type of the first argument, without its parameters."""
         return self.type_of(self.value).id
 
+    def part(self, function: exp.Expr) -> AggregateCall:
+        """Return the call of another aggregate with the same FILTER, DISTINCT and ORDER BY."""
+        name = self._columns.translation.new_field(f"{self._name}_{function.name}", self.type_of(function))
+        call = self._call._replace(name=function.name, arguments=function.expressions)
+        return AggregateCall(name, call, self._columns)
+
     def error(self, reason: str) -> SqlError:
         return SqlError(reason, self._call.at)
 
