@@ -18,6 +18,7 @@ from tools.manual.metrics import alerts_table, metrics_table
 from tools.manual.pages import GENERATED, manual_pages
 from tools.manual.python_api import api_reference
 from tools.manual.settings import settings_table
+from tools.manual.sql_functions import function_names, scalar_functions
 
 GENERATORS: dict[str, Callable[..., str]] = {
     "text": docstring_text,
@@ -26,6 +27,8 @@ GENERATORS: dict[str, Callable[..., str]] = {
     "commands": command_reference,
     "metrics": metrics_table,
     "alerts": alerts_table,
+    "names": function_names,
+    "scalars": scalar_functions,
 }
 
 
