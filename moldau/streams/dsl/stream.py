@@ -548,8 +548,8 @@ class Stream:
             on: This side's join key: a field, an expression, or a list of them. The default is the record key.
             right_on: For two streams, the right side's join key. The default is `on`.
             how: "inner" keeps only matches. "left" also keeps this side's records without a match, with nulls for the
-                other side. Two streams, and two tables that are joined by key, also support "right" and "outer". For two
-                streams, "semi" keeps this side's values that have a match, and "anti" those that have none.
+                other side. Two streams, and two tables that are joined by key, also support "right" and "outer". For
+                two streams, "semi" keeps this side's values that have a match, and "anti" those that have none.
             prefix: Text that is prepended to the names of the right side's fields. It is needed if both sides have a
                 field with the same name.
             name: The name of the join's stored state and internal topics. The default is derived from the inputs, so
