@@ -87,7 +87,8 @@ class FormattedRecord(DriverRecord):
 
     def json(self) -> Any:
         """The value as it would be in JSON."""
-        return msgspec.json.decode(to_json(self.decode(self.written)))
+        value, rows = self.decode(self.written), row_format(self.written)
+        return msgspec.json.decode(to_json(value) if rows is None or value is None else rows.to_json(value))
 
     def decode(self, kind: Any) -> Any:
         if self.value is None:

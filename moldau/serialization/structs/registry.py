@@ -181,7 +181,7 @@ class StructRegistry:
                 latest = latest if latest is not None and latest.kind == schema_type else None
                 # An Avro schema is derived with all its types inline; the others keep parts of the latest version.
                 references = latest.registered.references if latest is not None and schema_type != "AVRO" else ()
-                text = _derived(schema_type, kind, latest)
+                text = derived_schema(schema_type, kind, latest)
                 schema = self.cache.schema_to_write(
                     topic, schema_type, text, references, is_key=is_key, record_name=name
                 )
@@ -208,7 +208,7 @@ def _content(schema: CachedSchema) -> list[str]:
     return [schema.registered.text, *(reference.text for reference in schema.referenced)]
 
 
-def _derived(schema_type: str, kind: Any, latest: CachedSchema | None) -> str:
+def derived_schema(schema_type: str, kind: Any, latest: CachedSchema | None) -> str:
     before: Any = None if latest is None else latest.parsed
     if schema_type == "AVRO":
         return avro_schema(kind, before and before.type)

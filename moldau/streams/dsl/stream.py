@@ -55,7 +55,6 @@ from moldau.streams.dsl.topology import (
     FilterNode,
     Grouping,
     MapNode,
-    OperatorNode,
     Step,
     TableSource,
     TopologyNode,
@@ -1290,9 +1289,7 @@ class Table(Stream):
     @property
     def name(self) -> str:
         """The name under which the table is stored and queried."""
-        what = self._step.what
-        assert isinstance(what, AggregationNode | OperatorNode)
-        return what.name
+        return self._step.label
 
 
 class SourceTable(Table):

@@ -1,0 +1,121 @@
+"""Reads whole batches of JSON rows faster than `SqlRows.row`, with the same result. Other batches are left to it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime
+from operator import attrgetter
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+import polars as pl
+from duckdb.sqltypes import DuckDBPyType
+
+from moldau.serialization.changes.payloads import UNREADABLE, PayloadReader, json_payload
+from moldau.streams.columnar.columns import DTYPES
+from moldau.streams.columnar.projection import MAX_FIELDS, JsonProjection
+from moldau.streams.columnar.records import RecordColumns, load_kernels
+from moldau.streams.columnar.serde import ValueSerde, format_hint
+from moldau.streams.columnar.value_decoders import RecordDecoder
+from moldau.streams.dsl.values.schema import FieldType, value_type
+from moldau.streams.sql.topics.value_readers import INT64, integer_range, is_json
+from moldau.streams.sql.values.types import INTEGERS, TIMESTAMPTZ, field_type
+
+if TYPE_CHECKING:
+    from moldau.streams.sql.topics.rows import SqlRows
+
+_TIMESTAMPS = ("timestamp", TIMESTAMPTZ)
+_EPOCH_MS = range(-62_135_596_800_000, 253_402_300_800_000)  # the years 1 to 9999
+_ENVELOPE = ("schema", "payload")  # what Kafka Connect's JsonConverter may put around a row
+
+
+def is_plain(kind: DuckDBPyType) -> bool:
+    """Whether the DSL carries a type as JSON has it."""
+    return kind.id in (*INTEGERS, "double", "boolean", "varchar") and not is_json(kind)
+
+
+def _integer_ranges(rows: SqlRows) -> dict[str, range]:
+    return {rows.attributes[name]: integer_range(kind) for name, kind in rows.columns.items() if kind.id in INTEGERS}
+
+
+def _has_batch_names(rows: SqlRows) -> bool:
+    return rows.has_plain_names and not {column.lower() for column in rows.columns} >= set(_ENVELOPE)
+
+
+class RowDecoder(RecordDecoder):
+    def __init__(self, rows: SqlRows, read: PayloadReader) -> None:
+        super().__init__(self._row)
+        self._rows = rows
+        self._read_payload = read
+        self._ranges = _integer_ranges(rows)
+        is_plain_json = read is json_payload and rows.is_plain and not rows.columns.keys() <= set(_ENVELOPE)
+        self._strict = ValueSerde(rows.value) if is_plain_json else None
+
+    def _row(self, data: bytes) -> Any:
+        try:
+            payload = self._read_payload(data)
+        except UNREADABLE as error:
+            raise ValueError(f"{error}{format_hint(data) if self._read_payload is json_payload else ''}") from None
+        return self._rows.row(payload)
+
+    def decode_batch(self, records: RecordColumns) -> list[Any] | None:
+        """The class has no defaults, so it decodes only values that have every column under its exact name."""
+        if self._strict is None or (values := self._strict.decode_batch(records)) is None:
+            return None
+        for name, bounds in self._ranges.items():
+            numbers = list(filter(None, map(attrgetter(name), values)))
+            if numbers and not (min(numbers) in bounds and max(numbers) in bounds):
+                return None
+        required = (attrgetter(self._rows.attributes[column]) for column in self._rows.required)
+        return None if any(None in map(field, values) for field in required) else values
+
+
+class ColumnProjection:
+    """It tries the timestamps as text, and then as epoch milliseconds."""
+
+    def __init__(self, rows: SqlRows, needed: Sequence[str]) -> None:
+        self._needed = needed
+        self._times = [rows.attributes[column] for column, kind in rows.columns.items() if kind.id in _TIMESTAMPS]
+        self._ranges = {name: bounds for name, bounds in _integer_ranges(rows).items() if bounds != INT64}
+        self._ranges |= dict.fromkeys(self._times, _EPOCH_MS)
+        self._projections: list[JsonProjection] = []
+        is_flat = all(is_plain(kind) or kind.id in _TIMESTAMPS for kind in rows.columns.values())
+        if (
+            is_flat
+            and _has_batch_names(rows)
+            and len(rows.columns) < MAX_FIELDS
+            and (kernels := load_kernels("json_kernels"))
+        ):
+            self._projections = [
+                JsonProjection(
+                    value_type(_flat_struct(rows, time)), [*needed, *self._ranges], kernels, checks_case=True
+                )
+                for time in ([datetime, int] if self._times else [int])
+            ]
+
+    def read(self, records: RecordColumns) -> dict[str, pl.Series] | None:
+        for projection in self._projections:
+            if (spans := records.spans) is not None and (columns := projection.read(spans)) is not None:
+                return self._checked(columns)
+        return None
+
+    def _checked(self, columns: dict[str, pl.Series]) -> dict[str, pl.Series] | None:
+        for name, bounds in self._ranges.items():
+            column = columns[name]
+            if column.dtype == pl.Int64:
+                if any(end is not None and end not in bounds for end in (column.min(), column.max())):
+                    return None
+                if name in self._times:
+                    columns[name] = (column * 1000).cast(DTYPES[FieldType.DATETIME])
+        return {name: columns[name] for name in self._needed}
+
+
+def _flat_struct(rows: SqlRows, time: type) -> type:
+    fields: list[Any] = []
+    for column, kind in rows.columns.items():
+        name, python = rows.attributes[column], time if kind.id in _TIMESTAMPS else field_type(kind).python
+        fields.append((name, python) if column in rows.required else (name, python | None, None))
+    # An envelope's schema does not fit this field, so the kernel does not accept it.
+    guard = next(name for name in _ENVELOPE if name not in map(str.lower, rows.columns))
+    names = {attribute: column for column, attribute in rows.attributes.items()}
+    return msgspec.defstruct("Flat", [*fields, (guard, str, "")], rename=names, kw_only=True)

@@ -1,0 +1,164 @@
+"""The rows of a declared table or a view: their class, and their form in a topic."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from datetime import UTC
+from functools import cached_property
+from typing import Any
+from zoneinfo import ZoneInfo
+
+import msgspec
+import polars as pl
+from duckdb.sqltypes import DuckDBPyType
+from msgspec import inspect as mi
+from msgspec.structs import astuple
+
+from moldau.serialization.changes.column_types import UNKNOWN_TYPE
+from moldau.serialization.changes.column_values import dump_json
+from moldau.serialization.changes.payloads import Payload, PayloadReader, json_payload
+from moldau.streams.columnar.keys import plain_key
+from moldau.streams.columnar.records import RecordColumns
+from moldau.streams.columnar.serde import ValueDecoder
+from moldau.streams.dsl.values.row_formats import ROW_FORMAT
+from moldau.streams.sql.topics.json_batches import ColumnProjection, RowDecoder, is_plain
+from moldau.streams.sql.topics.value_readers import folded, is_json, read_fields, value_reader
+from moldau.streams.sql.topics.value_writers import Target, ValueWriter, row_type, value_writer
+from moldau.streams.sql.values.types import LISTS, field_type, members
+
+
+class SqlRows:
+    """A `RowFormat`, whose class is `value`. `required` are the NOT NULL columns."""
+
+    def __init__(
+        self,
+        name: str,
+        columns: Mapping[str, DuckDBPyType],
+        *,
+        key_columns: Sequence[str] = (),
+        required: Sequence[str] = (),
+        time_zone: str = "UTC",
+    ) -> None:
+        self.columns = columns
+        self.key_columns = key_columns
+        self.required = required
+        self.value = row_type(name, {column: field_type(kind).python for column, kind in columns.items()})
+        self.attributes: Mapping[str, str] = dict(zip(columns, self.value.schema, strict=True))
+        self.has_plain_names = list(columns) == [field.encode_name for field in self.value.fields]
+        self.is_plain = self.has_plain_names and all(map(is_plain, columns.values()))
+        zone = UTC if time_zone == "UTC" else ZoneInfo(time_zone)
+        self._readers = {column: value_reader(kind, zone) for column, kind in columns.items()}
+        self._key_readers = {column: self._readers[column] for column in key_columns}
+        self._text = repr(([f"{column} {kind}" for column, kind in columns.items()], key_columns, required, time_zone))
+        setattr(self.value.type, ROW_FORMAT, self)
+
+    def __repr__(self) -> str:
+        return self._text
+
+    def key(self, payload: Payload) -> list[Any]:
+        key, types = self._unformatted_key(payload) if isinstance(payload[0], msgspec.Raw) else payload
+        columns = self.key_columns
+        if self._names_key_columns(key):
+            return _canonical((read_fields(self._key_readers, key, types) or {}).values())
+        if len(columns) == 1 and (not isinstance(key, dict) or self._has_document_key):
+            parts = [(key, types)]
+        elif isinstance(key, dict):  # a captured column may have been renamed
+            parts = [(part, types.of(name)) for name, part in key.items()]
+            places = {folded(column): place for place, column in enumerate(columns)}
+            if any(places.get(folded(name), place) != place for place, name in enumerate(key)):
+                raise ValueError(f"its fields are {', '.join(key)}")
+        else:
+            parts = [(part, UNKNOWN_TYPE) for part in (key if isinstance(key, list) else [key])]
+        if len(parts) != len(columns):
+            raise ValueError(f"it has {len(parts)} values, not {len(columns)}")
+        return _canonical([read(*part) for read, part in zip(self._key_readers.values(), parts, strict=True)])
+
+    def _names_key_columns(self, key: Any) -> bool:
+        return isinstance(key, dict) and sorted(map(folded, key)) == sorted(map(folded, self.key_columns))
+
+    @cached_property
+    def _has_document_key(self) -> bool:
+        kind = self.columns[self.key_columns[0]]
+        return is_json(kind) or bool(members(kind))
+
+    def _unformatted_key(self, payload: Payload) -> Payload:
+        """It is in the DSL's form, or it is JSON with the column's name, as Kafka Connect writes it."""
+        data, types = plain_key(bytes(payload[0])), payload[1]
+        if data is None or len(self.key_columns) > 1 or self._has_document_key:
+            return (None, types) if data is None else json_payload(data)
+        kind = self.columns[self.key_columns[0]].id
+        if kind == "blob":
+            return data, types
+        if kind != "varchar" or data.startswith(b"{"):
+            with suppress(msgspec.DecodeError):
+                key, own = json_payload(data)
+                if own is not UNKNOWN_TYPE or kind not in ("varchar", "enum") or self._names_key_columns(key):
+                    return key, types if own is UNKNOWN_TYPE else own
+        return data.decode(), types
+
+    def row(self, payload: Payload, key: Sequence[Any] = (), unchanged: Collection[str] = ()) -> Any:
+        fields = read_fields(self._readers, *payload)
+        if fields is None:
+            raise ValueError("the value is JSON's null, not an object")
+        for column, part in zip(self.key_columns, key, strict=False):
+            if (own := fields[column]) is not None and own != part and repr(own) != repr(part):  # NaN
+                raise ValueError(
+                    f"the primary key column {column} is {part!r:.60} in the record key, but {own!r:.60} in the value; "
+                    "check the order of PRIMARY KEY, and key_format"
+                )
+            fields[column] = part
+        for column in self.required:
+            if fields[column] is None and column not in unchanged:
+                raise ValueError(f"{column} is null or missing, but is declared NOT NULL")
+        return self.value.type(*fields.values())
+
+    def decoder(self, read: PayloadReader) -> ValueDecoder:
+        return RowDecoder(self, read)
+
+    def json_projection(self, needed: Sequence[str]) -> Callable[[RecordColumns], dict[str, pl.Series] | None]:
+        return ColumnProjection(self, needed).read
+
+    def captured_types(self) -> Mapping[str, mi.Type]:
+        return {column: mi.type_info(_captured_type(kind)) for column, kind in self.columns.items()}
+
+    def writers(self, target: Target) -> dict[str, ValueWriter]:
+        return {column: value_writer(kind, target) for column, kind in self.columns.items()}
+
+    @cached_property
+    def _json_writers(self) -> dict[str, ValueWriter]:
+        return {column: write for column, write in self.writers(Target.JSON).items() if write.convert}
+
+    @cached_property
+    def _python_writers(self) -> dict[str, ValueWriter]:
+        return self.writers(Target.PYTHON)
+
+    def to_json(self, row: Any) -> bytes:
+        return dump_json(self._written(row, self._json_writers))
+
+    def queried(self, row: Any) -> dict[str, Any]:
+        return self._written(row, self._python_writers)
+
+    def typed_form(self, target: Target = Target.TYPED) -> tuple[type, Callable[[Any], Any]]:
+        writers = self.writers(target)
+        annotations = {column: write.annotation for column, write in writers.items()}
+        struct = row_type(self.value.type.__name__, annotations).type
+        return struct, lambda row: struct(*self._written(row, writers).values())
+
+    def _written(self, row: Any, writers: Mapping[str, ValueWriter]) -> dict[str, Any]:
+        fields = dict(zip(self.columns, astuple(row), strict=True))
+        for column, write in writers.items():
+            fields[column] = write(fields[column])
+        return fields
+
+
+def _canonical(key: Collection[Any]) -> list[Any]:
+    return [0.0 if isinstance(part, float) and part == 0 else part for part in key]
+
+
+def _captured_type(kind: DuckDBPyType) -> Any:
+    if kind.id in LISTS:
+        return list[_captured_type(members(kind)["child"])]  # type: ignore[misc]
+    if is_json(kind) or members(kind):
+        return dict
+    return value_writer(kind, Target.TYPED).annotation

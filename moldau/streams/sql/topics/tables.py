@@ -1,0 +1,150 @@
+"""`CREATE TABLE`: a topic as a stream of rows, or with a primary key as the newest row of each key."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import datetime, timedelta
+from typing import TYPE_CHECKING
+
+import duckdb
+from duckdb.sqltypes import DuckDBPyType
+
+from moldau.streams.dsl.stream import Stream
+from moldau.streams.dsl.values.expressions import Expr, col
+from moldau.streams.dsl.values.field_types import FieldType
+from moldau.streams.sql.relations import Changes, Relation
+from moldau.streams.sql.syntax.errors import SqlError
+from moldau.streams.sql.syntax.statements import ColumnDeclaration, CreateTable
+from moldau.streams.sql.topics.options import KEYED_OPTIONS, STREAM_OPTIONS, TABLE_OPTIONS, parsed_options
+from moldau.streams.sql.topics.rows import SqlRows
+from moldau.streams.sql.topics.selection import KEY, RECORD_COLUMNS, TIMESTAMP, selected_fields
+from moldau.streams.sql.topics.value_readers import folded
+from moldau.streams.sql.translation import Translation
+from moldau.streams.sql.values.catalog import reason_of
+from moldau.streams.sql.values.scalars import Scalars
+from moldau.streams.sql.values.types import field_type
+
+if TYPE_CHECKING:
+    from moldau.streams.dsl.app import App
+
+
+class DeclaredTable:
+    """A `Source`. The app reads the topic from the first use on, once for all views. Raises SqlError.
+
+    `options` has the arguments of `App.stream` or `App.table`, apart from `value` and `timestamp`.
+    """
+
+    def __init__(self, statement: CreateTable, app: App, scalars: Scalars) -> None:
+        self._statement = statement
+        self._app = app
+        self._streams: dict[str | None, Stream] = {}  # by the column with their time
+        self.options = parsed_options(statement, TABLE_OPTIONS)
+        self._check_options()
+        declarations = statement.columns or self._registered_columns()
+        self.columns: dict[str, DuckDBPyType] = {}
+        for declaration in declarations:
+            if folded(declaration.name) in map(folded, self.columns):
+                raise SqlError(f"there are two columns named {declaration.name}: remove one", declaration.start)
+            self.columns[declaration.name] = _column_type(declaration, scalars)
+        self.primary_key = tuple(dict.fromkeys(self._column(name, statement.start) for name in statement.primary_key))
+        hidden = [KEY, TIMESTAMP] if self.primary_key else list(RECORD_COLUMNS)
+        self.hidden_columns = {
+            name: RECORD_COLUMNS[name][0] for name in hidden if name not in map(folded, self.columns)
+        }
+        self.grace: timedelta = self.options.pop("grace", timedelta(0))
+        self.time_column: str | None = None
+        if self.options.pop("timestamp", None) is not None:
+            self.time_column = self._time_column(*statement.options["timestamp"])
+        required = [declaration.name for declaration in declarations if declaration.is_required]
+        self.rows = SqlRows(
+            "Row", self.columns, key_columns=self.primary_key, required=required, time_zone=scalars.time_zone
+        )
+
+    def read(self, columns: Mapping[str, str], needed: set[str], translation: Translation) -> Relation:
+        return self._relation(self.stream(self.time_column), columns, needed, translation)
+
+    def versions(
+        self, columns: Mapping[str, str], needed: set[str], translation: Translation, time_column: str
+    ) -> Relation | None:
+        """Like `read`, for a lookup of the row as of `time_column`. Return None without a primary key."""
+        if not self.primary_key:
+            return None
+        stream = self.stream(self._time_column(time_column, None) or self.time_column)
+        return self._relation(stream, columns, needed, translation)
+
+    def stream(self, time_column: str | None) -> Stream:
+        """Return the stream or table with all columns, whose values are those of `rows`."""
+        if time_column not in self._streams:
+            read = self._app.table if self.primary_key else self._app.stream
+            timestamp = None if time_column is None else self.rows.attributes[time_column]
+            self._streams[time_column] = read(value=self.rows.value.type, timestamp=timestamp, **self.options)
+        return self._streams[time_column]
+
+    def _relation(
+        self, stream: Stream, columns: Mapping[str, str], needed: set[str], translation: Translation
+    ) -> Relation:
+        fields = {column: name for name, column in columns.items()}
+        key = tuple(fields[column] for column in self.primary_key)
+        values = {name: self._value(column) for name, column in columns.items() if name in needed or name in key}
+        stream = selected_fields(stream, values, translation)
+        if key:
+            return Relation(stream, Changes.UPDATES, key, grows=False)
+        timed = {self.time_column, *self.hidden_columns.keys() & {TIMESTAMP}}
+        return Relation(
+            stream, Changes.NONE, times={name: 0 for name in values if columns[name] in timed}, grace=self.grace
+        )
+
+    def _value(self, column: str) -> str | Expr:
+        if column in self.columns:
+            return self.rows.attributes[column]
+        if column == TIMESTAMP and self.primary_key and self.time_column:
+            return col(self.rows.attributes[self.time_column]).cast(int).cast(datetime)
+        return RECORD_COLUMNS[column][1]
+
+    def _check_options(self) -> None:
+        is_keyed = bool(self._statement.primary_key)
+        for name, option in self._statement.options.items():
+            if name in (STREAM_OPTIONS if is_keyed else KEYED_OPTIONS):
+                table = f"a table {'without' if is_keyed else 'with'} a PRIMARY KEY"
+                raise SqlError(f"{name} applies only to {table}: remove the option", option.start)
+            if name in ("renames", "snapshot_wait") and "changes" not in self.options:
+                raise SqlError(f"{name} needs changes = 'debezium'", option.start)
+
+    def _registered_columns(self) -> list[ColumnDeclaration]:
+        from moldau.streams.sql.topics.registered_columns import registered_columns
+
+        self.options["format"], declarations = registered_columns(self._statement, self.options, self._app.settings)
+        return declarations
+
+    def _column(self, name: str, start: int | None) -> str:
+        for column in self.columns:
+            if folded(column) == folded(name):
+                return column
+        raise SqlError(f"{self._statement.name} has no column {name}; it has {', '.join(self.columns)}", start)
+
+    def _time_column(self, name: str, start: int | None) -> str | None:
+        """Return None for `_timestamp`."""
+        if folded(name) == TIMESTAMP and TIMESTAMP in self.hidden_columns:
+            return None
+        column = self._column(name, start)
+        if field_type(self.columns[column]) not in (FieldType.INT, FieldType.DATETIME):
+            raise SqlError(
+                f"{column} is {self.columns[column]}, so it cannot be a row's time: declare it as TIMESTAMPTZ, "
+                "TIMESTAMP, or BIGINT for epoch milliseconds",
+                start,
+            )
+        return column
+
+
+def _column_type(declaration: ColumnDeclaration, scalars: Scalars) -> DuckDBPyType:
+    try:
+        kind = scalars.connection.sqltype(declaration.type)
+        field_type(kind)
+    except duckdb.Error as error:
+        raise SqlError(reason_of(error), declaration.start) from None
+    except SqlError:
+        reason = (
+            f"the type {declaration.type} is not supported for a column: declare it as TEXT, and cast it in queries"
+        )
+        raise SqlError(reason, declaration.start) from None
+    return kind

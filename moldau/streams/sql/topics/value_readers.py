@@ -1,0 +1,241 @@
+"""Converts a decoded value of any format to the form in which the DSL carries its SQL type.
+
+Only FLOAT and DOUBLE round. A reader raises ValueError for any other value that its type cannot hold.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+import struct
+from collections.abc import Callable, Mapping
+from datetime import UTC, date, datetime, time, timedelta, tzinfo
+from decimal import Context, Decimal, DecimalException, Inexact, InvalidOperation
+from functools import partial
+from typing import Any, cast
+from uuid import UUID
+
+import msgspec
+from duckdb.sqltypes import DuckDBPyType
+
+from moldau.serialization.changes.column_types import UNKNOWN_TYPE, ColumnType
+from moldau.serialization.changes.column_values import TIME_UNITS, dump_json, key_part, load_json
+from moldau.serialization.changes.payloads import UNREADABLE
+from moldau.serialization.schemas.values import EPOCH
+from moldau.serialization.structs.shapes import epoch_milliseconds
+from moldau.streams.columnar.serde import named_floats
+from moldau.streams.sql.topics.intervals import clock_text, interval_of, parse_interval
+from moldau.streams.sql.values.types import (
+    INTEGERS,
+    LISTS,
+    LOCAL_TIMESTAMPS,
+    STRUCTS,
+    TIMESTAMPTZ,
+    members,
+    precision_and_scale,
+)
+
+ValueReader = Callable[[Any, ColumnType], Any]  # also takes what the record's schema says about the value
+
+INT64 = range(-(1 << 63), 1 << 63)
+
+_BITS = {"tinyint": 8, "smallint": 16, "integer": 32}
+_ENCODED = {*TIME_UNITS, "Decimal", "VariableScaleDecimal", "bytes"}
+_UNIT_MICROS = {"timestamp_s": 10**6, "timestamp_ms": 1000}
+_NANOSECONDS = re.compile(r"[.,]\d{6}0*[1-9]")
+_EPOCH_TEXT = re.compile(r"-?\d+")
+_FLOAT32 = struct.Struct("<f")
+_BOOLEANS = {True: True, False: False, "true": True, "false": False}  # 1 and 0 equal the first two
+_ASCII_LOWER = {code: code + 32 for code in range(ord("A"), ord("Z") + 1)}
+
+
+def folded(name: str) -> str:
+    """Return a name as DuckDB compares it: only ASCII letters have a case."""
+    return name.lower() if name.isascii() else name.translate(_ASCII_LOWER)
+
+
+def is_json(kind: DuckDBPyType) -> bool:
+    return str(kind) == "JSON"
+
+
+def integer_range(kind: DuckDBPyType) -> range:
+    bits = _BITS.get(kind.id.removeprefix("u"), 64)
+    return range(1 << min(bits, 63)) if kind.id.startswith("u") else range(-(1 << bits - 1), 1 << bits - 1)
+
+
+def value_reader(kind: DuckDBPyType, zone: tzinfo) -> ValueReader:
+    """`zone` applies to a TIMESTAMPTZ that is written without one."""
+    inner = {name: value_reader(member, zone) for name, member in members(kind).items()}
+    if kind.id in LISTS:
+        return partial(_list, inner["child"], cast("int | None", dict(kind.children).get("size")))
+    if kind.id in STRUCTS:
+        return partial(read_fields, inner)
+    if kind.id == "map":
+        return partial(_map, inner)
+    return _json if is_json(kind) else partial(_scalar, _conversion(kind, zone), str(kind))
+
+
+def read_fields(readers: Mapping[str, ValueReader], value: Any, types: ColumnType) -> dict[str, Any] | None:
+    """Read an object. A missing field is null, and an exact name takes precedence over one in another case."""
+    if value is None:
+        return None
+    if not isinstance(value, dict):
+        raise ValueError(f"{_shown(value)} is not an object")
+    spellings = {} if readers.keys() <= value.keys() else {folded(str(name)): name for name in value}
+    fields = {}
+    for name, read in readers.items():
+        spelled = name if name in value else spellings.get(folded(name), name)
+        try:
+            fields[name] = read(value.get(spelled), types.fields.get(spelled, UNKNOWN_TYPE))
+        except ValueError as error:
+            raise ValueError(f"{name}: {error}") from None
+    return fields
+
+
+def _list(read: ValueReader, size: int | None, value: Any, types: ColumnType) -> list[Any] | None:
+    if value is None:
+        return None
+    if not isinstance(value, list | tuple) or size not in (None, len(value)):
+        raise ValueError(f"{_shown(value)} is not an array{f' of {size} items' if size else ''}")
+    return [read(item, types.items or UNKNOWN_TYPE) for item in value]
+
+
+def _map(readers: Mapping[str, ValueReader], value: Any, types: ColumnType) -> list[Any] | None:
+    if isinstance(value, dict):
+        entry = ColumnType(fields={"value": types.items or UNKNOWN_TYPE})
+        value, types = [{"key": key, "value": item} for key, item in value.items()], ColumnType(items=entry)
+    entries = _list(partial(read_fields, readers), None, value, types)
+    if entries and len({repr(entry["key"]) for entry in entries if entry and entry["key"] is not None}) < len(entries):
+        raise ValueError("the keys of a map must be unique and not null")
+    return entries
+
+
+def _json(value: Any, types: ColumnType) -> str | None:
+    if value is None:
+        return None
+    is_text = types.name in ("Json", "string") and isinstance(value, str)
+    try:
+        return dump_json(load_json(value) if is_text else named_floats(value)).decode()
+    except msgspec.DecodeError:
+        raise ValueError(f"{_shown(value)} is not JSON") from None
+
+
+def _scalar(convert: Callable[[Any], Any], kind: str, value: Any, types: ColumnType) -> Any:
+    if value is None:
+        return None
+    try:
+        return convert(key_part(types, value) if types.name in _ENCODED else value)
+    except UNREADABLE as error:
+        reason = f": {error}" if type(error) is ValueError else ""
+        raise ValueError(f"{_shown(value)} does not fit {kind}{reason}") from None
+
+
+def _shown(value: Any) -> str:
+    return f"{value!s:.60}" if isinstance(value, Decimal | date) else f"{value!r:.60}"
+
+
+def _conversion(kind: DuckDBPyType, zone: tzinfo) -> Callable[[Any], Any]:
+    if kind.id in (*INTEGERS, "null"):
+        return partial(_integer, integer_range(kind))
+    if kind.id == "decimal":
+        precision, scale = precision_and_scale(kind)
+        return partial(_decimal, Context(prec=precision, traps=[Inexact, InvalidOperation]), Decimal(1).scaleb(-scale))
+    if kind.id in (*LOCAL_TIMESTAMPS, TIMESTAMPTZ):
+        return partial(_timestamp, zone if kind.id == TIMESTAMPTZ else UTC, _UNIT_MICROS.get(kind.id, 1))
+    if kind.id == "enum":
+        labels = cast("list[str]", kind.children[0][1])
+        return {label: f"{code:0{len(str(len(labels)))}} {label}" for code, label in enumerate(labels)}.__getitem__
+    return _CONVERSIONS[kind.id]
+
+
+def _integer(bounds: range, value: Any) -> int:
+    if isinstance(value, datetime):
+        value = epoch_milliseconds(_timestamp(UTC, 1000, value))
+    number = value if type(value) is int else Decimal(str(value))
+    if not bounds.start <= number < bounds.stop:
+        raise ValueError(f"the range is {bounds.start} to {bounds.stop - 1}")
+    if number != int(number):
+        raise ValueError("it has a fraction")
+    return int(number)
+
+
+def _decimal(exact: Context, unit: Decimal, value: Any) -> Decimal:
+    number = Decimal(str(value))
+    if not number.is_finite():
+        raise ValueError("it is not finite")
+    try:
+        return (number or Decimal(0)).quantize(unit, context=exact)
+    except DecimalException:
+        raise ValueError("it has too many digits") from None
+
+
+def _double(value: Any) -> float:
+    if type(value) is float:
+        return value
+    number = Decimal(str(value))
+    if math.isinf(number) and number.is_finite():
+        raise ValueError("it is out of range")
+    return float(number)
+
+
+def _text(value: Any) -> str:
+    if isinstance(value, str | bytes):
+        return value if isinstance(value, str) else value.decode()
+    plain = named_floats(msgspec.to_builtins(value, builtin_types=(Decimal,)))
+    return plain if isinstance(plain, str) else dump_json(plain).decode()
+
+
+def _timestamp(zone: tzinfo, unit_micros: int, value: Any) -> datetime:
+    _check_nanoseconds(value)
+    if isinstance(value, str) and not _EPOCH_TEXT.fullmatch(value):
+        moment = datetime.fromisoformat(value.upper().replace(" UTC", "Z"))
+    elif isinstance(value, date):
+        moment = value if isinstance(value, datetime) else datetime.combine(value, time())
+    else:
+        moment = EPOCH + timedelta(milliseconds=_integer(INT64, value))
+    if moment.microsecond % unit_micros:
+        raise ValueError("it has too many digits")
+    if moment.tzinfo is None:  # DuckDB takes the later instant where a change of the zone's offset leaves a choice
+        return max(moment.replace(tzinfo=zone, fold=fold).astimezone(UTC) for fold in (0, 1))
+    return moment.astimezone(UTC)
+
+
+def _check_nanoseconds(value: Any) -> None:
+    if _NANOSECONDS.search(value) if isinstance(value, str) else getattr(value, "nanosecond", 0):
+        raise ValueError("it has a fraction of a microsecond; declare the column as TEXT, and cast it in the query")
+
+
+def _date(value: Any) -> date:
+    moment = _timestamp(UTC, 1, value)
+    if moment.time() != time():
+        raise ValueError("it has a time of day" if isinstance(value, str | date) else "write it as YYYY-MM-DD")
+    return moment.date()
+
+
+def _time(value: Any) -> str:
+    if value == "24:00:00":
+        return str(value)
+    _check_nanoseconds(value)
+    clock = value if isinstance(value, time) else time.fromisoformat(value)
+    if clock.utcoffset():
+        raise ValueError("it has a time zone")
+    return clock_text(((clock.hour * 60 + clock.minute) * 60 + clock.second) * 10**6 + clock.microsecond)
+
+
+def _interval(value: Any) -> str:
+    _check_nanoseconds(value)
+    return (interval_of(value) if isinstance(value, timedelta) else parse_interval(value)).carried()
+
+
+_CONVERSIONS: dict[str, Callable[[Any], Any]] = {
+    "boolean": _BOOLEANS.__getitem__,
+    "double": _double,
+    "float": lambda value: _FLOAT32.unpack(_FLOAT32.pack(_double(value)))[0],
+    "varchar": _text,
+    "blob": partial(msgspec.convert, type=bytes),
+    "uuid": lambda value: UUID(bytes=value) if isinstance(value, bytes) else UUID(str(value)),
+    "date": _date,
+    "time": _time,
+    "time_ns": _time,
+    "interval": _interval,
+}

@@ -1,0 +1,145 @@
+"""Converts a value from the form in which the DSL carries its SQL type: for JSON, for other formats, and for Python."""
+
+from __future__ import annotations
+
+import re
+import typing
+from collections.abc import Callable, Iterable, Mapping
+from datetime import UTC, datetime, time
+from decimal import Decimal
+from enum import Enum
+from functools import partial
+from typing import Annotated, Any, NamedTuple
+
+import msgspec
+import numpy as np
+from duckdb.sqltypes import DuckDBPyType
+
+from moldau.serialization.changes.column_values import dump_json, load_json
+from moldau.streams.columnar.serde import named_floats
+from moldau.streams.dsl.values.schema import ValueType, struct_type
+from moldau.streams.dsl.values.value_classes import ValueField
+from moldau.streams.sql.topics.value_readers import is_json
+from moldau.streams.sql.values.types import (
+    LISTS,
+    LOCAL_TIMESTAMPS,
+    STRUCTS,
+    TIMESTAMPTZ,
+    field_type,
+    members,
+    precision_and_scale,
+)
+
+_ESCAPED = re.compile(r'["\\\x00-\x1f]')  # msgspec allows none of these in an encoded name
+
+
+class Target(Enum):
+    JSON = 0
+    TYPED = 1  # MessagePack and the formats of the registry
+    PYTHON = 2
+
+
+class ValueWriter(NamedTuple):
+    """`annotation` is the type of its results. `convert` is None if values stay as they are."""
+
+    annotation: Any
+    convert: Callable[[Any], Any] | None = None
+
+    def __call__(self, value: Any) -> Any:
+        return value if value is None or self.convert is None else self.convert(value)
+
+
+def row_type(name: str, annotations: Mapping[str, Any]) -> ValueType:
+    """Return a Struct with an optional field for each column, in their order."""
+    attributes = _attributes(annotations)
+    fields = [
+        ValueField(attribute, attribute if _ESCAPED.search(column) else column, annotation | None, None)
+        for attribute, (column, annotation) in zip(attributes, annotations.items(), strict=True)
+    ]
+    return struct_type(name, fields)
+
+
+def _attributes(columns: Iterable[str]) -> list[str]:
+    names = list(columns)
+    for place, column in enumerate(names):
+        if not column.isidentifier() or column.startswith("__"):
+            name = f"Column{place + 1}"
+            while name in names:
+                name += "_"
+            names[place] = name
+    return names
+
+
+def value_writer(kind: DuckDBPyType, target: Target) -> ValueWriter:
+    inner = {name: value_writer(member, target) for name, member in members(kind).items()}
+    if kind.id in LISTS:
+        return _list_writer(inner["child"])
+    if kind.id in STRUCTS:
+        return _struct_writer(inner, target)
+    if kind.id == "map":
+        key_type = members(kind)["key"]
+        is_object = not members(key_type) and not is_json(key_type)
+        return _map_writer(key_type, inner["value"]) if is_object else _list_writer(_struct_writer(inner, target))
+    if kind.id in ("enum", "interval"):
+        return ValueWriter(str, lambda carried: carried.partition(" ")[2])
+    special = {Target.JSON: _json_writer, Target.TYPED: _typed_writer, Target.PYTHON: _python_writer}[target](kind)
+    return special or ValueWriter(field_type(kind).python)
+
+
+def _list_writer(write: ValueWriter) -> ValueWriter:
+    annotation: Any = list[write.annotation | None]  # type: ignore[name-defined]
+    return ValueWriter(annotation, write.convert and (lambda items: list(map(write, items))))
+
+
+def _struct_writer(writers: Mapping[str, ValueWriter], target: Target) -> ValueWriter:
+    annotations = {name: write.annotation | None for name, write in writers.items()}
+    if target is Target.TYPED:
+        struct = row_type("Fields", annotations).type
+        return ValueWriter(struct, lambda fields: struct(*(write(fields[name]) for name, write in writers.items())))
+    annotation = typing.TypedDict("Struct", annotations)  # type: ignore[operator]
+    if not any(write.convert for write in writers.values()):
+        return ValueWriter(annotation)
+    return ValueWriter(annotation, lambda fields: {name: write(fields[name]) for name, write in writers.items()})
+
+
+def _map_writer(key_type: DuckDBPyType, write: ValueWriter) -> ValueWriter:
+    name = partial(_key_text, value_writer(key_type, Target.JSON))
+    annotation: Any = dict[str, write.annotation | None]  # type: ignore[name-defined]
+    return ValueWriter(annotation, lambda entries: {name(entry["key"]): write(entry["value"]) for entry in entries})
+
+
+def _key_text(write: ValueWriter, key: Any) -> str:
+    text = dump_json(write(key))
+    return str(load_json(text)) if text.startswith(b'"') else text.decode()
+
+
+def _json_writer(kind: DuckDBPyType) -> ValueWriter | None:
+    conversions: dict[str, Callable[[Any], Any]] = {
+        "double": named_floats,
+        "float": lambda number: named_floats(float(str(np.float32(number)))),
+        "decimal": lambda number: msgspec.Raw(f"{number:f}"),
+        TIMESTAMPTZ: _in_utc,
+        **dict.fromkeys(LOCAL_TIMESTAMPS, _without_zone),
+    }
+    return ValueWriter(Any, load_json if is_json(kind) else conversions.get(kind.id))
+
+
+def _typed_writer(kind: DuckDBPyType) -> ValueWriter | None:
+    if kind.id == "decimal":
+        precision, scale = precision_and_scale(kind)
+        return ValueWriter(Annotated[Decimal, msgspec.Meta(extra={"precision": precision, "scale": scale})])
+    return ValueWriter(time, time.fromisoformat) if kind.id == "time" else None
+
+
+def _python_writer(kind: DuckDBPyType) -> ValueWriter | None:
+    return ValueWriter(Any, msgspec.json.decode) if is_json(kind) else None
+
+
+def _in_utc(moment: datetime) -> datetime:
+    if moment.utcoffset() is None:
+        raise ValueError(f"the timestamp {moment} has no time zone")
+    return moment.astimezone(UTC)
+
+
+def _without_zone(moment: datetime) -> datetime:
+    return _in_utc(moment).replace(tzinfo=None)

@@ -1,0 +1,72 @@
+"""`CREATE MATERIALIZED VIEW`: writes the result of a query to a topic, and keeps it for queries."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import timedelta
+from typing import Any
+
+from moldau.core.base.errors import ConfigError
+from moldau.serialization.schemas.errors import SchemaError
+from moldau.serialization.structs.registry import derived_schema
+from moldau.streams.dsl.key_formats import JAVA_NUMBERS
+from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS
+from moldau.streams.dsl.values.field_types import FieldType
+from moldau.streams.sql.relations import Changes, Relation
+from moldau.streams.sql.syntax.errors import SqlError
+from moldau.streams.sql.syntax.statements import CreateView
+from moldau.streams.sql.topics.options import VIEW_OPTIONS, parsed_options
+from moldau.streams.sql.topics.results import QueryResult
+from moldau.streams.sql.topics.rows import SqlRows
+from moldau.streams.sql.translation import Translation
+from moldau.streams.sql.values.types import field_type
+
+KEEP = timedelta(minutes=10)
+
+
+def write_view(statement: CreateView, relation: Relation, columns: Mapping[str, str], translation: Translation) -> None:
+    """`columns` has the field of each of the view's columns. Raises SqlError."""
+    options = parsed_options(statement, VIEW_OPTIONS)
+    if "keep" in options and relation.changes is Changes.UPDATES:
+        raise SqlError("an updating view keeps all its rows: remove the option keep", statement.options["keep"].start)
+    keep = options.pop("keep", KEEP if relation.changes is Changes.CORRECTIONS else None)
+    result = QueryResult(relation, columns, translation)
+    if "format" in options:
+        _check_format(result.rows, options["format"], statement.options["format"].start)
+    if "key_format" in options:
+        options["key_type"] = _key_type(statement, relation, columns, result)
+    result.stream.to(create=True, **options)
+    if keep is not None:
+        _keep_for_queries(translation.view, relation, result, keep)
+
+
+def _keep_for_queries(name: str, relation: Relation, result: QueryResult, keep: timedelta) -> None:
+    """A field that is a fixed time before the timestamp is the start of a tumbling or hopping window."""
+    start_offset_ms = max(relation.times.values(), default=0) if relation.changes is Changes.CORRECTIONS else 0
+    window = timedelta(milliseconds=start_offset_ms + 1) if start_offset_ms > 0 else None
+    key = [field for field in relation.key or () if window is None or field not in relation.times]
+    result.stream.keep_recent(name, keep, key=result.attributes(key), window=window)
+
+
+def _check_format(rows: SqlRows, form: str, start: int) -> None:
+    if form != JSON and not rows.has_plain_names:
+        raise SqlError(f"a column's name has a character that {form} does not allow: rename it with AS", start)
+    if form in REGISTRY_FORMATS:
+        try:
+            derived_schema(REGISTRY_FORMATS[form], rows.typed_form()[0], None)
+        except (SchemaError, ConfigError) as error:
+            raise SqlError(f"the view cannot be written as {form}: {error}", start) from None
+
+
+def _key_type(statement: CreateView, relation: Relation, columns: Mapping[str, str], result: QueryResult) -> Any:
+    text, start = statement.options["key_format"]
+    if not relation.key:
+        raise SqlError("key_format needs a view with key columns, such as those of GROUP BY: remove the option", start)
+    if text.lower() in JAVA_NUMBERS:
+        if [field_type(result.types[field]) for field in relation.key] not in ([FieldType.INT], [FieldType.FLOAT]):
+            raise SqlError(f"key_format = {text!r} needs a key of one number: use 'json' or 'avro'", start)
+        return str
+    names = {field: column for column, field in reversed(list(columns.items()))}
+    key = SqlRows("Key", {names.get(field, field): result.types[field] for field in relation.key})
+    _check_format(key, text.lower(), start)
+    return key.typed_form()[0]
