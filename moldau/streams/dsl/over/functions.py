@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from moldau.streams.dsl.aggregates import Aggregate, first
 from moldau.streams.dsl.over.frames import Frame
 from moldau.streams.dsl.values.expressions import Expr, as_expr
 
 RANKS = ("row_number", "rank", "dense_rank")
-_RUNNING = ("count", "sum", "mean", "min", "max", "top", "bottom", "collect", "count_distinct")
 _UP_TO_THE_ROW = Frame()
 
 
@@ -45,7 +44,7 @@ class WindowFunction:
         if self.aggregate is None:
             return f"{self.kind}()"
         frame, call = self.frame, repr(self.aggregate)
-        if self.kind == "nth_value":
+        if self.kind == "nth_value" and self.aggregate.where is None:
             call = f"nth_value({self.aggregate.of!r}, {self.n}{', ignore_nulls=True' * self.ignores_nulls})"
         offsets = "..".join("" if offset is None else str(offset) for offset in (frame.start, frame.end))
         return f"{call} in {frame.unit} [{offsets}]" + (f" without the {frame.exclude}" if frame.exclude else "")
@@ -160,7 +159,9 @@ def running(aggregate: Aggregate, frame: Frame = _UP_TO_THE_ROW) -> WindowFuncti
     As in SQL, NaN is the largest float. Without values, a count is 0, a list is empty, and all else is null.
 
     Args:
-        aggregate: `count`, `sum`, `mean`, `min`, `max`, `count_distinct`, `collect`, or `top` or `bottom` without ties.
+        aggregate: Any aggregate without `ties`, and `first` and `last` without `n`. Those two and `collect` follow the
+            order of the rows. The approximate ones are computed exactly. An exception in an accumulator's `merge`
+            stops the program.
         frame: The rows to aggregate. The default is all up to the current one.
 
     Returns:
@@ -181,6 +182,9 @@ def running(aggregate: Aggregate, frame: Frame = _UP_TO_THE_ROW) -> WindowFuncti
         >>> driver.read("totals")[-1].json()
         {'customer': 'ann', 'cents': 50, 'total': 300, 'previous': 250}
     """
-    if not isinstance(aggregate, Aggregate) or aggregate.kind not in _RUNNING or aggregate.ties:
-        raise ValueError(f"running does not support {aggregate!r}: use one of {', '.join(_RUNNING)}, without ties")
-    return WindowFunction(aggregate.kind, aggregate, frame)
+    if not isinstance(aggregate, Aggregate) or aggregate.ties or (aggregate.kind in ("first", "last") and aggregate.n):
+        raise ValueError(f"running takes an aggregate without ties=, and first or last without n=, not {aggregate!r}")
+    if aggregate.kind in ("first", "last"):
+        return WindowFunction("nth_value", aggregate, frame, 1 if aggregate.kind == "first" else -1, ignores_nulls=True)
+    exact = replace(aggregate, kind=aggregate.kind.removeprefix("approx_"), error=None)
+    return WindowFunction(exact.kind, exact, frame)

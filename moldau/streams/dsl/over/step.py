@@ -158,6 +158,10 @@ class OverNode(OperatorNode):
         fields = ", ".join(f"{name}: {kind.value}" for name, kind in self.of.schema.items())
         return f"{'updated ' * self.takes_retractions}rows of ({fields}) with {self._text()}"
 
+    @property
+    def calls_functions(self) -> bool:
+        return any(function.kind == "accumulate" for function in self.functions.values())
+
     def awaits_table(self, input: int, step: Step) -> bool:  # noqa: ARG002
         return not self.is_timed and is_awaited(step)
 
@@ -249,7 +253,8 @@ def _checked_key(key: SortKey, value: ValueType) -> SortKey:
     if isinstance(key.of, FieldExpr) and value.schema[key.of.name] is FieldType.ANY:
         raise TypeError(f"order_by needs the type of {key.of.name!r}: give it as in col({key.of.name!r}, int)")
     key = replace(key, of=inferred(key.of, value.schema))
-    type_of(key.of, value.schema)
+    if (kind := type_of(key.of, value.schema)).family in ("list", "struct"):
+        raise TypeError(f"order_by cannot compare values of type {kind.value}")
     return key
 
 

@@ -91,7 +91,6 @@ def candidate_filter_of(node: TopologyNode, *, of_results: bool) -> CandidateFil
     # A record for which an expression fails later must not outrank others.
     if not all(isinstance(expr, FieldExpr) for expr in [*node.by, *node.expressions]):
         return None
-    (lead,) = fields_of(node.order[0].of)
-    if node.of.schema[lead].family in ("list", "struct") or (node.window is None and (of_results or node.is_timed)):
+    if node.calls_functions or (node.window is None and (of_results or node.is_timed)):
         return None
     return CandidateFilter(node, *node.limit)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import reduce
 from itertools import accumulate, pairwise, repeat
 from typing import Any
@@ -11,13 +11,15 @@ from typing import Any
 from moldau.streams.dsl.over.frames import Bounds
 from moldau.streams.dsl.over.functions import RANKS, WindowFunction
 from moldau.streams.dsl.over.step import OverNode, is_cumulative
-from moldau.streams.operators.over.folds import Span, collected, create_fold, distinct_counts, json_array
+from moldau.streams.operators.over.folds import Span, create_fold, from_all_terms, json_array
 from moldau.streams.operators.over.rows import Row
 
 
 class Evaluator:
-    def __init__(self, node: OverNode) -> None:
-        self._columns = [_Column(node, index, function) for index, function in enumerate(node.functions.values())]
+    def __init__(self, node: OverNode, failed: Callable[[Exception], None]) -> None:
+        self._columns = [
+            _Column(node, index, function, failed) for index, function in enumerate(node.functions.values())
+        ]
         self.is_cumulative = any(map(is_cumulative, node.functions.values()))
 
     def evaluate(self, rows: Sequence[Row], affected: range) -> None:
@@ -39,12 +41,16 @@ def set_ranks(row: Row, previous: Row | None) -> None:
 
 
 class _Column:
-    def __init__(self, node: OverNode, index: int, function: WindowFunction) -> None:
+    def __init__(
+        self, node: OverNode, index: int, function: WindowFunction, failed: Callable[[Exception], None]
+    ) -> None:
         self._index = index
         self._kind, self._aggregate = function.kind, function.aggregate
         self._bounds = node.bounds(function)
         self._is_cumulative = is_cumulative(function)
-        self._fold = None if self._aggregate is None or self._aggregate.grows else create_fold(function, node.of)
+        self._fold = (
+            None if self._aggregate is None or self._aggregate.grows else create_fold(function, node.of, failed)
+        )
 
     def evaluate(self, rows: Sequence[Row], affected: range) -> tuple[Iterable[bytes], Iterable[Any]]:
         """Return the result and the total of each affected row."""
@@ -54,10 +60,8 @@ class _Column:
             return [b"%d" % rows[index].ranks[which] for index in affected], no_totals
         terms = [row.terms[self._index] for row in rows]
         parts = _frame_parts(self._bounds, rows, affected)
-        if self._kind == "collect":
-            return collected(terms, zip(*parts, strict=True), distinct=self._aggregate.distinct), no_totals
         if fold is None:
-            return distinct_counts(terms, zip(*parts, strict=True)), no_totals
+            return from_all_terms(self._aggregate, terms, zip(*parts, strict=True)), no_totals
         states: list[Iterable[Any]] = [fold.slide(terms, spans) for spans in parts]
         totals: Iterable[Any] = no_totals
         if self._is_cumulative:

@@ -4,13 +4,20 @@
     sum, mean                   [count, exact sum]
     min, max, top, bottom       the best [sort key, JSON], in order
     nth_value                   the JSON of the first or the last n values
+    accumulate                  the accumulator's state, as JSON
 
-Merging is exact and associative, so no result depends on batching. `collect` and `count_distinct` have no small state.
+Merging is exact and associative, so no result depends on batching. The other functions have no small state, and read
+the term of each row in the frame:
+
+    collect                     [[sort key, JSON]]
+    count_distinct, quantile    the sort key
 """
 
 from __future__ import annotations
 
 import decimal
+import math
+from bisect import bisect_left, insort
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from decimal import Decimal
@@ -19,29 +26,40 @@ from itertools import accumulate
 from operator import add, itemgetter
 from typing import Any, NamedTuple
 
+from moldau.streams.aggregation.elements import interpolated, key_float
+from moldau.streams.aggregation.summaries import Accumulation, ResultFailed
+from moldau.streams.columnar.model_hooks import write_internal
 from moldau.streams.columnar.serde import to_json
+from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.over.functions import WindowFunction
 from moldau.streams.dsl.values.schema import FieldType, ValueType
-from moldau.streams.operators.over.rows import NULL
 
 Span = tuple[int, int]  # the index of the first row, and of the row after the last
 
+NULL = b"null"
 _EXACT = decimal.Context(prec=decimal.MAX_PREC, traps=[])
 _ROUNDED = decimal.Context(prec=60, traps=[])
 
 
+class _Move(NamedTuple):
+    """The terms in which a frame differs from that of the row before."""
+
+    entered: list[bytes]
+    left: list[bytes]
+
+
 class Fold(NamedTuple):
-    """`combine` and `finish` never get None."""
+    """`combine` never gets None, and `finish` only if there is no `empty` result."""
 
     combine: Callable[[Any, Any], Any]
     finish: Callable[[Any], bytes]
-    empty: bytes = NULL
+    empty: bytes | None = NULL
 
     def merge(self, earlier: Any, later: Any) -> Any:
         return later if earlier is None else earlier if later is None else self.combine(earlier, later)
 
     def result(self, state: Any) -> bytes:
-        return self.empty if state is None else self.finish(state)
+        return self.empty if state is None and self.empty else self.finish(state)
 
     def slide(self, terms: Sequence[Any], spans: Iterable[Span]) -> Iterator[Any]:
         """Yield the state of each span. Their bounds must not decrease. Each term is merged at most twice."""
@@ -60,7 +78,26 @@ class Fold(NamedTuple):
             yield self.merge(suffixes[middle - start], rest)
 
 
-def create_fold(function: WindowFunction, value: ValueType) -> Fold:
+def term_builder(function: WindowFunction, value: ValueType) -> Callable[[bytes, Any], Any]:
+    """Return a function that gives the state of one row, from its sort key and its argument."""
+    assert function.aggregate is not None
+    match function.kind:
+        case "count":
+            return lambda _key, _argument: 1
+        case "sum" | "mean":
+            return lambda _, number: [1, number]
+        case "nth_value":
+            return lambda _, argument: [to_json(argument, write_internal)]
+        case "count_distinct" | "quantile":
+            return lambda key, _: key
+        case "accumulate":
+            accumulation = Accumulation(function.aggregate, value)
+            return lambda _, argument: accumulation.applied(None, [(argument, 1)])
+    return lambda key, argument: [[key, to_json(argument, write_internal)]]
+
+
+def create_fold(function: WindowFunction, value: ValueType, failed: Callable[[Exception], None]) -> Fold:
+    """`failed` is called if an accumulator has no result, which is then null."""
     kind, aggregate, n = function.kind, function.aggregate, function.n
     assert aggregate is not None
     if kind == "count":
@@ -74,6 +111,9 @@ def create_fold(function: WindowFunction, value: ValueType) -> Fold:
         return Fold(
             lambda left, right: (left + right)[kept], lambda state: state[index] if len(state) == abs(n) else NULL
         )
+    if kind == "accumulate":
+        accumulation = Accumulation(aggregate, value)
+        return Fold(lambda *states: accumulation.merge(states), partial(_accumulated, accumulation, failed), None)
     if aggregate.n is None:
         return Fold(lambda left, right: left if left[0][0] <= right[0][0] else right, lambda state: state[0][1])
     return Fold(
@@ -83,28 +123,68 @@ def create_fold(function: WindowFunction, value: ValueType) -> Fold:
     )
 
 
-def collected(terms: Sequence[Any], frames: Iterable[Sequence[Span]], *, distinct: bool) -> Iterator[bytes]:
+def from_all_terms(aggregate: Aggregate, terms: Sequence[Any], frames: Iterable[Sequence[Span]]) -> Iterator[bytes]:
+    """Yield the result for each frame, of an aggregate that has no small state."""
+    if aggregate.kind == "collect":
+        return _collected(terms, frames, distinct=aggregate.distinct)
+    moves = _moves(terms, frames)
+    return _distinct_counts(moves) if aggregate.q is None else _quantiles(moves, aggregate.q)
+
+
+def _collected(terms: Sequence[Any], frames: Iterable[Sequence[Span]], *, distinct: bool) -> Iterator[bytes]:
     previous, result = None, b""
     for spans in frames:
         if spans != previous:
-            texts = [term[0] for start, stop in spans for term in terms[start:stop] if term is not None]
-            previous, result = spans, json_array(dict.fromkeys(texts) if distinct else texts)
+            items = [tuple(term[0]) for start, stop in spans for term in terms[start:stop] if term is not None]
+            items.sort(key=itemgetter(0))
+            previous, result = spans, json_array(text for _, text in (dict.fromkeys(items) if distinct else items))
         yield result
 
 
-def distinct_counts(terms: Sequence[Any], frames: Iterable[Sequence[Span]]) -> Iterator[bytes]:
-    counts: Counter[bytes | None] = Counter()
+def _moves(terms: Sequence[bytes | None], frames: Iterable[Sequence[Span]]) -> Iterator[_Move]:
     previous: dict[int, Span] = {}
     for spans in frames:
+        move = _Move([], [])
         for part, (start, stop) in enumerate(spans):
             old_start, old_stop = previous.get(part, (0, 0))
-            counts.update(terms[max(start, old_stop) : stop])
-            for term in terms[old_start : min(start, old_stop)]:
-                counts[term] -= 1
-                if not counts[term]:
-                    del counts[term]
+            move.entered.extend(filter(None, terms[max(start, old_stop) : stop]))
+            move.left.extend(filter(None, terms[old_start : min(start, old_stop)]))
             previous[part] = start, stop
-        yield b"%d" % (len(counts) - (None in counts))
+        yield move
+
+
+def _distinct_counts(moves: Iterable[_Move]) -> Iterator[bytes]:
+    counts: Counter[bytes] = Counter()
+    for entered, left in moves:
+        counts.update(entered)
+        for key in left:
+            counts[key] -= 1
+            if not counts[key]:
+                del counts[key]
+        yield b"%d" % len(counts)
+
+
+def _quantiles(moves: Iterable[_Move], fraction: float) -> Iterator[bytes]:
+    keys: list[bytes] = []
+    for entered, left in moves:
+        for key in sorted(entered):
+            insort(keys, key)
+        for key in left:
+            del keys[bisect_left(keys, key)]
+        if not keys:
+            yield NULL
+            continue
+        place = fraction * (len(keys) - 1)
+        low, high = (key_float(keys[index][1:]) for index in (math.floor(place), math.ceil(place)))
+        yield to_json(interpolated(low, high, place % 1))
+
+
+def _accumulated(accumulation: Accumulation, failed: Callable[[Exception], None], state: bytes | None) -> bytes:
+    try:
+        return to_json(accumulation.result(state), write_internal)
+    except ResultFailed as error:
+        failed(error)
+        return NULL
 
 
 def json_array(items: Iterable[bytes]) -> bytes:

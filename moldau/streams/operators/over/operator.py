@@ -51,7 +51,8 @@ class OverOperator:
         self._context = context
         self._store = context.store
         self._builder = RowBuilder(node)
-        self._groups = SortedGroups(node, context.store)
+        self._failures: list[Exception] = []  # of the group that is being updated
+        self._groups = SortedGroups(node, context.store, self._failures.append)
         self._results = Results(node, context)
         self._expired_before = key_time(self._store.get(_EXPIRED_BEFORE) or time_key(UNKNOWN))
 
@@ -115,6 +116,8 @@ class OverOperator:
         count = 0
         for (window, group_key), changes in self._take_pending(before, most_rows).items():
             update = self._groups.update(_group(window, group_key), changes)
+            while self._failures:
+                self._context.fail(0, {GROUP_KEY: group_key}, self._failures.pop())
             time = max(change.row.time for change in changes)
             self._results.add(group_key, update, time)
             if self._node.is_timed:

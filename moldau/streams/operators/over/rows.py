@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from hashlib import blake2b
-from itertools import islice, repeat
+from itertools import repeat
 from typing import Any
 
 import msgspec
@@ -27,9 +27,7 @@ from moldau.streams.dsl.over.step import OverNode
 from moldau.streams.dsl.values.expressions import Expr
 from moldau.streams.dsl.values.field_annotations import is_stored_field
 from moldau.streams.dsl.values.schema import type_of
-
-NULL = b"null"
-_INVERTED = bytes(range(255, -1, -1))
+from moldau.streams.operators.over.folds import term_builder
 
 
 class Row(msgspec.Struct, array_like=True, gc=False):
@@ -73,11 +71,13 @@ class RowBuilder:
             order_keys(column, descending=key.is_descending, nulls_first=key.has_nulls_first)
             for column, key in zip(columns, node.order, strict=True)
         ]
-        orders = _joined(parts) if parts else [b""] * frame.height
+        orders = _joined(parts, frame.height)
         encoded = self._serde.encode_column(values).to_list()
         identities = map(_canonical_json, values) if node.takes_retractions and node.of.is_nested else encoded
         hashes = [blake2b(identity, digest_size=16).digest() for identity in identities]
-        keys = _joined([orders, *(sort_keys(frame[name].fill_null(-1)) for name in self._tiebreak), hashes])
+        keys = _joined(
+            [orders, *(sort_keys(frame[name].fill_null(-1)) for name in self._tiebreak), hashes], frame.height
+        )
         positions = (
             _positions(columns[-1], -1 if node.order[-1].is_descending else 1) if self._has_range else repeat(None)
         )
@@ -94,23 +94,19 @@ class RowBuilder:
         if aggregate is None:
             return [None] * frame.height
         arguments = self._arguments(aggregate, frame, values)
-        terms: list[Any]
-        conditions = [] if aggregate.where is None else [self._column(frame, aggregate.where).to_list()]
-        if kind == "count":
-            terms = [1] * frame.height
-        elif kind in ("sum", "mean"):
-            terms = [[1, number if isinstance(number, int | float) else str(number)] for number in arguments]
-        elif kind in ("nth_value", "collect"):
-            terms = [[to_json(argument, write_internal)] for argument in arguments]
-        else:
-            columns = [self._column(frame, expr) for expr in aggregate.by or [aggregate.of] if expr is not None]
-            conditions += [column.is_not_null().to_list() for column in columns]
-            terms = _joined([order_keys(column, descending=kind in ("max", "top")) for column in columns])
-            if kind != "count_distinct":
-                terms = [[[key, to_json(value, write_internal)]] for key, value in zip(terms, arguments, strict=True)]
+        ranked = [aggregate.of] if kind in ("min", "max", "count_distinct", "quantile") else aggregate.by
+        columns = [self._column(frame, expr) for expr in ranked if expr is not None]
+        columns = [column.cast(pl.Float64) for column in columns] if kind == "quantile" else columns
+        keys = _joined([order_keys(column, descending=kind in ("max", "top")) for column in columns], frame.height)
+        conditions = [column.is_not_null().to_list() for column in columns]
+        conditions += [] if aggregate.where is None else [self._column(frame, aggregate.where).to_list()]
         if kind != "nth_value" or function.ignores_nulls:
             conditions.append([argument is not None for argument in arguments])
-        return [term if all(met) else None for term, *met in zip(terms, *conditions, strict=True)]
+        term = term_builder(function, self._node.of)
+        return [
+            term(key, value) if all(met) else None
+            for key, value, *met in zip(keys, arguments, *conditions, strict=True)
+        ]
 
     def _arguments(self, aggregate: Aggregate, frame: pl.DataFrame, values: Sequence[Any]) -> Sequence[Any]:
         of, value = aggregate.of, self._node.of
@@ -122,23 +118,10 @@ class RowBuilder:
 
 
 def order_keys(column: pl.Series, *, descending: bool = False, nulls_first: bool = False) -> list[bytes]:
-    """Like `sort_keys`, but also for nulls, lists and structs. Inside those, null is the largest value."""
-    keys = _nested_keys(column.drop_nulls())
-    present = iter([key.translate(_INVERTED) for key in keys] if descending else keys)
+    """Like `sort_keys`, but also for nulls."""
+    present = iter(sort_keys(column.drop_nulls(), descending=descending))
     null = b"\0" if nulls_first else b"\2"
     return [null if is_null else b"\1" + next(present) for is_null in column.is_null().to_list()]
-
-
-def _nested_keys(column: pl.Series) -> list[bytes]:
-    if not len(column):
-        return []
-    if isinstance(column.dtype, pl.Struct):
-        return _joined([order_keys(field) for field in column.struct.unnest()])
-    if isinstance(column.dtype, pl.List):
-        sizes = column.list.len()
-        items = iter(order_keys(column.filter(sizes > 0).explode()))
-        return [b"".join(islice(items, size)) + b"\0" for size in sizes.to_list()]
-    return sort_keys(column)
 
 
 def _positions(column: pl.Series, sign: int) -> list[Any]:
@@ -148,8 +131,8 @@ def _positions(column: pl.Series, sign: int) -> list[Any]:
     return [str(number) if isinstance(number, int) and abs(number) >> 63 else number for number in signed]
 
 
-def _joined(parts: Sequence[Sequence[bytes]]) -> list[bytes]:
-    return list(map(b"".join, zip(*parts, strict=True)))
+def _joined(parts: Sequence[Sequence[bytes]], size: int) -> list[bytes]:
+    return list(map(b"".join, zip(*parts, strict=True))) if parts else [b""] * size
 
 
 def _canonical_json(value: Any) -> bytes:

@@ -7,7 +7,7 @@ The functions' results are stored with each row, so a retraction repeats exactly
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from copy import copy
 from heapq import merge
 from itertools import islice
@@ -42,12 +42,12 @@ class GroupUpdate(NamedTuple):
 
 
 class SortedGroups:
-    """A `group` is the prefix of its keys in the store."""
+    """A `group` is the prefix of its keys in the store. For `failed`, see `create_fold`."""
 
-    def __init__(self, node: OverNode, store: KeyedStore) -> None:
+    def __init__(self, node: OverNode, store: KeyedStore, failed: Callable[[Exception], None]) -> None:
         self._node = node
         self._store = store
-        self._evaluator = Evaluator(node)
+        self._evaluator = Evaluator(node, failed)
         self._back, self._ahead = node.reach(-1), node.reach(1)
 
     def update(self, group: bytes, changes: Sequence[RowChange]) -> GroupUpdate:

@@ -1,0 +1,1 @@
+"""Translates window functions, top-N and deduplication to `Stream.over`."""

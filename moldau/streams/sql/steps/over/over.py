@@ -1,0 +1,112 @@
+"""Builds the step for the window functions of one OVER clause, and decides whether its rows wait for the watermark."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+from datetime import timedelta
+
+from sqlglot import exp
+
+from moldau.streams.dsl.over.functions import SortKey, WindowFunction, ascending
+from moldau.streams.dsl.over.step import allows_limit, looks_ahead, reads_all_earlier_rows
+from moldau.streams.dsl.values.expressions import fields_of, record_timestamp
+from moldau.streams.dsl.windows import Tumbling, tumbling
+from moldau.streams.sql.nodes import Over, field, fields_in
+from moldau.streams.sql.relations import Changes, Relation
+from moldau.streams.sql.steps.over.functions import WindowColumns
+from moldau.streams.sql.syntax.errors import SqlError
+from moldau.streams.sql.translation import Translation
+
+
+def build_over(node: Over, needed: set[str], translation: Translation) -> Relation:
+    names = [name for name in node.calls if name in needed or (node.limit and name == node.limit[0])]
+    if not names:
+        return translation.build(node.input, needed)
+    columns = WindowColumns(translation, node.order)
+    results = {name: columns.translate(name, node.calls[name]) for name in names}
+    relation = _with_functions(node, columns, needed | fields_in(*results.values()), translation)
+    relation = replace(relation, key=_key(node, _partition(node, columns), needed, relation))
+    return translation.selected(relation, needed, {name: value for name, value in results.items() if name in needed})
+
+
+def _with_functions(node: Over, columns: WindowColumns, needed: set[str], translation: Translation) -> Relation:
+    partition, functions = _partition(node, columns), columns.functions.values()
+    order = [
+        SortKey(columns.input(translation.scalars.sort_key(value, translation.types)), is_descending, has_nulls_first)
+        for value, is_descending, has_nulls_first in node.order
+    ]
+    source = translation.build(node.input, needed | fields_in(*columns.inputs.values()))
+    source = translation.selected(source, needed, columns.inputs)
+    limit = node.limit if all(map(allows_limit, functions)) else None
+    window = _window(partition, source)
+    is_ordered_by_time = window is None and _follows_time(node, functions, source)
+    is_timed = window is not None or is_ordered_by_time
+    try:
+        stream = source.stream.over(
+            translation.step_name("top" if limit else "over"),
+            columns.functions,
+            group_by=partition,
+            order_by=[ascending(record_timestamp()), *order] if is_ordered_by_time else order,
+            limit=limit,
+            window=window,
+            grace=source.grace if is_timed else timedelta(0),
+        )
+    except (ValueError, TypeError) as error:
+        raise SqlError(str(error), node.at) from None
+    if source.grows and window is None:
+        keeps_few = limit is not None and source.changes is Changes.NONE
+        if advice := _growth(node, functions, keeps_few=keeps_few, is_ordered_by_time=is_ordered_by_time):
+            translation.warn_of_growth(advice, node.at)
+    if is_timed:
+        relation = replace(source, stream=stream, changes=Changes.CORRECTIONS, grace=timedelta(0))
+    else:
+        relation = Relation(stream, Changes.UPDATES, source.key, grows=source.grows and bool(partition or not limit))
+    if node.limit is not None and limit is None:
+        return translation.filtered(relation, field(node.limit[0]) <= node.limit[1])
+    return relation
+
+
+def _partition(node: Over, columns: WindowColumns) -> list[str]:
+    inputs = [columns.input(columns.equality_key(value)) for value in node.partition]
+    return list(dict.fromkeys(name for input in inputs for name in fields_of(input)))
+
+
+def _window(partition: Sequence[str], source: Relation) -> Tumbling | None:
+    """Return a window that has all rows of a partition. Rows with the same time share a millisecond."""
+    sizes_ms = [source.windows[name].size_ms for name in partition if name in source.windows]
+    sizes_ms = sizes_ms or [1 for name in partition if name in source.times and source.changes is Changes.CORRECTIONS]
+    return tumbling(timedelta(milliseconds=min(sizes_ms))) if sizes_ms else None
+
+
+def _follows_time(node: Over, functions: Collection[WindowFunction], source: Relation) -> bool:
+    if not node.order or any(map(looks_ahead, functions)):
+        return False
+    # A limit bounds the state by itself, so records are dropped as late only if their table has a grace period.
+    if node.limit is not None and not (source.grace and source.changes is Changes.NONE):
+        return False
+    value, is_descending, _ = node.order[0]
+    return not is_descending and isinstance(value, exp.Column) and value.name in source.times
+
+
+def _growth(node: Over, functions: Collection[WindowFunction], *, keeps_few: bool, is_ordered_by_time: bool) -> str:
+    """Return the advice for a step without windows whose input grows, or "" if its state does not."""
+    by_window = "add the window_start of tumble(...) to PARTITION BY"
+    if keeps_few:
+        return f"it keeps the first rows of every partition. To limit that, {by_window}" if node.partition else ""
+    if not is_ordered_by_time:
+        by_time = "" if node.limit else "order by the table's timestamp and read only earlier rows, or "
+        return f"OVER keeps every row. To limit that, {by_time}{by_window}"
+    if any(map(reads_all_earlier_rows, functions)):
+        return "this aggregate keeps every value. To limit that, give its frame a start, as in ROWS 100 PRECEDING"
+    return ""
+
+
+def _key(node: Over, partition: Sequence[str], needed: set[str], relation: Relation) -> tuple[str, ...] | None:
+    """A ranking is keyed by its places if the query shows them. Otherwise rows keep their key, if they have one."""
+    if node.limit is None or node.calls[node.limit[0]].name != "row_number":
+        return relation.key
+    number, maximum = node.limit
+    if maximum == 1:
+        return tuple(partition)
+    return (*partition, number) if number in needed or relation.key is None else relation.key
