@@ -1,0 +1,1 @@
+"""Translates SQL's joins to those of the DSL."""

@@ -1,0 +1,170 @@
+"""Translates ASOF JOIN: to a lookup if the right side is a keyed table, and otherwise to `join_asof`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import NamedTuple
+
+from sqlglot import exp
+
+from moldau.streams.dsl.asof_joins import ASOF_HISTORY
+from moldau.streams.dsl.values.expressions import Expr, lit, when
+from moldau.streams.dsl.values.field_types import FieldType
+from moldau.streams.sql.nodes import Computation, Filter, Join, Node, Scan, fields_in
+from moldau.streams.sql.relations import Changes, Relation
+from moldau.streams.sql.steps.joins.conditions import Comparison, all_of, comparison_of, join_keys, split_conditions
+from moldau.streams.sql.steps.joins.time_bounds import is_same_clock
+from moldau.streams.sql.syntax.errors import SqlError
+from moldau.streams.sql.topics.tables import DeclaredTable
+from moldau.streams.sql.translation import Translation
+from moldau.streams.sql.values.types import field_type
+
+_GROWTH = "this ASOF JOIN stores every row of a stream. Compare the timestamp columns of two streams, with >= or >"
+_AS_STREAM = "or declare the table without PRIMARY KEY, so that each record is a row"
+
+
+class _Match(NamedTuple):
+    """`guard`: a left row that does not meet it has no partner."""
+
+    equalities: list[Comparison]
+    order: Comparison
+    guard: Expr | None
+
+    def guarded(self, keys: list[Expr]) -> list[Expr]:
+        return keys if self.guard is None else [when(self.guard).then(keys[0]), *keys[1:]]
+
+
+class _KeyedScan(NamedTuple):
+    """`columns` has the table's column for each field that is one."""
+
+    table: DeclaredTable
+    columns: Mapping[str, str]
+    filter: exp.Expr | None = None
+
+    def column(self, value: exp.Expr) -> str | None:
+        return self.columns.get(value.name) if isinstance(value, exp.Column) else None
+
+
+def build_asof_join(node: Join, needed: set[str], translation: Translation) -> Relation:
+    if node.kind not in ("inner", "left"):
+        raise SqlError("ASOF RIGHT JOIN and ASOF FULL JOIN are not supported: use ASOF LEFT JOIN", node.at)
+    match, right_node = _match(node, translation)
+    kept = needed | fields_in(*node.conditions)
+    left = translation.selected(translation.build(node.left, kept), kept)
+    right = translation.selected(replace(translation.build(right_node, kept), key=None), kept)
+    scan = _keyed_scan(right_node)
+    if scan is not None and scan.column(_uncast(match.order.right)) not in scan.table.primary_key:
+        return _look_up(node, match, left, right, scan, translation)
+    order = match.order
+    offset = left.times.get(_uncast(order.left).name)
+    is_timed = _looks_back(order, translation) and offset is not None
+    is_timed = is_timed and offset == right.times.get(_uncast(order.right).name)
+    on, right_on = join_keys(match.equalities, translation)
+    stream = left.stream.join_asof(
+        right.stream,
+        match.guarded(on),
+        right_on=right_on,
+        by=translation.compiled(translation.scalars.sort_key(order.left, translation.types)),
+        right_by=translation.compiled(translation.scalars.sort_key(order.right, translation.types)),
+        comparison=order.operator,
+        how=node.kind,
+        name=translation.step_name("join"),
+        grace=right.grace if is_timed else None,
+        history=ASOF_HISTORY + left.grace,
+    )
+    if is_timed:
+        return replace(left, stream=stream, changes=Changes.CORRECTIONS)
+    if left.grows or right.grows:
+        translation.warn_of_growth(_GROWTH, node.at)
+    return Relation(stream, Changes.UPDATES, left.key, grows=left.grows)
+
+
+def _match(node: Join, translation: Translation) -> tuple[_Match, Node]:
+    """Also return the right side, with the conditions that read only it."""
+    equalities, others = split_conditions(node, translation)
+    order, guards, right = None, [], node.right
+    for condition in others:
+        if fields_in(condition).issubset(node.left.fields):
+            guards.append(condition)
+        elif fields_in(condition).issubset(node.right.fields):
+            right = Filter(right, condition)
+        elif order is not None or (order := comparison_of(condition, node, translation)) is None:
+            raise SqlError(
+                "an ASOF JOIN compares its sides with equalities and one inequality: move this condition to WHERE, "
+                "or use a plain JOIN with QUALIFY row_number()",
+                condition,
+            )
+    if order is None:
+        raise SqlError("an ASOF JOIN needs an inequality, such as orders.placed >= prices.since", node.at)
+    return _Match(equalities, order, all_of(guards, translation)), right
+
+
+def _uncast(value: exp.Expr) -> exp.Expr:
+    """Remove the cast that `comparison_of` has added. Unlike one of the user, it is not part of a condition."""
+    return value.this if isinstance(value, exp.Cast) and value.parent is None else value
+
+
+def _looks_back(order: Comparison, translation: Translation) -> bool:
+    """Whether it asks for a right time field that is before a left one."""
+    left, right = _uncast(order.left), _uncast(order.right)
+    are_fields = isinstance(left, exp.Column) and isinstance(right, exp.Column)
+    return are_fields and order.operator.startswith(">") and is_same_clock(left.name, right.name, translation)
+
+
+def _keyed_scan(node: Node) -> _KeyedScan | None:
+    if isinstance(node, Scan) and isinstance(node.source, DeclaredTable) and node.source.primary_key:
+        return _KeyedScan(node.source, node.columns)
+    if not isinstance(node, Computation | Filter) or (scan := _keyed_scan(node.input)) is None:
+        return None
+    if isinstance(node, Filter):  # a condition on the key keeps all versions of a row, or none
+        is_on_key = all(scan.columns.get(name) in scan.table.primary_key for name in fields_in(node.condition))
+        return scan if is_on_key else scan._replace(filter=node.condition)
+    aliases = {name: column for name, value in node.values.items() if (column := scan.column(value.unnest()))}
+    return scan._replace(columns={**scan.columns, **aliases})
+
+
+def _look_up(
+    node: Join, match: _Match, left: Relation, right: Relation, scan: _KeyedScan, translation: Translation
+) -> Relation:
+    order, table = match.order, scan.table
+    if scan.filter is not None:
+        raise SqlError(
+            f"an ASOF JOIN cannot skip versions of a keyed table: filter after it, {_AS_STREAM}", scan.filter
+        )
+    is_version_time = scan.column(_uncast(order.right)) in (table.time_column or "_timestamp", "_timestamp")
+    if not (_looks_back(order, translation) and is_version_time and left.times.get(_uncast(order.left).name) == 0):
+        raise SqlError(
+            "an ASOF JOIN with a keyed table compares a stream's time with the table's, by >= or >: name both columns "
+            f"in WITH (timestamp = '...'), use _timestamp, {_AS_STREAM}",
+            order.condition,
+        )
+    values = {scan.column(equality.right): equality.left for equality in match.equalities}
+    if values.keys() != set(table.primary_key) or len(values) < len(match.equalities):
+        raise SqlError(
+            f"an ASOF JOIN with a keyed table needs one equality for each of {', '.join(table.primary_key)}, with a "
+            f"value of that column's type: move other conditions to WHERE, {_AS_STREAM}",
+            node.at,
+        )
+    stream = left.stream.join(
+        right.stream,
+        match.guarded(_record_key([values[column] for column in table.primary_key], translation)),
+        how=node.kind,
+        name=translation.step_name("join"),
+        valid_if=translation.compiled(order.condition),
+    )
+    return replace(left, stream=stream)
+
+
+def _record_key(values: list[exp.Expr], translation: Translation) -> list[Expr]:
+    """Return the parts of a declared table's key, in which a single text is escaped if it looks like the NULL group."""
+    kinds = [field_type(translation.type_of(value)) for value in values]
+    if FieldType.FLOAT in kinds:
+        raise SqlError(f"a key of floats cannot be looked up: use DECIMAL, {_AS_STREAM}", values[0])
+    parts = [translation.compiled(value) for value in values]
+    if kinds == [FieldType.STR]:
+        return [when(parts[0].str.matches(r"^\\+N$")).then(lit("\\") + parts[0]).otherwise(parts[0])]
+    if kinds == [FieldType.BYTES]:
+        escaped = "CASE WHEN regexp_full_match(hex(value), '(5C)+4E') THEN unhex('5C') || value ELSE value END"
+        return [translation.scalars.applied(escaped, parts[0], translation.type_of(values[0]))]
+    return parts

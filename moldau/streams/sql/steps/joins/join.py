@@ -1,0 +1,110 @@
+"""Chooses the DSL's join for a join of SQL.
+
+ASOF                                        see `asof`
+the conditions bound the event times        `join(window=...)` or `join(within=...)`
+an inner join of rows that never change     `join(ttl=None)`
+any other                                   `join_current`
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from datetime import timedelta
+from typing import Any
+
+from sqlglot import exp
+
+from moldau.streams.dsl.join_results import LEFT_ONLY, OUTER_SIDES
+from moldau.streams.dsl.windows import Tumbling
+from moldau.streams.sql.nodes import Join, fields_in
+from moldau.streams.sql.relations import Changes, Relation
+from moldau.streams.sql.steps.joins.asof import build_asof_join
+from moldau.streams.sql.steps.joins.conditions import Comparison, all_of, join_keys, split_conditions
+from moldau.streams.sql.steps.joins.time_bounds import time_bound, window_size
+from moldau.streams.sql.translation import Translation
+
+_GROWTH = (
+    "this join stores every row of a stream. Limit the difference of the sides' timestamp columns in both directions, "
+    "join on window_start, or look up a keyed table with ASOF JOIN"
+)
+
+
+def build_join(node: Join, needed: set[str], translation: Translation) -> Relation:
+    if node.is_asof and node.kind not in LEFT_ONLY:  # a nearest row exists exactly if any row does
+        return build_asof_join(node, needed, translation)
+    equalities, others = split_conditions(node, translation)
+    left, right = (translation.build(side, needed | fields_in(*node.conditions)) for side in (node.left, node.right))
+    key = _result_key(node, equalities, left, right)
+    bound, equalities = _bound(node, equalities, left, right, translation)
+    kept = needed | fields_in(*others, *(equality.condition for equality in equalities)) | set(key or ())
+    left, right = (translation.selected(replace(side, key=None), kept) for side in (left, right))
+    on, right_on = join_keys(equalities, translation)
+    options = {"on": on, "right_on": right_on, "how": node.kind, "name": translation.step_name("join"), **bound}
+    where = all_of(others, translation)
+    if bound or (node.kind == "inner" and left.changes == right.changes == Changes.NONE):
+        # A filter after an inner join can be edited without a rebuild.
+        options["where"] = None if node.kind == "inner" else where
+        if bound:
+            joined = _join_in_time(node, needed, left, right, options)
+        else:
+            joined = Relation(left.stream.join(right.stream, ttl=None, **options), Changes.NONE)
+        if node.kind == "inner" and where is not None:
+            joined = replace(joined, stream=joined.stream.filter(where))
+    else:
+        stream = left.stream.join_current(right.stream, where=where, **options)
+        joined = Relation(stream, Changes.UPDATES if stream._step.is_updating else Changes.NONE)
+    if not bound and (left.grows or right.grows):
+        translation.warn_of_growth(_GROWTH, node.at)
+    return replace(joined, key=key, grows=left.grows or (right.grows and node.kind not in LEFT_ONLY))
+
+
+def _bound(
+    node: Join, equalities: list[Comparison], left: Relation, right: Relation, translation: Translation
+) -> tuple[dict[str, Any], list[Comparison]]:
+    """Return the arguments of `Stream.join` that bound the times, if any, and the equalities that remain its key."""
+    grace = max(left.grace, right.grace) or None
+    sizes = [window_size(equality, left, right) for equality in equalities]
+    if size_ms := min(filter(None, sizes), default=None):
+        others = [equality for equality, size in zip(equalities, sizes, strict=True) if size != size_ms]
+        return {"window": Tumbling(size_ms), "grace": grace}, others or equalities[:1]
+    if reach := time_bound(node.conditions, left, right, translation):
+        return {"within": tuple(timedelta(milliseconds=ms) for ms in reach), "grace": grace}, equalities
+    return {}, equalities
+
+
+def _join_in_time(node: Join, needed: set[str], left: Relation, right: Relation, options: dict[str, Any]) -> Relation:
+    """Results take the time of a side that they always have. It is the left, unless only the right's time is used."""
+    names = {"inner": ["left", "right"], "right": ["right"], "outer": []}.get(node.kind, ["left"])
+    sides = {name: left if name == "left" else right for name in names}
+    used = (name for name, side in sides.items() if needed & {*side.times, *side.windows})
+    timestamp = next(used, "later")
+    times, windows = (sides[timestamp].times, sides[timestamp].windows) if timestamp in sides else ({}, {})
+    if window := options.get("window"):
+        bounds = (entry for side in sides.values() for entry in side.windows.items())
+        windows = {**windows, **{name: bound for name, bound in bounds if bound.size_ms == window.size_ms}}
+    changes = max(left.changes, right.changes, Changes.CORRECTIONS if OUTER_SIDES[node.kind] else Changes.NONE)
+    return Relation(left.stream.join(right.stream, timestamp=timestamp, **options), changes, None, times, windows)
+
+
+def _result_key(
+    node: Join, equalities: Sequence[Comparison], left: Relation, right: Relation
+) -> tuple[str, ...] | None:
+    if node.kind in LEFT_ONLY:
+        return left.key
+    # In a full join, an unmatched row of each side may have NULL in all key fields.
+    if node.kind == "outer" or left.key is None or right.key is None:
+        return None
+    if node.kind != "right" and _is_unique(right, [equality.right for equality in equalities]):
+        return left.key
+    if node.kind != "left" and _is_unique(left, [equality.left for equality in equalities]):
+        return right.key
+    return *left.key, *right.key
+
+
+def _is_unique(side: Relation, values: Sequence[exp.Expr]) -> bool:
+    """Whether the values determine the side's key. One bound of a window determines the other."""
+    names = {value.name for value in values if isinstance(value, exp.Column)}
+    sizes = {bound.size_ms for name, bound in side.windows.items() if name in names}
+    names.update(name for name, bound in side.windows.items() if bound.size_ms in sizes)
+    return side.key is not None and names.issuperset(side.key)
