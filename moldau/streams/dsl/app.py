@@ -90,6 +90,7 @@ class App:
         self._engine: Callable[[], StreamEngine | None] = lambda: None
         self._peers: QueryPeers | None = None
         self._sql: SqlProgram | None = None
+        self._sql_stages: set[str] = set()
 
     def stream(
         self,
@@ -373,7 +374,10 @@ class App:
         self._sql = self._sql or SqlProgram(self)
         self._sql.add_streams(tables or {})
         self._sql.add_functions(functions)
-        return self._sql.add_script(text.removeprefix("\ufeff"), name, file)
+        earlier = set(self._tables)
+        result = self._sql.add_script(text.removeprefix("\ufeff"), name, file)
+        self._sql_stages |= self._tables - earlier
+        return result
 
     def lifespan(self, function: Callable[[], AsyncIterator[None]]) -> Callable[[], AsyncIterator[None]]:
         """Register a function that opens and closes the resources that the program's async functions share.
@@ -419,6 +423,7 @@ class App:
             raise ValueError(f"{self.name} reads nothing: it needs app.stream(...)")
         plan = ExecutionPlan(self.name, self._roots)
         plan.faust_changelogs = self._faust_changelogs
+        plan.sql_stages = self._sql_stages
         plan.lifespans = self._lifespans
         return plan
 

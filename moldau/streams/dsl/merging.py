@@ -27,6 +27,8 @@ from moldau.streams.dsl.windows import milliseconds
 
 @dataclass(frozen=True, eq=False)
 class MergeNode(OperatorNode):
+    is_ordered: bool = True
+
     shape = "records to merge"
     takes_row_keys = True
 
@@ -47,12 +49,12 @@ class DeduplicationNode(OperatorNode):
         return f"deduplicate {self.name}: by {self.by} within {self.within_ms} ms"
 
 
-def add_merge(steps: Sequence[Step], name: str, register: Callable[[str], None]) -> Step:
+def add_merge(steps: Sequence[Step], name: str, register: Callable[[str], None], *, is_ordered: bool = True) -> Step:
     if len(steps) < 2:
         raise ValueError("merge needs another stream")
     value = reduce(_common_type, (step.value for step in steps))
     inputs = [OperatorInput(step, keeps_null_keys=True, is_timed=False) for step in steps]
-    node = MergeNode(registered_name(name, default_name(steps[0], "merge"), register))
+    node = MergeNode(registered_name(name, default_name(steps[0], "merge"), register), is_ordered)
     merged = add_operator(node, value, inputs, is_updating=any(step.is_updating for step in steps))
     merged.becomes_final = merged.is_updating and all(step.becomes_final or not step.is_updating for step in steps)
     # As after `with_key`, rows may share a key, and one that leaves must not delete the others.

@@ -101,6 +101,7 @@ class ExecutionPlan:
     def __init__(self, app: str, roots: Sequence[Step]) -> None:
         self.app = app
         self.lifespans: Sequence[Lifespan] = ()
+        self.sql_stages: set[str] = set()  # the names of those that belong to a query
         self.faust_changelogs: dict[str, FaustChangelog] = {}  # by topic
         self.sources: dict[str, list[Step]] = {}
         self.tables: dict[str, TablePlan] = {}

@@ -758,7 +758,7 @@ class Stream:
         )
         return Stream(step, self._register)
 
-    def merge(self, *others: Stream, name: str = "") -> Stream:
+    def merge(self, *others: Stream, name: str = "", ordered: bool = True) -> Stream:
         """Combine this stream with others into one, in timestamp order.
 
         A record waits until every other input partition has passed its time or is idle. Later steps use this stream's
@@ -769,6 +769,7 @@ class Stream:
                 fields.
             name: The name of the step's state and internal topics. The default is "INPUT-merge", after the topic or
                 named step before it.
+            ordered: With False, no record waits, so only the records of each input partition keep their order.
 
         Returns:
             The stream of all records, with their keys, timestamps and headers.
@@ -779,7 +780,8 @@ class Stream:
         """
         if not all(isinstance(other, Stream) for other in others):
             raise TypeError(f"merge takes streams, not {others!r}")
-        return Stream(add_merge([each._step for each in (self, *others)], name, self._register), self._register)
+        steps = [each._step for each in (self, *others)]
+        return Stream(add_merge(steps, name, self._register, is_ordered=ordered), self._register)
 
     def deduplicate(self, *by: str | Expr, within: timedelta, name: str = "") -> Stream:
         """Keep the first record with each id, and drop its repetitions for some time.

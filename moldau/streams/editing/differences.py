@@ -5,6 +5,7 @@
 | comments, Python names, `peek`, logging, error handling, limits | starts | starts |
 | a function, type or stateless step on a stream; `grace`; the length of `ttl` | warns | warns |
 | a step, function or type after a table or other updated results | stops | continues |
+| a SQL query with state, or anything that it reads | stops | continues |
 | a table's type; an input topic | stops | continues |
 | a recreated input topic; expired offsets | stops | reads the input from its beginning |
 | a new output for a table | stops | writes only later changes |
@@ -214,6 +215,8 @@ class Comparison:
             if old.logic != new.logic and self._has_waiting_records(stage):
                 return Difference(Severity.FORWARD, "the steps before it have changed while records wait in it")
             return None
+        if old.logic != new.logic and name in self.graph.plan.sql_stages:  # a mixture would answer neither query
+            return Difference(Severity.MEANING, "its query, or a table or function that the query reads, has changed")
         if old.logic != new.logic:
             return Difference(Severity.FORWARD, "a function, an option or a step on its stream has changed")
         return MIXED if old.is_mixed else None

@@ -15,12 +15,12 @@ from moldau.streams.operators.ordered_buffer import OrderedBuffer, OrderedRows, 
 
 
 class MergeOperator:
-    def __init__(self, _node: MergeNode, context: OperatorContext) -> None:
+    def __init__(self, node: MergeNode, context: OperatorContext) -> None:
         self._context = context
         self._converts = any(
             each.step.value.type != context.plan.step.value.type for each in context.plan.inputs.values()
         )
-        self._buffer = OrderedBuffer(context)
+        self._buffer = OrderedBuffer(context, waits=node.is_ordered)
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
         self._buffer.add(sender, frame)

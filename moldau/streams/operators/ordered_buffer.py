@@ -51,7 +51,8 @@ class OrderedRows(NamedTuple):
 class OrderedBuffer:
     """In `advance`: `peek` and `consume` any number of times, then `save`."""
 
-    def __init__(self, context: OperatorContext) -> None:
+    def __init__(self, context: OperatorContext, *, waits: bool = True) -> None:
+        self._waits = waits
         self._store = context.store
         self._queues: dict[QueueId, RowQueue] = {
             _NAME.unpack(name): RowQueue(self._store, name) for name in RowQueue.names(self._store)
@@ -79,7 +80,7 @@ class OrderedBuffer:
 
     def peek(self, progress: InputProgress, rows: int) -> OrderedRows | None:
         """Up to `rows` of the next rows, or None if none is released."""
-        limit = self._limit(progress)
+        limit = self._limit(progress) if self._waits else (FUTURE, (0, 0, 0))
         heads = sorted((queue.first_time, name) for name, queue in self._queues.items() if queue)
         heads = [head for head in heads if head <= limit]
         if not heads:
