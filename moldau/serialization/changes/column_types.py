@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any
 
-from moldau.serialization.schemas.avro.types import AvroArray, AvroRecord, AvroType, AvroUnion
+from moldau.serialization.schemas.avro.types import AvroArray, AvroMap, AvroRecord, AvroType, AvroUnion
 from moldau.serialization.structs.connect_json import only_branch
 
 _PACKAGES = ("io.debezium.time", "io.debezium.data", "org.apache.kafka.connect.data", "moldau.connect")
@@ -98,11 +98,12 @@ def from_avro(schema: AvroType, depth: int = _DEPTH) -> ColumnType:
     properties = schema.properties
     logical = _AVRO_NAMES.get((schema.logical or "").removeprefix("local-"))
     columns = schema.fields if depth and isinstance(schema, AvroRecord) else ()
+    items = schema.items if isinstance(schema, AvroArray) else schema.values if isinstance(schema, AvroMap) else None
     return ColumnType(
         logical or _semantic(properties.get("connect.name", schema.label)) or schema.kind,
         properties.get("scale", 0) if logical else _scale(properties.get("connect.parameters")),
         {column.name: from_avro(column.type, depth - 1) for column in columns},
-        from_avro(schema.items, depth - 1) if depth and isinstance(schema, AvroArray) else None,
+        from_avro(items, depth - 1) if depth and items is not None else None,
     )
 
 

@@ -17,7 +17,7 @@ from typing import Any
 from moldau.streams.dsl.key_formats import check_key_format
 from moldau.streams.dsl.key_types import check_key_order
 from moldau.streams.dsl.merging import registered_name
-from moldau.streams.dsl.stateless import RouteNode, Selector, checked_selector
+from moldau.streams.dsl.stateless import FieldsKeyNode, RouteNode, Selector, checked_selector
 from moldau.streams.dsl.topology import (
     REGISTRY_FORMATS,
     NewTopic,
@@ -93,7 +93,7 @@ def add_sink(
     if partitions is not None and not (create and isinstance(partitions, int) and partitions > 0):
         raise ValueError(f"partitions={partitions!r} must be a positive number, and needs create=True")
     is_table = step.is_table or is_encoded
-    new_topic = NewTopic(partitions, is_table, is_table or step.is_rekeyed or tombstones) if create else None
+    new_topic = NewTopic(partitions, is_table, is_table or _has_chosen_keys(step) or tombstones) if create else None
     options = SinkNode("", form, tombstones, key_format, key_type, is_encoded, new_topic)
     output: SinkNode | RouteNode
     if isinstance(topic, str):
@@ -108,6 +108,13 @@ def add_sink(
     last = source.then(output, step.value)
     for sink in sinks:
         last.then(sink, step.value)
+
+
+def _has_chosen_keys(step: Step) -> bool:
+    """Whether the program has set the keys since its last stateful step."""
+    if isinstance(step.what, StatelessNode) and not step.what.keeps_key:
+        return not isinstance(step.what, FieldsKeyNode) or bool(step.what.fields)
+    return step.is_rekeyed and step.previous is not None and _has_chosen_keys(step.previous)
 
 
 def _check_route(options: SinkNode, topics: Sequence[str]) -> None:

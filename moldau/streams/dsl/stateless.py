@@ -104,7 +104,7 @@ class KeyNode(StatelessNode):
 
 @dataclass(frozen=True, eq=False)
 class FieldsKeyNode(StatelessNode):
-    """Sets the key that a group of these fields has, if null is a group."""
+    """Sets the key that a group of these fields has, if null is a group. Without fields, it removes the key."""
 
     fields: tuple[str, ...]
 
@@ -114,7 +114,7 @@ class FieldsKeyNode(StatelessNode):
         return None if later is None else [*later, *self.fields]
 
     def __str__(self) -> str:
-        return f"with_key {', '.join(self.fields)}"
+        return f"with_key {', '.join(self.fields) or None}"
 
 
 @dataclass(frozen=True, eq=False)
@@ -232,7 +232,9 @@ def _selected_field(name: str, expr: Expr, value: ValueType) -> ValueField:
     return ValueField(name, name, kind.python | None, None)
 
 
-def add_key(step: Step, key: str | list[str] | Selector) -> Step:
+def add_key(step: Step, key: str | list[str] | Selector | None) -> Step:
+    if key is None:
+        return step.then(FieldsKeyNode(()), step.value)
     if isinstance(key, list):
         if unusable := [name for name in key if not step.value.schema[name].has_column]:
             raise TypeError(f"the field {unusable[0]!r} has a type that expressions cannot use: pass a function")

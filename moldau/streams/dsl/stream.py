@@ -264,7 +264,7 @@ class Stream:
         """
         return Stream(add_select(self._step, (), expressions, keeps_others=True), self._register)
 
-    def with_key(self, key: str | list[str] | Selector) -> Stream:
+    def with_key(self, key: str | list[str] | Selector | None) -> Stream:
         """Replace the key of each record.
 
         Strings, dates, times, decimals and UUIDs are written as UTF-8 text, bytes as they are, and other keys as JSON.
@@ -274,7 +274,8 @@ class Stream:
 
         Args:
             key: The name of a field, an expression, or a synchronous function of the value. A list of fields gives the
-                key that their group has after `Grouped.with_nulls`, which is never null.
+                key that their group has after `Grouped.with_nulls`, which is never null. None removes the key, so that
+                a topic gets a retraction before each corrected result.
 
         Returns:
             The stream with the new keys. A later `group_by_key` or join repartitions it.

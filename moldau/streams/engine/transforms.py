@@ -133,7 +133,11 @@ class Evaluator:
 def keyed_by_fields(fields: Sequence[str], batch: ColumnBatch) -> ColumnBatch:
     frame = batch.with_fields(fields)
     frame = frame.drop(name for name in frame.columns if name.startswith(RECORD_MARK))
-    return batch.having(with_keys(frame, group_keys(frame.select(fields), nulls=True)))
+    if fields:
+        return batch.having(with_keys(frame, group_keys(frame.select(fields), nulls=True)))
+    if CHANGE in frame.columns:  # without a key, a new value cannot replace the old one
+        frame = frame.with_columns(frame[CHANGE].set(frame[CHANGE] < 0, int(ChangeKind.RETRACT)))
+    return batch.having(frame.with_columns(pl.lit(None, pl.Binary).alias(KEY)))
 
 
 def attempted(batch: ColumnBatch, rejections: DroppedRecords, compute: Callable[[ColumnBatch], T]) -> Iterator[T]:

@@ -37,6 +37,7 @@ from moldau.client.pipeline.reports import (
 )
 from moldau.security.acl import AclOperation
 from moldau.streams.dsl.drawing import graph
+from moldau.streams.dsl.materialized import RecentResultsNode
 from moldau.streams.dsl.plan import ExecutionPlan, TablePlan
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.regrouping import StoredAggregationNode
@@ -215,6 +216,8 @@ def _operator_table(plan: ExecutionPlan, table: QueriedTable) -> TableReport:
     report = TableReport(table.name, table.changelog, columns, table.key_columns or [KEY_COLUMN])
     if isinstance(what, ProcessNode):
         return structs.replace(report, fields={KEY_COLUMN: sorted(set(re.findall(r"\w[\w.]*", what.by)))})
+    if isinstance(what, RecentResultsNode):
+        return structs.replace(report, window_ms=what.window_ms)
     if not isinstance(what, StoredAggregationNode | DynamicWindowNode):
         return report
     return structs.replace(

@@ -106,7 +106,7 @@ class TableQuery:
         with _as_http_errors():
             query = self._view.resolved(self._table, parse_query(self._with_time(given), self._table))
             shares = self._view.shares(query)
-            rows = named_floats(self._view.merged(query, shares))
+            rows = named_floats(self._table.returned(query, self._view.merged(query, shares)))
         windows = sorted({each for share in shares for each in share.windows})
         start = (query.window or 0) if windows and not query.has_times else None
         return {"window_start": start, "windows": windows, "rows": rows}

@@ -3,6 +3,8 @@
 - An aggregation has the group's fields, the window's bounds if any, and the aggregates. `reduce` has `value` instead.
 - With sessions and sliding windows, a table query returns all windows that are kept, and a key query the last one.
 - A topic's table, a join of tables and `as_table` have `_key` and the value's fields.
+- A SQL view, `materialize` and `keep_recent` have the value's fields. If those do not contain the key, a query with
+  `start` also returns `_key`, with which you can read the next page.
 - A processor has `_key` and `state`.
 
 Queries also see spilled state. A query by key reads an index, and a query with `by` reads the whole window in slices. A
@@ -38,12 +40,14 @@ from moldau.streams.columnar.keys import group_key, plain_key
 from moldau.streams.columnar.serde import key_of, to_json
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
+from moldau.streams.dsl.materialized import MaterializedNode, RecentResultsNode
 from moldau.streams.dsl.plan import ExecutionPlan, OperatorPlan
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.tables import LatestRowsNode, TableJoinNode
 from moldau.streams.dsl.topology import REDUCED, WINDOW_END, WINDOW_START
-from moldau.streams.dsl.values.schema import FieldType
+from moldau.streams.dsl.values.row_formats import row_format
+from moldau.streams.dsl.values.schema import FieldType, ValueType
 from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.engine.operator_task import OperatorTask
@@ -109,6 +113,12 @@ class QueriedTable(NamedTuple):
     columns: Mapping[str, FieldType]
     windowing: Windowing = Windowing.NONE
     has_nulls: bool = False  # null is a group
+    hides_key: bool = False  # KEY_COLUMN is returned only if the query has a `start`
+
+    def returned(self, query: RowQuery, rows: list[Row]) -> list[Row]:
+        if not self.hides_key or query.start:
+            return rows
+        return [{name: value for name, value in row.items() if name != KEY_COLUMN} for row in rows]
 
     def key_order(self, values: Sequence[Any]) -> tuple[Any, ...]:
         """A key, or its first fields, in a form that can be compared. Null is first, and NaN last."""
@@ -149,7 +159,10 @@ def queried_tables(plan: ExecutionPlan) -> dict[str, QueriedTable]:
 
 
 def _operator_table(plan: OperatorPlan) -> QueriedTable | None:
-    what, columns = plan.what, dict(plan.step.value.schema)
+    what, names = plan.what, _column_names(plan.step.value)
+    columns = {names[name]: kind for name, kind in plan.step.value.schema.items()}
+    if isinstance(what, MaterializedNode | RecentResultsNode):
+        return _results_table(plan, what, columns, [names[name] for name in what.key_fields])
     place = what.name, plan.changelog, plan.repartition, True
     if isinstance(what, StoredAggregationNode | DynamicWindowNode):
         group = what.aggregation.group
@@ -166,6 +179,31 @@ def _operator_table(plan: OperatorPlan) -> QueriedTable | None:
     if isinstance(what, CapturedRowsNode | LatestRowsNode | TableJoinNode | KeyedRowsNode) and plan.step.is_table:
         return QueriedTable(*place, [FieldType.STR], [], columns)
     return QueriedTable(*place, list(what.kinds), [], {}) if isinstance(what, ProcessNode) else None
+
+
+def _column_names(value: ValueType) -> dict[str, str]:
+    """Return the name that each field has in queries."""
+    form = row_format(value.type)
+    return dict(zip(value.schema, value.schema if form is None else form.attributes, strict=True))
+
+
+def _results_table(
+    plan: OperatorPlan, what: MaterializedNode | RecentResultsNode, columns: Mapping[str, FieldType], key: list[str]
+) -> QueriedTable:
+    is_by_key = isinstance(what, MaterializedNode) and what.is_keyed
+    has_windows = isinstance(what, RecentResultsNode) and what.window_ms is not None
+    return QueriedTable(
+        what.name,
+        plan.changelog,
+        plan.repartition,
+        is_by_key,
+        [columns[name] for name in key] or [FieldType.STR],
+        key,
+        columns,
+        Windowing.FIXED if has_windows else Windowing.NONE,
+        has_nulls=bool(key),
+        hides_key=not key and KEY_COLUMN not in columns,
+    )
 
 
 class QueriedPartition(Protocol):
@@ -298,7 +336,8 @@ class _OperatorPartition:
             group = None if plain is None else key_decoder(table.keys)(plain)
             columns = zip(table.key_columns, group if len(table.keys) > 1 else [group], strict=True)
             return {**dict(columns), "value": msgspec.json.decode(to_json(row))}
-        fields = self._task.plan.step.value.as_dict(row)
+        value = self._task.plan.step.value
+        fields = value.as_dict(row) if (form := row_format(value.type)) is None else form.queried(row)
         return fields if self._table.key_columns else {KEY_COLUMN: key.decode(errors="replace"), **fields}
 
 

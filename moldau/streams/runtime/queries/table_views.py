@@ -80,7 +80,7 @@ class TableView:
         """
         table = self._table()
         by = WINDOW_END if table is not None and table.windowing is Windowing.DYNAMIC else ""
-        return next(iter(self.select(RowQuery(self._key(group), window=window, by=by, first=1))), None)
+        return next(iter(self._returned(RowQuery(self._key(group), window=window, by=by, first=1))), None)
 
     def history(self, *group: Any, since: int = 0, until: int | None = None, first: int = 100) -> list[Row]:
         """Return the rows of one key in a range of windows, oldest first.
@@ -96,7 +96,7 @@ class TableView:
         Raises:
             ValueError: The table has no windows, or the number of values does not match its key.
         """
-        return self.select(RowQuery(self._key(group), since=since, until=until, first=first))
+        return self._returned(RowQuery(self._key(group), since=since, until=until, first=first))
 
     def rows(
         self,
@@ -136,7 +136,7 @@ class TableView:
             [{'customer': 'bob', 'cents': 900}]
         """
         low, high = (() if each is None else each if isinstance(each, tuple) else (each,) for each in (start, stop))
-        return self.select(RowQuery((), low, high, window, since, until, by, first, ascending))
+        return self._returned(RowQuery((), low, high, window, since, until, by, first, ascending))
 
     def select(self, query: RowQuery) -> list[Row]:
         """Return the rows that a query selects.
@@ -183,6 +183,10 @@ class TableView:
         if table.windowing is Windowing.FIXED and query.window is None and not query.has_times:
             return replace(query, window=max(self.windows(), default=0))
         return query
+
+    def _returned(self, query: RowQuery) -> list[Row]:
+        rows, table = self.select(query), self._table()
+        return rows if table is None else table.returned(query, rows)
 
     def _key(self, group: Sequence[Any]) -> Sequence[Any]:
         if (table := self._table()) is not None and len(group) != len(table.keys):

@@ -33,6 +33,8 @@ class QueryResult:
         self._attributes = {name: attribute for attribute, name in reversed(passed.items())}
         if relation.key is not None:
             stream = stream.with_key(list(relation.key))
+        elif relation.changes is Changes.CORRECTIONS:  # rows that share a key would seem to replace each other
+            stream = stream.with_key(None)
         self.stream: Stream = selected_as(stream, self.rows.value, passed)
         if relation.changes is Changes.UPDATES:
             node = MaterializedNode(translation.view, relation.key is not None, self.attributes(relation.key or ()))

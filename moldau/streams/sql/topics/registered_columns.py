@@ -1,0 +1,162 @@
+"""The columns of a table that declares none: the fields of its topic's latest registered schema.
+
+What has no SQL type of its own, such as a union or a type that contains itself, is JSON.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import closing
+from typing import Any
+
+import duckdb
+from duckdb.sqltypes import VARCHAR, DuckDBPyType
+
+from moldau.core.base.errors import ConfigError
+from moldau.serialization.changes.column_types import ColumnType, from_avro, from_json_schema
+from moldau.serialization.errors import RegistryUnavailable
+from moldau.serialization.schema_cache import CachedSchema, SchemaCache, wait_for_registry
+from moldau.serialization.schemas.avro.types import AvroArray, AvroMap, AvroRecord, AvroType, AvroUnion
+from moldau.serialization.settings import SerializerSettings, is_serializer_setting
+from moldau.serialization.structs.connect_json import only_branch
+from moldau.streams.dsl.topology import REGISTRY_FORMATS
+from moldau.streams.dsl.values.field_types import DECIMAL_DIGITS
+from moldau.streams.sql.syntax.errors import SqlError
+from moldau.streams.sql.syntax.statements import ColumnDeclaration, CreateTable
+from moldau.streams.sql.topics.errors import SchemaUnavailable
+from moldau.streams.sql.values.types import members
+
+_WAIT_S = 3.0
+_DEPTH_MAX = 12
+_JSON = DuckDBPyType("JSON")
+# By the names of Avro, JSON Schema, Protobuf, Kafka Connect and Debezium.
+_TYPES = {
+    name: kind
+    for kind, names in {
+        "BOOLEAN": "boolean bool BoolValue",
+        "INTEGER": "int int8 int16 int32 Int32Value Year",
+        "BIGINT": "long integer int64 uint32 uint64 Int64Value UInt32Value UInt64Value",
+        "FLOAT": "float float32 FloatValue",
+        "DOUBLE": "double number float64 DoubleValue",
+        "VARCHAR": "string enum StringValue VariableScaleDecimal Decimal",  # no DECIMAL holds every scale
+        "BLOB": "bytes fixed BytesValue",
+        "UUID": "uuid Uuid",
+        "DATE": "date Date",
+        "TIME": "Time MicroTime NanoTime TimeOfDay",
+        "TIMESTAMPTZ": "date-time Timestamp MicroTimestamp NanoTimestamp ZonedTimestamp",
+        "INTERVAL": "MicroDuration NanoDuration Duration Interval",
+        "JSON": "Json Struct Value ListValue",
+    }.items()
+    for name in names.split()
+}
+_PROTOBUF_SCALARS = ("", "int32", "int64", "uint32", "uint64", "double", "float", "bool", "enum", "string")  # cpp_type
+_PROTOBUF_PACKAGES = ("google.protobuf", "google.type", "confluent.type")
+
+
+def registered_columns(
+    statement: CreateTable, options: Mapping[str, Any], settings: Mapping[str, str]
+) -> tuple[str, list[ColumnDeclaration]]:
+    """Return the topic's format and its columns. Raises SchemaUnavailable and SqlError."""
+    advice = f"declare the columns, as in CREATE TABLE {statement.name} (id BIGINT, name TEXT)"
+    try:
+        schema = _latest_schema(options["topic"], settings)
+    except (ConfigError, RegistryUnavailable) as error:
+        reason = f"the columns of {statement.name} cannot be read from the registry: {error}. Otherwise, {advice}"
+        raise SchemaUnavailable(reason, statement.start) from None
+    row = schema_type(schema)
+    if "changes" in options and members(row).keys() >= {"after", "op", "source"}:
+        row = members(row)["after"]
+    if row.id != "struct":
+        raise SqlError(f"the schema of topic {options['topic']} has no fields: {advice}", statement.start)
+    form = next(name for name, kind in REGISTRY_FORMATS.items() if kind == schema.kind)
+    columns = [ColumnDeclaration(name, str(kind), False, statement.start) for name, kind in members(row).items()]
+    return options.get("format", form), columns
+
+
+def _latest_schema(topic: str, settings: Mapping[str, str]) -> CachedSchema:
+    given = {name: value for name, value in settings.items() if is_serializer_setting(name)}
+    with closing(SchemaCache(SerializerSettings.parse(given, settings))) as cache:
+        subject = cache.settings.subject(topic, "", is_key=False)
+        schema = wait_for_registry(lambda: cache.latest_if_any(subject, topic), timeout_s=_WAIT_S)
+    if schema is None:
+        raise ConfigError(f"there is no subject {subject}; register a schema for it")
+    return schema
+
+
+def schema_type(schema: CachedSchema) -> DuckDBPyType:
+    """Return the SQL type of a schema's values; for Protobuf, that of its first message."""
+    parsed: Any = schema.parsed
+    if schema.kind == "AVRO":
+        return _of_avro(parsed.type, ())
+    if schema.kind == "JSON":
+        return _of_json_schema(parsed.document.root, ())
+    return _of_message(parsed.linked.paths.candidates([0])[0], ())
+
+
+def _scalar(column: ColumnType, *other_names: object) -> DuckDBPyType:
+    if column.name == "Decimal" and column.scale is not None and 0 <= column.scale <= DECIMAL_DIGITS:
+        return duckdb.decimal_type(DECIMAL_DIGITS, column.scale)
+    return DuckDBPyType(next(filter(None, map(_TYPES.get, map(str, (column.name, *other_names)))), "JSON"))
+
+
+def _struct(fields: dict[str, DuckDBPyType]) -> DuckDBPyType:
+    return duckdb.struct_type(fields) if 0 < len(fields) == len(set(map(str.lower, fields))) else _JSON
+
+
+def _is_too_deep(part: object, within: tuple[object, ...]) -> bool:
+    return len(within) >= _DEPTH_MAX or any(outer is part for outer in within)
+
+
+def _of_avro(kind: AvroType, within: tuple[object, ...]) -> DuckDBPyType:
+    column, inner = from_avro(kind, 0), (*within, kind)
+    match kind:
+        case _ if _is_too_deep(kind, within):
+            return _JSON
+        case AvroUnion():
+            branches = [branch for branch in kind.branches if branch.kind != "null"]
+            return _of_avro(branches[0], within) if len(branches) == 1 else _JSON
+        case AvroArray():
+            return duckdb.list_type(_of_avro(kind.items, inner))
+        case AvroMap():
+            return duckdb.map_type(VARCHAR, _of_avro(kind.values, inner))
+        case AvroRecord() if column.name not in _TYPES:
+            return _struct({field.name: _of_avro(field.type, inner) for field in kind.fields})
+    if kind.logical == "uuid" or (kind.logical or "").startswith("local-"):
+        return DuckDBPyType("UUID" if kind.logical == "uuid" else "TIMESTAMP")
+    return _scalar(column, kind.kind)
+
+
+def _of_json_schema(node: Any, within: tuple[object, ...]) -> DuckDBPyType:
+    if (node := only_branch(node)) is None or _is_too_deep(node.schema, within):
+        return _JSON
+    content, column, inner = node.schema, from_json_schema(node, 0), (*within, node.schema)
+    stated = content.get("type", "object")
+    names = [name for name in ([stated] if isinstance(stated, str) else stated) if name != "null"]
+    if names == ["array"]:
+        return duckdb.list_type(_of_json_schema(node.child(content.get("items")), inner))
+    if names == ["object"] and column.name not in _TYPES:
+        properties = content.get("properties", {})
+        return _struct({name: _of_json_schema(node.child(member), inner) for name, member in properties.items()})
+    if names == ["string"] and content.get("format") in ("date", "date-time", "uuid"):
+        return DuckDBPyType(_TYPES[content["format"]])
+    return _scalar(column, *names) if len(names) == 1 else _JSON
+
+
+def _of_message(message: Any, within: tuple[object, ...]) -> DuckDBPyType:
+    if message.file.package in _PROTOBUF_PACKAGES and message.name in _TYPES:
+        return DuckDBPyType(_TYPES[message.name])
+    if _is_too_deep(message, within):
+        return _JSON
+    return _struct({field.name: _of_protobuf_field(field, (*within, message)) for field in message.fields})
+
+
+def _of_protobuf_field(field: Any, within: tuple[object, ...]) -> DuckDBPyType:
+    from moldau.serialization.schemas.protobuf.parser import is_repeated
+
+    if (message := field.message_type) is None:
+        kind = DuckDBPyType(_TYPES["bytes" if field.type == field.TYPE_BYTES else _PROTOBUF_SCALARS[field.cpp_type]])
+    elif message.GetOptions().map_entry:
+        return duckdb.map_type(*(_of_protobuf_field(part, within) for part in message.fields))
+    else:
+        kind = _of_message(message, within)
+    return duckdb.list_type(kind) if is_repeated(field) else kind
