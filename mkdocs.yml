@@ -50,6 +50,7 @@ nav:
           - tutorials/totals.md
           - tutorials/events.md
           - tutorials/teams.md
+          - tutorials/sql.md
       - About:
           - comparison.md
           - migration.md
@@ -101,6 +102,17 @@ nav:
       - streams/queries.md
       - streams/running.md
       - streams/migrating.md
+  - SQL:
+      - sql/index.md
+      - sql/shell.md
+      - sql/console.md
+      - sql/stores.md
+      - Continuous queries:
+          - sql/continuous.md
+          - sql/tables.md
+          - sql/aggregates.md
+          - sql/joins.md
+          - sql/ranking.md
   - Event store:
       - eventstore/index.md
       - eventstore/events.md
@@ -132,6 +144,7 @@ nav:
       - Contents: reference/index.md
       - Python:
           - reference/python/streams.md
+          - reference/python/sql.md
           - reference/python/eventstore.md
           - reference/python/connect.md
           - reference/python/testing.md
@@ -174,6 +187,8 @@ nav:
           - Settings and operation: reference/streams/running.md
           - HTTP routes: reference/streams/http.md
           - Edits and rebuilds: reference/streams/rebuilds.md
+      - SQL:
+          - reference/sql/functions.md
       - Event store:
           - Rules of a store: reference/eventstore/store.md
           - Types and upcasters: reference/eventstore/events.md

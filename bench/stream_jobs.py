@@ -1,6 +1,7 @@
 """Moldau's side of the rows in `bench/stream_peers.py`.
 
-Each line of the standard input is a job: BOOTSTRAP APPLICATION JOB. It writes the topic JOB.
+Each line of the standard input is a job: BOOTSTRAP APPLICATION JOB. It writes the topic JOB. With `--sql`, the
+Nexmark queries are those written in SQL.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ import sys
 import msgspec
 
 from bench.nexmark.queries import QUERIES
+from bench.nexmark.sql_queries import SQL_QUERIES
 from bench.nexmark.values import Bid
 from moldau.streams import App, Context
 
@@ -36,7 +38,7 @@ def highest_bids(app: App) -> None:
 
 def run(bootstrap: str, name: str, job: str) -> None:
     app = App(name, bootstrap_servers=bootstrap, settings={"commit.interval.ms": "1000"})  # as the peers
-    {**QUERIES, "highest-bids": highest_bids}[job](app)
+    {**(SQL_QUERIES if "--sql" in sys.argv else QUERIES), "highest-bids": highest_bids}[job](app)
     gc.collect()  # the job before this one
     print("started", flush=True)
     app.run(http="", once=True)

@@ -13,6 +13,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack, closing
+from dataclasses import replace
 from functools import partial
 from itertools import count, repeat
 from pathlib import Path
@@ -118,12 +119,15 @@ class Nexmark(PeerRow):
             for topic, frame in self._topics.items():
                 _produce(self._broker.bootstrap, topic, _with_closing_event(frame))
                 _produce(self._nearly_empty.bootstrap, topic, frame.head(1))
-        self._start_process(side, installation.flink_command() if side.name == "peer" else _MOLDAU)
+        self._start_process(side, self._command(side))
         limit_s = WARM_UP_S if side.name == "peer" and scale.warm_jvm else 0.0
         if (rising := warm_up(INPUTS, partial(self._warm_up_run, side), limit_s)) and limit_s:
             print(f"{self.name}: NOT WARM: the peer's rate still rises for {', '.join(rising)}", file=sys.stderr)
         for query in INPUTS:
             self._start_s[side.name, query] = self._run_unchecked(side, query, self._nearly_empty.bootstrap).cpu_seconds
+
+    def _command(self, side: Side) -> Sequence[str]:
+        return installation.flink_command() if side.name == "peer" else _MOLDAU
 
     def _warm_up_run(self, side: Side, query: str) -> float:
         seconds, compilers = self._run(side, query).cpu_seconds, self._processes[side.name].compiler_share
@@ -144,6 +148,27 @@ class Nexmark(PeerRow):
         script = self._broker.directory / f"{application}.sql"
         script.write_text(flink_script(job, bootstrap, application, script.with_suffix("")))
         return str(script)
+
+
+class SqlNexmark(Nexmark):
+    """The same five queries in Moldau's SQL, beside its DSL."""
+
+    name = "sql-nexmark"
+
+    def __init__(self) -> None:
+        super().__init__()
+        what, peer = "Nexmark in SQL", "Moldau's DSL"
+        self.rates = {query: Figure(f"{what}: {query}", UNIT, "synced", Better.HIGHER, 0.9, peer) for query in INPUTS}
+        self.mean = Figure(f"{what}: geometric mean", UNIT, "synced", Better.HIGHER, 0.9, peer)
+
+    def warm_up(self, side: Side, scale: Scale) -> None:
+        super().warm_up(side, replace(scale, warm_jvm=False))
+
+    def _command(self, side: Side) -> Sequence[str]:
+        return _MOLDAU if side.name == "peer" else (*_MOLDAU, "--sql")
+
+    def _peer_job(self, bootstrap: str, application: str, job: str) -> str:
+        return f"{bootstrap} {application} {job}"
 
 
 class Processor(PeerRow):
@@ -188,7 +213,7 @@ _MOLDAU = (sys.executable, "-m", "bench.stream_jobs")
 
 
 def stream_peer_rows() -> list[Row]:
-    return [Nexmark(), Processor()]
+    return [Nexmark(), SqlNexmark(), Processor()]
 
 
 def warm_up(

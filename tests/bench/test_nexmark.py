@@ -12,9 +12,11 @@ import pytest
 
 from bench.nexmark.events import generate, json_values
 from bench.nexmark.queries import GRACE, LABELS, QUERIES, build
+from bench.nexmark.sql_queries import SQL_QUERIES
 from bench.nexmark.values import Label
-from moldau.streams import TestDriver
+from moldau.streams import App, TestDriver
 from tests.support.scale import amount
+from tests.support.sql_views import assert_same_rows
 
 pytestmark = pytest.mark.slow
 
@@ -93,14 +95,20 @@ SQL = {
     "q22": """SELECT auction, bidder, price, channel, split_part(url, '/', 4) AS dir1, split_part(url, '/', 5) AS dir2,
         split_part(url, '/', 6) AS dir3 FROM bids""",
 }
+# A view has one topic, and flat rows where the programs have nested ones.
+VIEW_SQL = SQL | {
+    "q10": "SELECT auction, bidder, price, ts, extra, day, minute FROM timed",
+    "q18": f"SELECT bid.* FROM ({SQL['q18']})",
+    "q19": f"SELECT unnest(bids, recursive := true) FROM ({SQL['q19']})",
+}
 UPDATING = {"q4", "q6", "q9", "q15", "q16", "q17", "q18", "q19"}  # the last record of each key counts
 WINDOWED = {"q5", "q7", "q8", "q11"}
 
 
-def run(query, topics, rng, **options):
+def run(app, query, topics, rng, **options):
     """Send the events in random batches. Returns the driver, and the clock at the arrival of each bid."""
     partitions = rng.randint(2, 3)
-    driver = TestDriver(build(query), partitions=partitions, now_ms=CLOCK_MS, strict_clock=True, **options)
+    driver = TestDriver(app, partitions=partitions, now_ms=CLOCK_MS, strict_clock=True, **options)
     if query == "q13":
         for key in range(FIRST_LABEL, topics["bids"]["auction"].max() + 1):
             driver.put("labels", Label(f"label {key % LABELS}"), key=str(key % LABELS))
@@ -142,12 +150,16 @@ def results(query, driver):
     return [each.json() for each in records]
 
 
+def database_of(topics, arrived):
+    database = duckdb.connect(config={"threads": 1})
+    for topic, frame in {**topics, "bids": topics["bids"].with_columns(arrived=pl.Series(arrived))}.items():
+        database.register(topic, frame.rename({"at": "ts"}))
+    return database.execute(VIEWS)
+
+
 def expected(query, topics, arrived):
-    topics = {**topics, "bids": topics["bids"].with_columns(arrived=pl.Series(arrived))}
-    with duckdb.connect(config={"threads": 1}) as database:
-        for topic, frame in topics.items():
-            database.register(topic, frame.rename({"at": "ts"}))
-        found = database.execute(VIEWS).execute(SQL[query])
+    with database_of(topics, arrived) as database:
+        found = database.execute(SQL[query])
         names = ["at" if name == "ts" else name for name, *_ in found.description]
         return [dict(zip(names, row, strict=True)) for row in found.fetchall()]
 
@@ -161,9 +173,7 @@ def comparable(row):
     return msgspec.json.encode({name: plain(value) for name, value in row.items()}, order="sorted")
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
-@pytest.mark.parametrize("query", QUERIES)
-def test_a_query_equals_duckdb(query, seed):
+def seeded_run(app, query, seed):
     topics = generate(
         EVENTS,
         seed=seed,
@@ -172,8 +182,29 @@ def test_a_query_equals_duckdb(query, seed):
         begin_ms=MIDNIGHT_MS - SECONDS * 500,
     )
     options = {"memory_bytes": 0} if seed % 2 else {}  # odd seeds spill all state
-    driver, arrived = run(query, topics, random.Random(f"{query} {seed}"), **options)
+    return topics, *run(app, query, topics, random.Random(f"{query} {seed}"), **options)
+
+
+@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("query", QUERIES)
+def test_a_query_equals_duckdb(query, seed):
+    topics, driver, arrived = seeded_run(build(query), query, seed)
     wanted = Counter(map(comparable, expected(query, topics, arrived)))
     found = Counter(map(comparable, results(query, driver)))
     assert wanted
     assert (list(found - wanted)[:3], list(wanted - found)[:3]) == ([], [])
+
+
+@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("query", QUERIES)
+def test_a_query_in_sql_equals_duckdb(query, seed):
+    app = App("nexmark")
+    SQL_QUERIES[query](app)
+    topics, driver, arrived = seeded_run(app, query, seed)
+    records = driver.read(query)
+    if query in UPDATING or query == "q13":
+        records = [each for each in {each.key: each for each in records}.values() if each.value is not None]
+    with database_of(topics, arrived) as database:
+        answer = f"""SELECT * RENAME (ts AS "at") FROM ({VIEW_SQL[query]})"""
+        answer = answer if "ts" in database.sql(VIEW_SQL[query]).columns else VIEW_SQL[query]
+        assert assert_same_rows(database, answer, [each.value.decode() for each in records])

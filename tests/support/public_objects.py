@@ -8,7 +8,7 @@ import sys
 
 from tests.support.public_surface import exported
 
-PACKAGES = ("moldau.streams", "moldau.eventstore", "moldau.connect", "moldau.testing")
+PACKAGES = ("moldau.streams", "moldau.sql", "moldau.eventstore", "moldau.connect", "moldau.testing")
 MODULES = (
     *PACKAGES,
     "moldau.eventstore.testing",

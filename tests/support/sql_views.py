@@ -104,7 +104,8 @@ def database(events, setup=""):
     db.execute("""
         CREATE MACRO hopped(name, slide, size) AS TABLE
             SELECT t.*, to_timestamp(s) AS window_start, to_timestamp(s + epoch(size)) AS window_end
-            FROM query_table(name) t, range(20) r(i), (SELECT (floor(epoch(placed) / epoch(slide)) - i) * epoch(slide) s)
+            FROM query_table(name) t, range(20) r(i),
+                (SELECT (floor(epoch(placed) / epoch(slide)) - i) * epoch(slide) s)
             WHERE s + epoch(size) > epoch(placed);
         CREATE MACRO tumbled(name, size) AS TABLE FROM hopped(name, size, size);
     """)

@@ -98,7 +98,7 @@ def _with_joins(binder: Binder, rows: Rows, owner: exp.Expr) -> Rows:
         if follows_comma and (kind in ("right", "outer") or join.method == "NATURAL"):
             raise SqlError("after a comma, this join needs parentheses around its two tables", join)
         has_condition = join.args.get("on") or join.args.get("using") or join.method == "NATURAL"
-        if not has_condition and join.kind != "CROSS":
+        if not has_condition and not join.meta.get("is_cross"):
             if not join.meta.get("is_comma"):
                 raise SqlError("this join needs ON or USING; CROSS JOIN pairs all rows", join)
             follows_comma = True

@@ -61,9 +61,9 @@ class VerbatimParser(DuckDBParser):
         return self._started(super()._parse_unary, *args, **options)
 
     def _parse_join(self, *args: Any, **options: Any) -> Any:
-        is_comma = self._curr.token_type is TokenType.COMMA
+        first = self._curr.token_type
         if join := self._started(super()._parse_join, *args, **options):
-            join.meta["is_comma"] = is_comma
+            join.meta.update(is_comma=first is TokenType.COMMA, is_cross=first is TokenType.CROSS)
         return join
 
     def _parse_select(self, *args: Any, **options: Any) -> Any:

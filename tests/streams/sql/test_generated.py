@@ -1,0 +1,49 @@
+"""Random queries over changing data equal DuckDB. None may be rejected, so refusing a query does not pass."""
+
+import json
+import random
+
+import duckdb
+import pytest
+
+from moldau.streams import App, TestDriver
+from tests.support.scale import amount
+from tests.support.sql_generator import COLUMNS, KINDS, QueryGenerator, for_duckdb
+from tests.support.sql_views import TABLES, assert_same_rows, changes, check_query, database
+
+pytestmark = pytest.mark.slow
+
+ZONES = ["UTC", "Europe/Prague", "Asia/Kathmandu", "America/New_York"]
+EXTREMES = (-(2**63), 2**63 - 1, 2**62, 2**53 + 1, -(2**31), -1, 0, 7)
+
+
+@pytest.mark.parametrize("seed", range(amount("sql_queries", test=25, prove=3000)))
+def test_a_random_query_equals_duckdb(seed):
+    rng = random.Random(seed)
+    query = QueryGenerator(rng).query(rng.randint(1, 3))
+    print(query)
+    options = {"partitions": rng.randint(1, 3), "commit_every": rng.choice([5, 12, 25])}
+    check_query(query, for_duckdb(query), setup=f"SET TimeZone = '{rng.choice(ZONES)}'", seed=seed, **options)
+
+
+@pytest.mark.parametrize("seed", range(amount("sql_overflows", test=10, prove=1000)))
+def test_a_record_fails_exactly_where_duckdb_overflows_or_divides_by_zero(seed):
+    rng = random.Random(seed)
+    generator, columns = QueryGenerator(rng), {**COLUMNS["bids"], "int": ["price"]}
+    arithmetic = f"price {rng.choice(['+', '-', '*', '//', '%', '/'])} {rng.choice(['price', '-1', '2', '(seq % 3)'])}"
+    query = f"SELECT seq, {arithmetic} AS a, {generator.expression(rng.choice(KINDS), columns, 1)} AS b FROM bids"
+    events = [event for event in changes(seed, 50, EXTREMES) if event[0] == "bids"]
+    app = App("shop")
+    app.sql(TABLES.replace("WITH (", "WITH (errors = 'skip', ") + f"CREATE MATERIALIZED VIEW v AS {query}")
+    driver = TestDriver(app)
+    for _, _, row, _ in events:
+        driver.put("bids", json.dumps(row))
+    driver.run()
+    with database(events) as db:
+        for _, _, row, _ in events:
+            try:
+                db.sql(f"{query} WHERE seq = {row['seq']}").to_arrow_table()
+            except duckdb.Error:
+                db.execute(f"DELETE FROM bids WHERE seq = {row['seq']}")
+        written = assert_same_rows(db, query, [record.value.decode() for record in driver.read("v")])
+    assert written + driver.dropped.get("broken", 0) == len(events)

@@ -1,0 +1,54 @@
+"""What cannot run is rejected before the start, at the place that `¦` marks."""
+
+import pytest
+
+from moldau.streams import App, SqlError, UnboundedStateWarning
+
+TABLE = "CREATE TABLE t (a BIGINT, b TEXT, items BIGINT[]);\r\n"
+VIEW = "CREATE MATERIALIZED VIEW v AS\n  "
+
+QUERIES = {
+    "SELECT ¦itmes FROM t": "did you mean items",
+    "SELECT a FROM ¦orders": "declare it with CREATE TABLE",
+    "SELECT ¦a FROM t JOIN t u USING (b)": "ambiguous: write t.a or u.a",
+    "SELECT ¦a, count(*) FROM t GROUP BY b": "must be in GROUP BY",
+    "SELECT a FROM t WHERE ¦count(*) > 1": "use HAVING",
+    "SELECT a FROM t ORDER BY ¦a": "without LIMIT",
+    "SELECT a FROM t LIMIT ¦3": "without ORDER BY",
+    "SELECT a FROM t GROUP BY ROLLUP (¦a)": "UNION ALL",
+    "SELECT a FROM t USING SAMPLE ¦5": "SAMPLE is not supported",
+    "SELECT t.a FROM t ¦POSITIONAL JOIN t u": "kind of join",
+    "SELECT t.a FROM t ¦JOIN t u": "needs ON or USING",
+    "SELECT ¦(SELECT a FROM t) FROM t": "more than one row",
+    "SELECT (SELECT max(a) FROM t u WHERE ¦u.a < t.a) FROM t": "only with =",
+    "SELECT ¦b COLLATE nocase FROM t": "COLLATE",
+    "SELECT list_filter(items, lambda ¦a: a > t.a) FROM t": "rename the parameter",
+    "SELECT a FROM ¦tumble(t, a)": "wrong number of arguments",
+    "SELECT a FROM t EXCEPT ALL ¦SELECT a FROM t": "EXCEPT ALL",
+    "SELECT a FROM t WHERE b = ¦'x": "not closed",
+    "SELECT (a ¦FROM t": "syntax error at 'FROM'",
+}
+STATEMENTS = {
+    "¦INSERT INTO u SELECT * FROM t": "CREATE MATERIALIZED VIEW",
+    "¦SELECT * FROM t": "CREATE MATERIALIZED VIEW",
+    "¦CREATE TABLE T (a INT)": "already a table",
+    "CREATE TABLE u (a INT ¦DEFAULT 1)": "expected NOT NULL",
+    "CREATE TABLE u (a TIMESTAMP, ¦WATERMARK FOR a AS a)": "grace",
+    "CREATE TABLE u (a INT)\n¦CREATE TABLE w (a INT)": "expected ';'",
+    "¦SET TimeZone = 'Europe/Prague'": "before the first table",
+    "¦CREATE FUNCTION f AS 'math:missing'": "cannot import",
+}
+
+
+@pytest.mark.parametrize(("marked", "reason"), [*((VIEW + q, r) for q, r in QUERIES.items()), *STATEMENTS.items()])
+def test_an_error_has_its_line_and_column(marked, reason):
+    lines = (TABLE + marked).partition("¦")[0].split("\n")
+    with pytest.raises(SqlError, match=reason) as raised:
+        App("shop").sql(TABLE + marked.replace("¦", ""), file="shop.sql")
+    assert str(raised.value).startswith(f"shop.sql, line {len(lines)}, column {len(lines[-1]) + 1}: ")
+
+
+def test_growing_state_gives_one_warning():
+    with pytest.warns(UnboundedStateWarning, match="line 3, column 26: the state of v grows") as given:
+        App("shop").sql(f"{TABLE}{VIEW}SELECT count(*) FROM t JOIN t u USING (a) GROUP BY t.b")
+    assert len(given) == 1
