@@ -19,6 +19,7 @@ TEXT, INTEGER, FRACTION, LITERAL, NULL, NESTED, ANYTHING = 1, 2, 3, 4, 5, 6, 7
 CHECKS_CASE = (
     1 << 61
 )  # a flag among the nullable fields: a name that differs from a field's only in case is not accepted
+IS_CLOSED = 1 << 62  # another such flag: no name other than those of the fields is accepted
 
 _MAX_DIGITS = 19
 _MAX_TENTH = ((1 << 63) - 10) // 10  # one more digit could overflow a larger number
@@ -349,6 +350,8 @@ def project(
                 if byte_at(data, end) != _QUOTE or byte_at(data, end + 1) != _COLON:
                     return -1
                 field = np.int64(_field(data, at + 1, end, names, name_ends, np.int64(0)))
+                if field < 0 and nullable & IS_CLOSED:
+                    return -1
                 if (
                     field < 0
                     and nullable & CHECKS_CASE

@@ -97,6 +97,11 @@ class RecordColumns:
         return self._values
 
     @property
+    def is_from_kernels(self) -> bool:
+        """Whether the kernels have decoded the records, so that they are loaded and `spans` copies nothing."""
+        return self._spans is not None
+
+    @property
     def spans(self) -> ValueSpans | None:
         """None if a value is null. Also for a short list, so that a small test does not wait for kernels to compile."""
         if self._spans is not None:
@@ -181,7 +186,7 @@ def from_lists(
 def columns(part: FetchedPartition) -> RecordColumns:
     """Raises CorruptData."""
     kernels = load_kernels()
-    return _one_by_one(part) if kernels is None else _compiled(part, kernels)
+    return columns_without_kernels(part) if kernels is None else _compiled(part, kernels)
 
 
 @cache
@@ -193,7 +198,7 @@ def load_kernels(module: str = "kernels") -> ModuleType | None:
         return None
 
 
-def _one_by_one(part: FetchedPartition) -> RecordColumns:
+def columns_without_kernels(part: FetchedPartition) -> RecordColumns:
     records = list(part.records())
     return from_lists(
         [record.key for record in records],

@@ -13,7 +13,7 @@ from moldau.client.consumer.bulk_reader import FetchedPartition
 from moldau.core.base.errors import CorruptData
 from moldau.core.protocol.batch import Record, RecordBatch, build_batch
 from moldau.streams.columnar import kernels
-from moldau.streams.columnar.records import RecordColumns, _compiled, _one_by_one
+from moldau.streams.columnar.records import RecordColumns, _compiled, columns_without_kernels
 
 OCTETS = st.none() | st.binary(max_size=200)
 RECORDS = st.lists(
@@ -55,7 +55,7 @@ def test_compiled_and_plain_decoding_give_the_same_records(
 ) -> None:
     fetched = part(batches, position, codec)
     compiled = _compiled(fetched, kernels)
-    assert content(compiled) == content(_one_by_one(fetched))
+    assert content(compiled) == content(columns_without_kernels(fetched))
     if compiled.lines is not None:
         assert bytes(compiled.lines).split(b"\n") == [*compiled.values, b""]
 
@@ -64,7 +64,7 @@ def test_a_slice_keeps_its_values_as_lines() -> None:
     fetched = part([[Record(0, number, b"k", b"v" * number) for number in range(6)]])
     for start, stop in ((0, 2), (2, 5), (3, 9), (5, 5)):
         piece = _compiled(fetched, kernels).slice(1, 6).slice(start, stop)
-        assert content(piece) == content(_one_by_one(fetched).slice(1, 6).slice(start, stop))
+        assert content(piece) == content(columns_without_kernels(fetched).slice(1, 6).slice(start, stop))
         assert bytes(piece.lines).split(b"\n") == [*piece.values, b""]
 
 
@@ -84,7 +84,7 @@ def test_broken_records_are_refused() -> None:
         data[rng.randrange(61, len(data))] = rng.randrange(256)
         changed = whole._replace(batches=[RecordBatch(data)])
         try:
-            expected = content(_one_by_one(changed))
+            expected = content(columns_without_kernels(changed))
         except CorruptData:
             try:
                 assert len(_compiled(changed, kernels)) <= 9
@@ -106,7 +106,7 @@ def test_lz4_batches_of_several_blocks_stay_intact_while_later_fetches_are_decod
     ]
     _compiled(fetches[0], kernels)  # its buffer is free again
     pieces = [_compiled(each, kernels).slice(1, 4) for each in fetches]
-    assert list(map(content, pieces)) == [content(_one_by_one(each).slice(1, 4)) for each in fetches]
+    assert list(map(content, pieces)) == [content(columns_without_kernels(each).slice(1, 4)) for each in fetches]
 
 
 def test_a_truncated_lz4_block_is_corrupt() -> None:
