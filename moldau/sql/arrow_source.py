@@ -1,0 +1,128 @@
+"""Hands a table to DuckDB as Arrow streams.
+
+Only this file uses `duckdb._sources`. DuckDB's public interfaces do not show a scan its conditions in a readable form.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import contextmanager, suppress
+
+import duckdb
+import pyarrow as pa
+from duckdb._sources import ArrowScanSource, nodes
+
+from moldau.sql.filters import NULL, OFFSET, PARTITION, TIMESTAMP, Comparison, Junction, RecordFilter
+from moldau.sql.tables import Scan, ScannedTable, quoted
+
+_NUMBER_TYPES = (pa.int32(), pa.int64(), pa.timestamp("us", "UTC"), pa.timestamp("ms", "UTC"))
+_DEPTH_MAX = 100  # DuckDB evaluates a deeper condition itself
+
+
+class TableSource(ArrowScanSource):
+    """`failure` is what a scan has raised, of which DuckDB keeps only the text."""
+
+    def __init__(self, table: ScannedTable) -> None:
+        super().__init__(table)
+        self.failure: BaseException | None = None
+        self._table = table
+        self._schema = table.schema if table.inference is None else table.inference.bind()
+        self._scans: list[Generator[pa.RecordBatch]] = []
+        self._lock = threading.Lock()  # the scans of a table share its state
+
+    def __arrow_c_schema__(self) -> object:
+        return self._schema.__arrow_c_schema__()
+
+    def __arrow_c_stream__(self, requested_schema: object = None) -> object:
+        return self.stream(None, ())[0]
+
+    def rows(self) -> int | None:
+        return self._table.rows
+
+    def accepts(self, predicate: nodes.Node) -> bool:
+        return self._filter(predicate) is not None
+
+    def stream(self, columns: Sequence[int] | None, filters: Sequence[nodes.Node]) -> tuple[object, bool]:
+        schema = self._schema if columns is None else pa.schema(map(self._schema.field, columns))
+        conditions = list(filter(None, map(self._filter, filters)))
+        scan = self._batches(schema, Junction(True, conditions) if conditions else None)
+        self._scans.append(scan)
+        return pa.RecordBatchReader.from_batches(schema, self._guarded(scan)).__arrow_c_stream__(), columns is not None
+
+    def close(self) -> None:
+        """End the scans that the query has not read to their end."""
+        with self._lock:
+            while self._scans:
+                self._scans.pop().close()
+
+    def _guarded(self, scan: Iterator[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
+        while True:
+            with self._lock:
+                if self.failure is not None:
+                    raise self.failure
+                try:
+                    batch = next(scan, None)
+                except BaseException as error:
+                    self.failure = error
+                    raise
+            if batch is None:
+                return
+            yield batch
+
+    def _batches(self, schema: pa.Schema, condition: RecordFilter | None) -> Generator[pa.RecordBatch]:
+        tested = sorted(condition.columns) if condition else []
+        for rows in self._table.scan(Scan(list(dict.fromkeys([*schema.names, *tested])), condition)):
+            if condition is not None:
+                matches = condition.matches({name: _numbers(rows[name]).to_numpy() for name in tested})
+                rows = rows if matches.all() else rows.filter(matches)
+            rows = rows.select(schema.names)
+            yield from (rows if rows.schema == schema else rows.cast(schema)).to_batches()
+
+    def _filter(self, node: nodes.Node, depth: int = 0) -> RecordFilter | None:
+        match node:
+            case nodes.Binary("AND" | "OR") if depth < _DEPTH_MAX:
+                left, right = self._filter(node.left, depth + 1), self._filter(node.right, depth + 1)
+                return Junction(node.op == "AND", [left, right]) if left and right else None
+            case nodes.Binary("=" | "!=" | "<" | "<=" | ">" | ">=", nodes.Col([name])):
+                return self._comparison(name, node.op, [node.right])
+            case nodes.In(nodes.Col([name])):
+                return self._comparison(name, "=", node.values)
+        return None
+
+    def _comparison(self, name: str, operator: str, constants: Sequence[nodes.Node]) -> Comparison | None:
+        if name not in (TIMESTAMP, PARTITION, OFFSET) or self._schema.field(name).type not in _NUMBER_TYPES:
+            return None
+        values = [node.value for node in constants if isinstance(node, nodes.Lit) and isinstance(node.value, int)]
+        return Comparison(name, operator, values) if len(values) == len(constants) else None
+
+
+@contextmanager
+def registered(engine: duckdb.DuckDBPyConnection, name: str, table: ScannedTable) -> Iterator[None]:
+    """Let DuckDB read a table. If a scan fails, raise its exception in place of DuckDB's."""
+    source, scan_name = TableSource(table), f"scan of {name}"
+    engine.register(scan_name, source)
+    try:
+        engine.execute(f"CREATE TEMP VIEW {quoted(name)} AS {table.select.replace('{}', quoted(scan_name))}")
+        yield
+    except (duckdb.Error, OSError, pa.ArrowException):
+        if source.failure is None:
+            raise
+        raise source.failure from None
+    finally:
+        _despite_interrupts(lambda: engine.execute(f"DROP VIEW IF EXISTS temp.main.{quoted(name)}"))
+        _despite_interrupts(lambda: engine.unregister(scan_name))
+        source.close()
+
+
+def _despite_interrupts(call: Callable[[], object]) -> None:
+    while True:
+        with suppress(duckdb.InterruptException):
+            call()
+            return
+
+
+def _numbers(column: pa.ChunkedArray) -> pa.ChunkedArray:
+    if pa.types.is_timestamp(column.type):
+        column = column.cast(pa.timestamp("us", "UTC"))
+    return column.cast(pa.int64()).fill_null(NULL)

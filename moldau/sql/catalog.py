@@ -1,0 +1,70 @@
+"""Finds the table that a name means.
+
+A table function is a macro that reads a table whose name encodes the call. So a statement's text needs no rewriting.
+"""
+
+from __future__ import annotations
+
+import difflib
+import inspect
+import re
+from collections.abc import Callable
+
+from moldau.client.admin.metadata import topic_metadata
+from moldau.client.config import Connection
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.sql.errors import QueryError
+from moldau.sql.run import QueryRun
+from moldau.sql.tables import ScannedTable, quoted
+
+OpenTable = Callable[..., ScannedTable]
+
+_CALL = re.compile(r"(\w+)\(([0-9A-F,]*)\)")  # the arguments are in hexadecimal, because names ignore case
+_ARGUMENTS = ("first_name", "second_name", "third_name")
+
+
+class Catalog:
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self.tables: dict[str, OpenTable] = {}
+        self.functions: dict[str, OpenTable] = {}
+
+    def topics(self, *, with_internal: bool = True) -> list[str]:
+        with BrokerPool(self._connection) as brokers:
+            topics = topic_metadata(brokers, None).topics
+        return sorted(topic.name for topic in topics if topic.name and (with_internal or not topic.is_internal))
+
+    def open(self, run: QueryRun, name: str) -> ScannedTable:
+        if (call := _CALL.fullmatch(name)) and call[1] in self.functions:
+            return self.functions[call[1]](run, *(bytes.fromhex(digits).decode() for digits in call[2].split(",")))
+        for added, open_table in self.tables.items():
+            if added.lower() == name.lower():
+                return open_table(run)
+        return self.functions["topic"](run, self._topic(name, run.text))
+
+    def _topic(self, name: str, text: str) -> str:
+        topics = self.topics()
+        spellings = [topic for topic in topics if topic.lower() == name.lower()]
+        if not spellings:
+            similar = difflib.get_close_matches(name, [*topics, *self.tables], 1)
+            advice = f"Did you mean {quoted(similar[0])}?" if similar else "SHOW TABLES lists the tables."
+            raise QueryError(f"topic {name} does not exist, or you may not see it. {advice}")
+        if len(spellings) == 1:
+            return spellings[0]
+        if [topic for topic in spellings if topic in text] != [name]:
+            raise QueryError(f"the topics {' and '.join(spellings)} differ only in case; write topic('{spellings[0]}')")
+        return name
+
+
+def macro_of(function: str, open_table: OpenTable) -> str:
+    """Return the statement that defines a table function, for each number of arguments that it takes."""
+    overloads = []
+    for count in range(1, len(_ARGUMENTS) + 1):
+        try:
+            inspect.signature(open_table).bind("run", *_ARGUMENTS[:count])
+        except TypeError:
+            continue
+        encoded = " || ',' || ".join(f"hex({argument}::VARCHAR)" for argument in _ARGUMENTS[:count])
+        table = f"""'"{function}(' || {encoded} || ')"'"""
+        overloads.append(f"({', '.join(_ARGUMENTS[:count])}) AS TABLE (FROM query_table({table}))")
+    return f"CREATE OR REPLACE MACRO {quoted(function)}{', '.join(overloads)}"

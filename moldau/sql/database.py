@@ -1,0 +1,227 @@
+"""A DuckDB connection in which a cluster's topics are tables."""
+
+from __future__ import annotations
+
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from typing import Any, Self
+
+import duckdb
+import pyarrow as pa
+
+from moldau.client.config import Connection
+from moldau.client.pipeline.parts import PartAddress
+from moldau.serialization.registry_client import RegistryClient
+from moldau.sql.catalog import Catalog, OpenTable, macro_of
+from moldau.sql.declarations.script import Declarations
+from moldau.sql.errors import QueryError
+from moldau.sql.execution import Execution, own_tables, query_error
+from moldau.sql.limits import Limits
+from moldau.sql.report import Progress
+from moldau.sql.result import Result, no_rows
+from moldau.sql.run import QueryRun
+from moldau.sql.statements import Statement, split_statements
+from moldau.sql.tables import ScannedTable, quoted
+from moldau.sql.topics.decoding import RecordMask
+from moldau.sql.topics.latest import latest_table
+from moldau.sql.topics.table import records_table, topic_table
+
+_WATCH_S = 0.05
+_LOCKS = (
+    "autoinstall_known_extensions = false",
+    "autoload_known_extensions = false",
+    "enable_external_access = false",
+    "lock_configuration = true",
+)
+
+
+class Database:
+    """The topics of a cluster as tables. It runs one query at a time. Do not create it directly: use `connect`.
+
+    Attributes:
+        duckdb: The DuckDB connection, for example to register a DataFrame or a Python function. Topics are visible
+            only through `query`.
+    """
+
+    def __init__(
+        self,
+        connection: Connection,
+        registry: RegistryClient | None = None,
+        *,
+        limits: Limits | None = None,
+        masks: Callable[[str], RecordMask | None] | None = None,
+        programs: Sequence[PartAddress] = (),
+        on_warning: Callable[[str], None] = lambda _text: None,
+    ) -> None:
+        self.connection = connection
+        self.registry = registry
+        self.limits = limits or Limits()
+        self._on_warning = on_warning
+        self._catalog = Catalog(connection)
+        self._definitions: list[str] = []
+        self._run: QueryRun | None = None
+        self._busy = threading.RLock()
+        self._pending_locks = list(_LOCKS) if self.limits.is_locked else []
+        self._resources = ExitStack()
+        self.duckdb = self._resources.enter_context(duckdb.connect(config=self._configuration()))
+        self.duckdb.execute("SET TimeZone = 'UTC'; SET python_enable_replacements = 0; SET enable_progress_bar = 0")
+        mask_of = masks or (lambda _topic: None)
+        self.add_table_function("topic", lambda run, topic: topic_table(run, topic, mask_of(topic)))
+        self.add_table_function("latest", lambda run, topic: latest_table(run, topic, mask_of(topic)))
+        self.add_table_function("records", lambda run, topic: records_table(run, topic, mask_of(topic)))
+        self.add_table_function("events", partial(_open_events, masks))
+        self.add_table_function("program_table", partial(_open_program_table, programs))
+        self.declarations = Declarations(self)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Close the connections, and remove DuckDB's temporary files. Results stay readable."""
+        self._resources.close()
+        if self.registry is not None:
+            self.registry.close()
+
+    def query(self, text: str, parameters: Sequence[Any] | Mapping[str, Any] | None = None) -> Result:
+        """Run statements over the records that are committed now.
+
+        Args:
+            text: One or more statements in DuckDB's dialect.
+            parameters: The values of `?` or `$name`.
+
+        Returns:
+            The rows of the last statement.
+
+        Raises:
+            QueryError: A statement is not valid, or has failed.
+            QueryCancelled: `cancel` was called, or the time limit was reached.
+        """
+        with self._running(text) as run:
+            result = no_rows()
+            for statement in self._allowed_statements(text):
+                result = self._execute(run, statement, parameters if statement.has_parameters else None)
+        result.unreadable, result.warnings = run.unreadable_counts(), run.warnings()
+        result.records_read = run.progress.records
+        for warning in result.warnings:
+            self._on_warning(warning)
+        return result
+
+    def cancel(self) -> None:
+        """Stop the running query. Call it from another thread."""
+        if self._run is not None:
+            self._run.stop_reason = "the query was cancelled"
+
+    @property
+    def progress(self) -> Progress:
+        """How far the running or last query is. Any thread may read it."""
+        return Progress() if self._run is None else self._run.progress
+
+    def table_names(self) -> list[str]:
+        """Return the sorted names of the topics, and of the tables and views that were created here."""
+        with self._busy:
+            return sorted({*self._catalog.topics(with_internal=False), *self._catalog.tables, *own_tables(self.duckdb)})
+
+    def column_names(self, table: str) -> list[str]:
+        """Look up a table's columns quickly, from a sample of its records.
+
+        Args:
+            table: The name, without quotes.
+
+        Returns:
+            The names. DESCRIBE also finds the fields that are not in the sample.
+        """
+        with self.query(f"FROM {quoted(table)} LIMIT 0") as result:
+            return result.columns
+
+    def add_table(self, name: str, open_table: Callable[[QueryRun], ScannedTable]) -> None:
+        """For internal use. The table hides a topic of the same name."""
+        others = {other: table for other, table in self._catalog.tables.items() if other.lower() != name.lower()}
+        self._catalog.tables = {**others, name: open_table}
+
+    def add_table_function(self, name: str, open_table: OpenTable) -> None:
+        """For internal use. `open_table` takes the QueryRun and one to three texts."""
+        self._catalog.functions[name] = open_table
+        self.duckdb.execute(macro_of(name, open_table))
+
+    def _configuration(self) -> dict[str, Any]:
+        limits = self.limits
+        settings: dict[str, Any] = {"temp_directory": ""}
+        if not limits.is_locked:
+            settings["temp_directory"] = self._resources.enter_context(tempfile.TemporaryDirectory(prefix="moldau-"))
+        if limits.memory_bytes is not None:
+            settings["memory_limit"] = f"{limits.memory_bytes}B"
+        if limits.threads is not None:
+            settings["threads"] = limits.threads
+        return settings
+
+    def _statements(self, text: str) -> Iterator[Statement]:
+        """Lazy, because a declaration may depend on the statements before it."""
+        for part in self.declarations.statements(text):
+            yield from split_statements(self.duckdb, part)
+
+    def _allowed_statements(self, text: str) -> Iterable[Statement]:
+        if not self.limits.is_locked:
+            return self._statements(text)
+        statements = list(self._statements(text))
+        if len(statements) != 1 or not statements[0].is_read_only:
+            raise QueryError("only a single query is allowed here, such as SELECT, DESCRIBE or SHOW TABLES")
+        return statements
+
+    def _execute(self, run: QueryRun, statement: Statement, parameters: Any) -> Result:
+        if statement.lists_tables:
+            return Result(pa.table({"name": pa.array(self.table_names(), pa.string())}).to_reader(), ["VARCHAR"])
+        result = Execution(run, self._catalog, statement.text, parameters).result()
+        if statement.is_definition:
+            self._definitions.append(statement.text)
+        return result
+
+    @contextmanager
+    def _running(self, text: str) -> Iterator[QueryRun]:
+        with self._busy:
+            while self._pending_locks:
+                self.duckdb.execute(f"SET {self._pending_locks[0]}")
+                del self._pending_locks[0]
+            whole_text = "\n".join([*self._definitions, text])
+            run = self._run = QueryRun(whole_text, self.connection, self.registry, self.limits, self.duckdb)
+            ended = threading.Event()
+            watcher = threading.Thread(target=self._watch, args=(run, ended), name="sql-watcher", daemon=True)
+            watcher.start()
+            try:
+                yield run
+            except (duckdb.Error, OSError, pa.ArrowException) as error:  # a result's stream raises the last two
+                run.check()
+                raise query_error(error, text) from None
+            finally:
+                ended.set()
+                watcher.join()
+
+    def _watch(self, run: QueryRun, ended: threading.Event) -> None:
+        """Interrupts repeatedly, because DuckDB forgets an interrupt that comes between two statements."""
+        started_s, timeout_s = time.monotonic(), self.limits.timeout_s
+        while not ended.wait(_WATCH_S):
+            if timeout_s is not None and time.monotonic() - started_s > timeout_s:
+                run.stop_reason = (
+                    f"the query has reached its time limit of {timeout_s:g} s; "
+                    "a condition on _timestamp reduces what it reads"
+                )
+            if run.stop_reason:
+                self.duckdb.interrupt()
+
+
+def _open_events(masks: Callable[[str], RecordMask | None] | None, run: QueryRun, *names: str) -> ScannedTable:
+    from moldau.sql.products.events import open_events  # slow to import
+
+    return open_events(run, *names, masks=masks)
+
+
+def _open_program_table(programs: Sequence[PartAddress], run: QueryRun, *names: str) -> ScannedTable:
+    from moldau.sql.products.programs import ProgramTables
+
+    return ProgramTables(programs).open(run, *names)

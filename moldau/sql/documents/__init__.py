@@ -1,0 +1,1 @@
+"""Tables of JSON-like values, whose columns are inferred. Knows nothing of topics."""

@@ -1,0 +1,44 @@
+"""What a table of JSON-like values is read from."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, NamedTuple, Protocol
+
+import pyarrow as pa
+
+from moldau.sql.documents.shapes import Shape
+from moldau.streams.columnar.records import ValueSpans
+
+
+@dataclass(frozen=True)
+class Unreadable:
+    """Stands for a value that cannot be decoded."""
+
+    reason: str
+
+
+class Decoded(NamedTuple):
+    """A value for each row, and what the schemas of these values declare."""
+
+    values: Sequence[Any]
+    declared: Sequence[Shape] = ()
+
+
+class DocumentBatch(Protocol):
+    """Rows that have a value and some fixed columns. Nothing is decoded before it is asked for."""
+
+    def __len__(self) -> int: ...
+
+    def slice(self, start: int, stop: int) -> DocumentBatch: ...
+
+    def fixed(self, name: str) -> pa.Array: ...
+
+    def json(self) -> ValueSpans | None:
+        """Return the values' bytes, if those that are JSON objects need no further decoding."""
+
+    def decoded(self) -> Decoded: ...
+
+    def skip(self, reasons: Mapping[int, str]) -> None:
+        """Count the rows with these indexes as unreadable."""

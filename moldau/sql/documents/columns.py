@@ -1,0 +1,75 @@
+"""The columns that a table's values have shown so far."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from itertools import chain, count
+from typing import Any
+
+import pyarrow as pa
+
+from moldau.sql.documents.scalars import JSON, UNKNOWN
+from moldau.sql.documents.shapes import Shape, StructShape, arrow_field, field_values, widened, with_declared
+
+VALUE = "_value"  # the values that are no objects
+OTHER = "_other"  # the fields beyond the limit of columns
+
+
+class InferredColumns:
+    """`shapes` has the type of each column, and `by_field` the column of each field.
+
+    A column is named like its field, with a number after it if SQL could not tell it from another.
+    """
+
+    def __init__(self, reserved: Iterable[str], columns_max: int) -> None:
+        self.shapes: dict[str, Shape] = {}
+        self.by_field: dict[str, str] = {}
+        self.fields: dict[str, str] = {}  # by column
+        self._taken = {"", VALUE, OTHER, *map(str.lower, reserved)}
+        self._columns_max = columns_max
+
+    def arrow_fields(self) -> list[pa.Field]:
+        return [arrow_field(name, shape) for name, shape in self.shapes.items()]
+
+    def declare(self, shape: Shape) -> None:
+        """Add what a schema says about the values."""
+        if not isinstance(shape, StructShape):
+            if shape != UNKNOWN:
+                self.shapes[VALUE] = with_declared(self.shapes.get(VALUE, UNKNOWN), shape)
+            return
+        self._add(shape.fields)
+        for field, declared in shape.fields.items():
+            if column := self.by_field.get(field):
+                self.shapes[column] = with_declared(self.shapes[column], declared)
+
+    def learn(self, values: Sequence[Any], columns: Collection[str]) -> dict[str, list[Any]]:
+        """Add the new fields, widen these columns, and return their cells."""
+        objects = [value if type(value) is dict else None for value in values]
+        added = self._add(dict.fromkeys(chain.from_iterable(filter(None, objects))))
+        cells = {column: self._cells(column, values, objects) for column in (*columns, *added)}
+        for column, content in cells.items():
+            self.shapes[column] = widened(self.shapes[column], content)
+        return cells
+
+    def _cells(self, column: str, values: Sequence[Any], objects: Sequence[Any]) -> list[Any]:
+        if column == VALUE:
+            return [None if type(value) is dict else value for value in values]
+        if column == OTHER:
+            return [{name: row[name] for name in row or () if name not in self.by_field} or None for row in objects]
+        return field_values(objects, self.fields[column])
+
+    def _add(self, fields: Collection[str]) -> list[str]:
+        added = []
+        for field in fields:
+            if field in self.by_field:
+                continue
+            if len(self.by_field) >= self._columns_max:
+                self.shapes[OTHER] = JSON
+                break
+            stem = field.replace("\0", "")
+            numbered = (name for number in count(1) if (name := f"{stem}_{number}") not in fields)
+            column = next(name for name in chain([stem], numbered) if name.lower() not in self._taken)
+            self._taken.add(column.lower())
+            self.by_field[field], self.fields[column], self.shapes[column] = column, field, UNKNOWN
+            added.append(column)
+        return added

@@ -1,0 +1,143 @@
+"""The types of values that are neither objects nor lists. A value fits a type if it can be converted to it."""
+
+from __future__ import annotations
+
+import base64
+import math
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
+from decimal import Decimal
+from functools import partial
+from types import NoneType
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from moldau.serialization.schemas import exact_json
+from moldau.serialization.schemas.exact_json import ExactNumber
+
+MISFIT = (ArithmeticError, TypeError, ValueError)  # what a conversion raises
+DIGITS_MAX = 38
+DOUBLE_DIGITS = 17
+
+_NOT_FINITE = {"NaN": math.nan, "Infinity": math.inf, "-Infinity": -math.inf}
+_DATE = r"^\d{4}-\d\d-\d\d"
+_DATE_TIME = _DATE + r"[T ]\d\d:\d\d"
+_BYTE_TEXTS = [chr(byte) if 32 <= byte < 127 and byte != ord("\\") else f"\\x{byte:02X}" for byte in range(256)]
+
+
+@dataclass(frozen=True)
+class Scalar:
+    """`convert` takes values of `classes`, or None. A type that is written as text also has `parse`, for a column."""
+
+    name: str
+    arrow: pa.DataType
+    classes: tuple[type, ...] = field(compare=False)
+    convert: Callable[[Sequence[Any]], Any] = field(default=lambda values: values, compare=False)
+    parse: Callable[[pa.Array], pa.Array] | None = field(default=None, compare=False)
+
+    def array(self, values: Sequence[Any]) -> pa.Array:
+        """Raises one of MISFIT."""
+        if not set(map(type, values)) <= {NoneType, *self.classes}:
+            raise TypeError(self.name)
+        if self.parse is not None:
+            return self.parse(pa.array(values, pa.string()))
+        return pa.array(self.convert(values), self.arrow)
+
+
+def text_of(value: Any) -> str:
+    """Return text as it is, other bytes in DuckDB's notation for a BLOB, and anything else as JSON."""
+    if isinstance(value, str | Decimal):
+        return str(value)
+    if not isinstance(value, bytes):
+        return _json(value)
+    try:
+        if b"\0" not in value:
+            return value.decode()
+    except UnicodeDecodeError:
+        pass
+    return "".join(map(_BYTE_TEXTS.__getitem__, value))
+
+
+def _json(value: Any) -> str:
+    return exact_json.dumps(value).decode()
+
+
+def _each(convert: Callable[[Any], Any]) -> Callable[[Sequence[Any]], list[Any]]:
+    return lambda values: [None if value is None else convert(value) for value in values]
+
+
+def _doubles(values: Sequence[Any]) -> Sequence[Any]:
+    """Arrow rejects the integers that a double would round."""
+    if set(map(type, values)).isdisjoint((str, ExactNumber)):
+        return values
+    if any(type(value) is ExactNumber and (math.isinf(value) or not value) for value in values):
+        raise OverflowError
+    return [_NOT_FINITE.get(value, value) for value in values]
+
+
+def _time_type(name: str, arrow: pa.DataType, pattern: str) -> Scalar:
+    def parse(texts: pa.Array) -> pa.Array:
+        if pc.match_substring_regex(texts, pattern).false_count:
+            raise ValueError(name)
+        return texts.cast(arrow)
+
+    return Scalar(name, arrow, (str,), parse=parse)
+
+
+def _times_of_day(texts: pa.Array) -> pa.Array:
+    moments = pc.utf8_replace_slice(texts, 0, 0, "1970-01-01T")
+    return moments.cast(pa.timestamp("us")).cast(pa.time64("us"))
+
+
+def decimal_type(precision: int, scale: int) -> Scalar:
+    """Return the type for a schema's decimals, which Avro's JSON form has as text."""
+    arrow = pa.decimal128(min(precision, DIGITS_MAX), min(scale, DIGITS_MAX))
+    return Scalar("DECIMAL", arrow, (Decimal, int, str), _each(Decimal))
+
+
+_PLAIN = (bool, int, float, ExactNumber, Decimal, str, bytes)
+
+UNKNOWN = Scalar("NULL", pa.string(), ())
+BOOLEAN = Scalar("BOOLEAN", pa.bool_(), (bool,))
+BIGINT = Scalar("BIGINT", pa.int64(), (int,))
+HUGEINT = Scalar("HUGEINT", pa.decimal128(DIGITS_MAX, 0), (int,))
+DOUBLE = Scalar("DOUBLE", pa.float64(), (int, float, ExactNumber, str), _doubles)
+VARCHAR = Scalar("VARCHAR", pa.string(), (str,), parse=lambda texts: texts.cast(pa.string()))
+DATE = _time_type("DATE", pa.date32(), _DATE)
+TIMESTAMP = _time_type("TIMESTAMP", pa.timestamp("us"), _DATE_TIME)
+TIMESTAMPTZ = _time_type("TIMESTAMPTZ", pa.timestamp("us", "UTC"), _DATE_TIME)
+TIME = Scalar("TIME", pa.time64("us"), (str,), parse=_times_of_day)
+BLOB = Scalar("BLOB", pa.binary(), (bytes,))
+LATIN_1 = Scalar("LATIN_1", pa.binary(), (str,), _each(lambda text: text.encode("latin-1")))
+BASE_64 = Scalar("BASE_64", pa.binary(), (str,), _each(partial(base64.b64decode, validate=True)))
+MIXED = Scalar("MIXED", pa.string(), _PLAIN, _each(text_of))
+JSON = Scalar("JSON", pa.string(), (*_PLAIN, dict, list), _each(_json))
+
+
+def widened_scalar(scalar: Scalar, values: Sequence[Any]) -> Scalar:
+    """Return the narrowest type from `scalar` on that the values fit."""
+    for candidate in _candidates(scalar, values):
+        try:
+            candidate.array(values)
+        except MISFIT:
+            continue
+        return candidate
+    return JSON
+
+
+def _candidates(scalar: Scalar, values: Sequence[Any]) -> Iterator[Scalar]:
+    """No chain of them leads back to an earlier type."""
+    yield scalar
+    classes = set(map(type, values)) - {NoneType}
+    if Decimal in classes and str not in classes and scalar.name in ("NULL", "BIGINT", "DECIMAL"):
+        scales = (-int(value.as_tuple().exponent) for value in values if type(value) is Decimal and value.is_finite())
+        yield decimal_type(DIGITS_MAX, max([getattr(scalar.arrow, "scale", 0), *scales]))
+    if scalar == UNKNOWN:
+        yield from (TIMESTAMPTZ, TIMESTAMP, DATE, VARCHAR) if classes == {str} else (BOOLEAN, BIGINT, BLOB)
+    if scalar in (UNKNOWN, BIGINT):
+        yield from (HUGEINT, DOUBLE)
+    if scalar.classes == (str,):
+        yield VARCHAR
+    yield MIXED

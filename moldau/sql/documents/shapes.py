@@ -1,0 +1,147 @@
+"""The type of a column of JSON-like values: how it widens, and how the values become an Arrow array."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from decimal import Decimal
+from itertools import accumulate, chain
+from types import NoneType
+from typing import Any
+
+import pyarrow as pa
+
+from moldau.serialization.schemas.exact_json import ExactNumber
+from moldau.sql.documents.scalars import (
+    DOUBLE,
+    DOUBLE_DIGITS,
+    JSON,
+    MIXED,
+    UNKNOWN,
+    Scalar,
+    decimal_type,
+    widened_scalar,
+)
+
+DEPTH_MAX = 12  # deeper values are JSON
+_FIELDS_MAX = 200  # an object with more names is a map
+_JSON_MARK = {"ARROW:extension:name": "arrow.json", "ARROW:extension:metadata": ""}
+
+
+@dataclass(frozen=True)
+class StructShape:
+    fields: Mapping[str, Shape]
+
+
+@dataclass(frozen=True)
+class ListShape:
+    item: Shape
+
+
+@dataclass(frozen=True)
+class MapShape:
+    item: Shape
+
+
+Shape = Scalar | StructShape | ListShape | MapShape
+
+
+def widened(shape: Shape, values: Sequence[Any], depth: int = 0) -> Shape:
+    """Return `shape` if the values fit it, and else a wider one that they fit."""
+    classes = set(map(type, values)) - {NoneType}
+    if not classes or shape == JSON:
+        return shape
+    if shape == UNKNOWN and depth < DEPTH_MAX:
+        shape = StructShape({}) if classes == {dict} else ListShape(UNKNOWN) if classes == {list} else shape
+    if isinstance(shape, Scalar):
+        return widened_scalar(shape, values)
+    if classes != {list if isinstance(shape, ListShape) else dict}:
+        return JSON
+    if not isinstance(shape, StructShape):
+        return type(shape)(widened(shape.item, _items(shape, values), depth + 1))
+    names = dict.fromkeys(chain(shape.fields, *filter(None, values)))
+    if len(names) > max(_FIELDS_MAX, len(shape.fields)) or not _are_field_names(list(names)):
+        return widened(MapShape(UNKNOWN), values, depth)
+    return StructShape(
+        {name: widened(shape.fields.get(name, UNKNOWN), field_values(values, name), depth + 1) for name in names}
+    )
+
+
+def with_declared(shape: Shape, declared: Shape) -> Shape:
+    """Add what a schema says. Where the two disagree, `shape` stays, and the values widen it."""
+    match shape, declared:
+        case StructShape(known), StructShape(fields):
+            added = {name: with_declared(known.get(name, UNKNOWN), inner) for name, inner in fields.items()}
+            return StructShape({**known, **added})
+        case ListShape(item), ListShape(other):
+            return ListShape(with_declared(item, other))
+        case MapShape(item), MapShape(other):
+            return MapShape(with_declared(item, other))
+        case Scalar("DECIMAL", first), Scalar("DECIMAL", second):
+            scale = max(first.scale, second.scale)
+            return decimal_type(max(first.precision - first.scale, second.precision - second.scale) + scale, scale)
+    return declared if shape == UNKNOWN else shape
+
+
+def arrow_field(name: str, shape: Shape) -> pa.Field:
+    match shape:
+        case ListShape(item):
+            return pa.field(name, pa.list_(arrow_field("item", item)))
+        case MapShape(item):
+            return pa.field(name, pa.map_(pa.string(), arrow_field("value", item)))
+        case StructShape(fields) if fields:
+            return pa.field(name, pa.struct([arrow_field(*field) for field in fields.items()]))
+        case Scalar() if shape != JSON:
+            return pa.field(name, shape.arrow)
+    return pa.field(name, pa.string(), metadata=_JSON_MARK)
+
+
+def arrow_array(shape: Shape, values: Sequence[Any]) -> pa.Array:
+    """Convert values that fit the shape."""
+    if isinstance(shape, Scalar):
+        return shape.array(values)
+    if shape == StructShape({}):
+        return JSON.array(values)
+    kind = arrow_field("", shape).type
+    validity = pa.array([value is not None for value in values], pa.bool_()).buffers()[1]
+    if isinstance(shape, StructShape):
+        fields = [arrow_array(inner, field_values(values, name)) for name, inner in shape.fields.items()]
+        return pa.Array.from_buffers(kind, len(values), [validity], children=fields)
+    offsets = pa.array(accumulate((len(value or ()) for value in values), initial=0), pa.int32()).buffers()[1]
+    items = arrow_array(shape.item, _items(shape, values))
+    if isinstance(shape, MapShape):
+        keys = pa.array(chain(*filter(None, values)), pa.string())
+        items = pa.StructArray.from_arrays([keys, items], fields=[kind.key_field, kind.item_field])
+    return pa.Array.from_buffers(kind, len(values), [validity, offsets], children=[items])
+
+
+def caveats(path: str, shape: Shape, values: Sequence[Any]) -> Iterator[str]:
+    """Say where a column does not hold the values exactly as they were written."""
+    if isinstance(shape, StructShape):
+        for name, inner in shape.fields.items():
+            if not isinstance(inner, Scalar) or inner in (MIXED, DOUBLE):
+                yield from caveats(f"{path}.{name}", inner, field_values(values, name))
+    elif not isinstance(shape, Scalar):
+        yield from caveats(path, shape.item, _items(shape, values))
+    elif shape == MIXED and not set(map(type, values)) <= {str, NoneType}:
+        yield f"{path} is text, because no other type holds all its values; TRY_CAST converts them"
+    elif shape == DOUBLE and ExactNumber in map(type, values) and any(map(_is_rounded, values)):
+        yield f"{path} has more digits than a DOUBLE holds; to keep them, declare it as DECIMAL with CREATE TABLE"
+
+
+def field_values(objects: Sequence[Any], name: str) -> list[Any]:
+    return [value.get(name) if value else None for value in objects]
+
+
+def _items(shape: ListShape | MapShape, values: Sequence[Any]) -> list[Any]:
+    present = filter(None, values)
+    return list(chain.from_iterable(present if isinstance(shape, ListShape) else map(dict.values, present)))
+
+
+def _are_field_names(names: Sequence[str]) -> bool:
+    return len({name.lower() for name in names if name and "\0" not in name}) == len(names)
+
+
+def _is_rounded(value: Any) -> bool:
+    """Some writers print a double with all 17 digits, as in 0.10000000000000001. That loses nothing."""
+    return type(value) is ExactNumber and Decimal(f"{value:.{DOUBLE_DIGITS}g}") != Decimal(value.digits)

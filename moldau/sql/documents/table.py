@@ -1,0 +1,221 @@
+"""A table whose columns are the fields of its values.
+
+The first columns come from a sample. A scan checks each value against the columns that it reads. If one does not fit,
+or a field appears that the query may use, the columns change and the statement starts again.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from types import NoneType
+from typing import Any
+
+import msgspec
+import pyarrow as pa
+
+from moldau.serialization.schemas import exact_json
+from moldau.sql.documents.batches import Decoded, DocumentBatch, Unreadable
+from moldau.sql.documents.columns import VALUE, InferredColumns
+from moldau.sql.documents.flat_json import flat_columns
+from moldau.sql.documents.scalars import UNKNOWN
+from moldau.sql.documents.shapes import Shape, arrow_array, caveats
+from moldau.sql.errors import ColumnsChanged, QueryError
+from moldau.sql.run import QueryRun
+from moldau.sql.tables import Scan, ScannedTable
+
+_SAMPLE_ROWS = 4000
+_SLICE_ROWS = 2048  # exist as Python objects at a time
+_LOOKAHEAD = 3  # after a change, a scan learns from this multiple of the rows so far, so that restarts are few
+# With these, a query may use a column that it does not name, although it does not read all columns.
+_PATTERNS = re.compile(r"(?i)\b(COLUMNS|EXCLUDE|REPLACE|NATURAL|UNPIVOT)\b|\*\s*(EXCEPT|NOT|I?LIKE|GLOB|SIMILAR)\b")
+
+
+class DocumentTable:
+    """Implements `Inference`."""
+
+    def __init__(
+        self, run: QueryRun, name: str, fixed: pa.Schema, read: Callable[[Scan], Iterator[DocumentBatch]]
+    ) -> None:
+        self._run = run
+        self._name = name
+        self._fixed = fixed
+        self._read = read
+        self._text = run.text.lower().replace('""', '"')
+        self._has_patterns = bool(_PATTERNS.search(run.text))
+        self._columns = InferredColumns(fixed.names, run.limits.columns_max)
+        self._bound: dict[str, Shape] = {}  # the columns that DuckDB knows
+        self._is_searched = False
+
+    def open(self, declared: Shape = UNKNOWN, rows: int | None = None) -> ScannedTable:
+        self._columns.declare(declared)
+        self._learn_sample()
+        return ScannedTable(self.bind(), self._scan, inference=self, rows=rows)
+
+    def bind(self) -> pa.Schema:
+        self._bound = dict(self._columns.shapes)
+        return pa.schema([*self._columns.arrow_fields(), *self._fixed])
+
+    def search(self) -> bool:
+        if self._is_searched:
+            return False
+        scan = Scan(list(filter(self._may_use, self._bound)))
+        try:
+            for _ in self._checked(scan, reads_all=False):
+                pass
+        except ColumnsChanged:
+            return True
+        self._is_searched = True
+        return False
+
+    def complete(self) -> None:
+        count = 0
+        for batch in self._read(Scan(self._fixed.names)):
+            if count >= self._run.limits.describe_records_max:
+                self._run.warn(f"{self._name}: these are the columns of {count:,} records; a query may find more")
+                return
+            count += sum(size for size, _ in self._converted(batch, list(self._columns.shapes)))
+
+    def _learn_sample(self) -> None:
+        values: list[Any] = []
+        for batch in self._read(Scan(self._fixed.names, is_sample=True)):
+            values += (value for value in self._decoded(batch.slice(0, _SAMPLE_ROWS)) if value is not None)
+            if len(values) >= _SAMPLE_ROWS:
+                break
+        readable = [value for value in values if type(value) is not Unreadable]
+        if values and not readable and not self._columns.shapes:
+            raise QueryError(f"{self._name} cannot be read: {values[0].reason}")
+        if 2 * sum(type(value) is dict for value in readable) < len(readable) or not (values or self._columns.shapes):
+            self._columns.shapes.setdefault(VALUE, UNKNOWN)
+        self._columns.learn(readable, list(self._columns.shapes))
+
+    def _scan(self, scan: Scan) -> Iterator[pa.Table]:
+        return self._checked(scan, reads_all=self._bound.keys() <= set(scan.columns))
+
+    def _checked(self, scan: Scan, *, reads_all: bool) -> Iterator[pa.Table]:
+        """Raises ColumnsChanged."""
+        pieces = (piece for batch in self._read(scan) for piece in self._converted(batch, scan.columns))
+        count = 0
+        for size, rows in pieces:
+            count += size
+            changed = [name for name, shape in self._columns.shapes.items() if shape != self._bound.get(name)]
+            if any(reads_all or name in scan.columns or self._is_missed(name) for name in changed):
+                ahead = count * _LOOKAHEAD
+                while ahead > 0 and (piece := next(pieces, None)):
+                    ahead -= piece[0]
+                pieces.close()
+                raise ColumnsChanged
+            yield rows
+
+    def _is_missed(self, column: str) -> bool:
+        return column not in self._bound and self._may_use(column)
+
+    def _may_use(self, column: str) -> bool:
+        name = column.lower()
+        return self._has_patterns or (
+            name in self._text and bool(re.search(rf"(?<!\w){re.escape(name)}(?!\w)", self._text))
+        )
+
+    def _converted(self, batch: DocumentBatch, names: Sequence[str]) -> Iterator[tuple[int, pa.Table]]:
+        """Yield the batch in pieces: the number of values, and the rows of the readable ones."""
+        self._run.check()
+        if (rows := self._from_json(batch, names)) is not None:
+            yield len(batch), rows
+        elif len(batch) <= _SLICE_ROWS:
+            yield len(batch), self._from_values(batch, names)
+        else:
+            for start in range(0, len(batch), _SLICE_ROWS):
+                yield from self._converted(batch.slice(start, start + _SLICE_ROWS), names)
+
+    def _from_json(self, batch: DocumentBatch, names: Sequence[str]) -> pa.Table | None:
+        columns = self._columns
+        inferred = [name for name in names if name in columns.shapes]
+        # With both of these fields, the kernel could not tell a row from what JsonConverter wraps one in.
+        if not columns.fields.keys() >= set(inferred) or columns.by_field.keys() >= {"schema", "payload"}:
+            return None
+        if (spans := batch.json()) is None:
+            return None
+        fields = {field: columns.shapes[column] for field, column in columns.by_field.items()}
+        arrays = flat_columns(spans, fields, [columns.fields[name] for name in inferred])
+        return None if arrays is None else _table(batch, names, dict(zip(inferred, arrays, strict=True)))
+
+    def _from_values(self, batch: DocumentBatch, names: Sequence[str]) -> pa.Table:
+        values, shapes = self._decoded(batch), self._columns.shapes
+        if reasons := self._unreadable(values):
+            batch.skip(reasons)
+            values = [None if index in reasons else value for index, value in enumerate(values)]
+        inferred = [name for name in names if name in shapes]
+        cells = self._columns.learn(values, inferred)
+        for name in inferred:
+            for caveat in caveats(name, shapes[name], cells[name]):
+                self._run.warn(f"{self._name}: {caveat}")
+        rows = _table(batch, names, {name: arrow_array(shapes[name], cells[name]) for name in inferred})
+        return rows.filter([index not in reasons for index in range(len(values))]) if reasons and names else rows
+
+    def _decoded(self, batch: DocumentBatch) -> Sequence[Any]:
+        values, declared = batch.decoded()
+        for shape in declared:
+            self._columns.declare(shape)
+        return values
+
+    def _unreadable(self, values: Sequence[Any]) -> dict[int, str]:
+        classes = set(map(type, values))
+        classes = classes & {Unreadable} if VALUE in self._columns.shapes else classes - {dict, NoneType}
+        return {
+            index: value.reason if type(value) is Unreadable else "it is not a JSON object"
+            for index, value in enumerate(values if classes else ())
+            if type(value) in classes
+        }
+
+
+def _table(batch: DocumentBatch, names: Sequence[str], inferred: Mapping[str, pa.Array]) -> pa.Table:
+    return pa.table({name: inferred[name] if name in inferred else batch.fixed(name) for name in names})
+
+
+def document_table(
+    run: QueryRun, name: str, fixed: pa.Schema, read: Callable[[Scan], Iterator[pa.Table]]
+) -> ScannedTable:
+    """Return the table of rows that have the `fixed` columns and JSON text in `_value`."""
+
+    def batches(scan: Scan) -> Iterator[DocumentBatch]:
+        start = 0
+        for rows in read(scan):
+            yield _TextBatch(run, name, rows, start)
+            start += len(rows)
+
+    return DocumentTable(run, name, fixed, batches).open()
+
+
+@dataclass(frozen=True)
+class _TextBatch:
+    run: QueryRun
+    table: str
+    rows: pa.Table
+    start: int
+
+    def __len__(self) -> int:
+        return len(self.rows)
+
+    def slice(self, start: int, stop: int) -> _TextBatch:
+        return _TextBatch(self.run, self.table, self.rows[start:stop], self.start + start)
+
+    def fixed(self, name: str) -> pa.Array:
+        return self.rows[name]
+
+    def json(self) -> None:
+        return None
+
+    def decoded(self) -> Decoded:
+        return Decoded(list(map(_parsed, self.rows[VALUE].to_pylist())))
+
+    def skip(self, reasons: Mapping[int, str]) -> None:
+        for index, reason in reasons.items():
+            self.run.unreadable(self.table, (VALUE, self.start + index), 1, reason)
+
+
+def _parsed(text: str | bytes | None) -> Any:
+    try:
+        return None if text is None else exact_json.loads(text)
+    except (msgspec.DecodeError, ValueError, RecursionError):
+        return Unreadable("it is not JSON")

@@ -1,0 +1,29 @@
+"""What a query may use."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, kw_only=True)
+class Limits:
+    """The limits of each query.
+
+    Args:
+        memory_bytes: DuckDB's memory for groups, joins and sorting. It uses temporary files beyond that. The default
+            is 80% of the machine's memory.
+        timeout_s: The time after which a query is cancelled.
+        rows_max: The number of rows at which a result is truncated.
+        threads: DuckDB's threads. The default is one for each core.
+        columns_max: How many fields of a topic become columns. The others are in the JSON column `_other`.
+        describe_records_max: How many records DESCRIBE reads to find fields.
+        is_locked: Allow only a single query, without files, temporary files, networks, extensions or settings.
+    """
+
+    memory_bytes: int | None = None
+    timeout_s: float | None = None
+    rows_max: int | None = None
+    threads: int | None = None
+    columns_max: int = 1000
+    describe_records_max: int = 1_000_000
+    is_locked: bool = False

@@ -1,0 +1,79 @@
+"""What the scans of a query tell its caller, and how the caller stops them."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Hashable, Iterable
+from typing import NamedTuple
+
+from moldau.sql.errors import QueryCancelled
+
+_BLOCK_OFFSETS = 4096
+
+
+class Progress(NamedTuple):
+    """How far a query is. Do not create it directly.
+
+    Attributes:
+        records: The offsets that its scans have passed.
+        total: The offsets of the scans that have started. It grows with each further scan.
+        bytes: The size of the fetched record batches.
+    """
+
+    records: int = 0
+    total: int = 0
+    bytes: int = 0
+
+
+class ScanReport:
+    """Thread-safe."""
+
+    def __init__(self) -> None:
+        self.progress = Progress()
+        self.stop_reason = ""
+        self._lock = threading.RLock()
+        self._warnings: dict[str, None] = {}
+        self._unreadable: dict[str, dict[Hashable, int]] = {}
+        self._offset_bits: dict[Hashable, int] = {}
+        self._first_reasons: dict[str, str] = {}
+
+    def check(self) -> None:
+        """Raise QueryCancelled if the query has to stop."""
+        if self.stop_reason:
+            raise QueryCancelled(self.stop_reason)
+
+    def expect(self, records: int) -> None:
+        with self._lock:
+            self.progress = self.progress._replace(total=self.progress.total + records)
+
+    def advance(self, records: int, size: int = 0) -> None:
+        with self._lock:
+            self.progress = Progress(self.progress.records + records, self.progress.total, self.progress.bytes + size)
+
+    def warn(self, text: str) -> None:
+        self._warnings[text] = None
+
+    def unreadable(self, table: str, place: Hashable, count: int, reason: str) -> None:
+        """Count skipped records. A place that is read several times counts once."""
+        with self._lock:
+            counts = self._unreadable.setdefault(table, {})
+            counts[place] = max(count, counts.get(place, 0))
+            self._first_reasons.setdefault(table, reason)
+
+    def unreadable_offsets(self, table: str, partition: int, offsets: Iterable[int], reason: str) -> None:
+        """As `unreadable`, with one bit of memory for each record."""
+        with self._lock:
+            for offset in offsets:
+                block = table, partition, offset // _BLOCK_OFFSETS
+                bits = self._offset_bits[block] = self._offset_bits.get(block, 0) | 1 << offset % _BLOCK_OFFSETS
+                self.unreadable(table, block, bits.bit_count(), reason)
+
+    def unreadable_counts(self) -> dict[str, int]:
+        return {table: sum(counts.values()) for table, counts in self._unreadable.items()}
+
+    def warnings(self) -> list[str]:
+        skipped = [
+            f"{table}: skipped {count:,} unreadable record{'s' * (count != 1)}; {self._first_reasons[table]}"
+            for table, count in self.unreadable_counts().items()
+        ]
+        return [*skipped, *self._warnings]

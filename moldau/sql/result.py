@@ -1,0 +1,129 @@
+"""The rows of a finished query."""
+
+from __future__ import annotations
+
+import tempfile
+import weakref
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any, Self
+
+import duckdb
+import pyarrow as pa
+
+from moldau.sql.errors import QueryError
+from moldau.sql.tables import quoted
+
+if TYPE_CHECKING:
+    import pandas as pd
+    import polars as pl
+
+_IN_MEMORY_BYTES = 16 << 20
+
+
+class Result:
+    """The rows of a query, which can be read repeatedly. Do not create it directly.
+
+    A large result is kept in a temporary file, until it is closed or no longer referenced.
+
+    Attributes:
+        columns: The names of the columns.
+        types: Their SQL types.
+        schema: Their Arrow schema.
+        row_count: The number of rows.
+        is_truncated: Whether rows were left out because of `Limits.rows_max`.
+        is_query: False for a statement such as SET or CREATE.
+        unreadable: The number of skipped records, for each table that has any.
+        warnings: What the user should know about the result, such as why records were skipped.
+        records_read: The offsets that the scans have passed.
+    """
+
+    def __init__(self, reader: pa.RecordBatchReader, types: Sequence[str], rows_max: int | None = None) -> None:
+        self.schema: pa.Schema = reader.schema
+        self.columns: list[str] = reader.schema.names
+        self.types = list(types)
+        self.row_count = 0
+        self.is_truncated = False
+        self.is_query = bool(self.columns)
+        self.unreadable: dict[str, int] = {}
+        self.warnings: list[str] = []
+        self.records_read = 0
+        self._file = tempfile.SpooledTemporaryFile(_IN_MEMORY_BYTES)  # noqa: SIM115
+        self._close = weakref.finalize(self, self._file.close)
+        with pa.ipc.new_file(self._file, self.schema) as writer:
+            for batch in reader:
+                kept = batch if rows_max is None else batch.slice(0, rows_max - self.row_count)
+                writer.write_batch(kept)
+                self.row_count += len(kept)
+                if len(kept) < len(batch):
+                    self.is_truncated = True
+                    break
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def __repr__(self) -> str:
+        return f"Result(columns={self.columns}, row_count={self.row_count})"
+
+    def close(self) -> None:
+        """Free the rows."""
+        self._close()
+
+    def batches(self) -> Iterator[pa.RecordBatch]:
+        """Read the rows with bounded memory.
+
+        Yields:
+            Arrow record batches, in the order of the result.
+        """
+        reader = pa.ipc.open_file(self._file)
+        for index in range(reader.num_record_batches):
+            yield reader.get_batch(index)
+
+    def rows(self) -> list[tuple[Any, ...]]:
+        """Return each row as a tuple of Python values."""
+        if not self.row_count:
+            return []
+        with self._relation() as relation:
+            return relation.fetchall()
+
+    def to_arrow(self) -> pa.Table:
+        """Return the rows as an Arrow table."""
+        return pa.Table.from_batches(self.batches(), self.schema)
+
+    def to_polars(self) -> pl.DataFrame:
+        """Return the rows as a polars DataFrame. An INTERVAL becomes a Duration, with months of 30 days."""
+        import polars as pl
+
+        with self._relation() as relation:
+            intervals = [name for name, kind in zip(relation.columns, self.types, strict=True) if kind == "INTERVAL"]
+            micros = ", ".join(f"epoch_us({name}) AS {name}" for name in map(quoted, intervals))
+            table = relation.project(f"* REPLACE ({micros})" if intervals else "*").to_arrow_table()
+        return pl.DataFrame(table).cast(dict.fromkeys(intervals, pl.Duration("us")))
+
+    def to_pandas(self) -> pd.DataFrame:
+        """Return the rows as a pandas DataFrame. You have to install pandas yourself."""
+        with self._relation() as relation:
+            return relation.df()
+
+    @contextmanager
+    def _relation(self) -> Iterator[duckdb.DuckDBPyRelation]:
+        """Restore the types that Arrow lacks, such as the HUGEINT of a sum."""
+        if not self.is_query:
+            raise QueryError("the last statement is not a query, so it has no rows")
+        table = self.to_arrow().rename_columns([f"c{index}" for index in range(len(self.columns))])
+        casts = [
+            f"c{index}{f'::{kind}' if 'HUGEINT' in kind or 'UUID' in kind else ''} AS {quoted(name)}"
+            for index, (name, kind) in enumerate(zip(self.columns, self.types, strict=True))
+        ]
+        zone = next((field.type.tz for field in self.schema if getattr(field.type, "tz", None)), "UTC")
+        with duckdb.connect(config={"threads": 1}) as engine:
+            engine.execute("SET TimeZone = ?", [zone]).register("result", table)
+            yield engine.sql(f"FROM (SELECT {', '.join(casts)} FROM result)")
+
+
+def no_rows() -> Result:
+    """Return the result of a statement that is not a query."""
+    return Result(pa.table({}).to_reader(), ())

@@ -1,0 +1,38 @@
+"""What the tables of one query share."""
+
+from __future__ import annotations
+
+import duckdb
+
+from moldau.client.config import Connection
+from moldau.serialization.registry_client import RegistryClient
+from moldau.sql.limits import Limits
+from moldau.sql.report import ScanReport
+from moldau.sql.topics.log import TopicLog
+
+
+class QueryRun(ScanReport):
+    """`text` has the query, and the definitions of the views and macros that it may use.
+
+    A table may use `engine` while it is opened, but not while it is scanned.
+    """
+
+    def __init__(
+        self,
+        text: str,
+        connection: Connection,
+        registry: RegistryClient | None,
+        limits: Limits,
+        engine: duckdb.DuckDBPyConnection,
+    ) -> None:
+        super().__init__()
+        self.text = text
+        self.connection = connection
+        self.registry = registry
+        self.limits = limits
+        self.engine = engine
+        self._logs: dict[str, TopicLog] = {}
+
+    def topic(self, name: str) -> TopicLog:
+        """Return a topic's records. All scans of the query end at the same offsets."""
+        return self._logs.get(name) or self._logs.setdefault(name, TopicLog(self.connection, name, self))

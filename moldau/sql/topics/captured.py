@@ -1,0 +1,66 @@
+"""Connectors write dates as numbers, and decimals as bytes. This restores them, from the types that a record has."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import timedelta
+from functools import lru_cache, partial
+from typing import Any
+
+from moldau.serialization.changes.column_types import ColumnType, from_connect_json
+from moldau.serialization.changes.column_values import TIME_UNITS, decimal, temporal
+from moldau.serialization.changes.payloads import CACHED_SCHEMAS, UNREADABLE
+from moldau.serialization.schemas import exact_json
+
+Restore = Callable[[Any], Any]
+
+
+def is_wrapped(value: Any) -> bool:
+    """Whether JsonConverter has written the value with its schema."""
+    if type(value) is not dict or len(value) != 2 or "payload" not in value or "schema" not in value:
+        return False
+    return value["schema"] is None or (type(value["schema"]) is dict and "type" in value["schema"])
+
+
+def is_envelope(value: Any) -> bool:
+    return type(value) is dict and type(value.get("source")) is dict and type(value.get("op")) is str
+
+
+@lru_cache(CACHED_SCHEMAS)
+def wrapped_types(schema: bytes) -> ColumnType:
+    return from_connect_json(exact_json.loads(schema))
+
+
+@lru_cache(CACHED_SCHEMAS)
+def restorer(column: ColumnType, is_avro: bool) -> Restore | None:
+    """Return what converts a value of this type in place, or None if it needs nothing."""
+    if column.name in TIME_UNITS and TIME_UNITS[column.name][0] is not timedelta:
+        return partial(_time, *TIME_UNITS[column.name])
+    if column.name == "VariableScaleDecimal" and is_avro:
+        return lambda value: decimal(column, {**value, "value": value["value"].encode("latin-1")})
+    if column.name in ("Decimal", "VariableScaleDecimal"):
+        return None if is_avro else partial(decimal, column)
+    if column.items is not None and (item := restorer(column.items, is_avro)):
+        return lambda values: [restored(item, value) for value in values]
+    # The header of an envelope describes the row only once.
+    types = {"before": column.of("after"), **column.fields}
+    fields = {name: restore for name, inner in types.items() if inner.name and (restore := restorer(inner, is_avro))}
+    return partial(_fields, fields) if fields else None
+
+
+def restored(restore: Restore | None, value: Any) -> Any:
+    """A value that cannot be converted, such as a masked one, stays as it is."""
+    try:
+        return value if restore is None or value is None else restore(value)
+    except UNREADABLE:
+        return value
+
+
+def _fields(fields: dict[str, Restore], row: Any) -> Any:
+    for name in fields.keys() & row.keys():
+        row[name] = restored(fields[name], row[name])
+    return row
+
+
+def _time(kind: type, unit_ns: int, value: Any) -> Any:
+    return temporal(kind, unit_ns, value).isoformat() if type(value) is int else value

@@ -1,0 +1,152 @@
+"""Decodes keys and values of any format into JSON-like values, and masks them."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import lru_cache
+from typing import Any, NamedTuple
+
+import msgspec
+
+from moldau.serialization.changes.column_types import MSGPACK_TYPE, UNKNOWN_TYPE, ColumnType, effective_type
+from moldau.serialization.changes.column_values import dump_json
+from moldau.serialization.changes.events import RowHeaders
+from moldau.serialization.changes.headers import TEXTS_HEADER, TYPES_HEADER, VALUES_HEADER
+from moldau.serialization.changes.payloads import CACHED_SCHEMAS, UNREADABLE
+from moldau.serialization.schemas import exact_json
+from moldau.serialization.wire_format import KEY_HEADER, VALUE_HEADER, frame, schema_topics
+from moldau.sql.documents.batches import Unreadable
+from moldau.sql.documents.shapes import Shape
+from moldau.sql.run import QueryRun
+from moldau.sql.topics import captured
+from moldau.sql.topics.schemas import TopicSchemas
+from moldau.streams.columnar.headers import Header
+
+_ROW_HEADERS = (TYPES_HEADER, VALUES_HEADER, TEXTS_HEADER)
+DECODING_HEADERS = (KEY_HEADER, VALUE_HEADER, *_ROW_HEADERS)  # they change what a record's bytes mean
+_MSGPACK_MAPS = frozenset({*range(0x81, 0x90), 0xDE, 0xDF})  # first bytes
+
+_row_headers = lru_cache(CACHED_SCHEMAS)(RowHeaders)
+
+
+class DecodedRecord(NamedTuple):
+    """A key or value is None, a JSON value, plain text, or the bytes that could not be decoded."""
+
+    key: Any
+    value: Any
+    headers: list[Header]
+
+
+RecordMask = Callable[[DecodedRecord], DecodedRecord]
+
+
+class _Payload(NamedTuple):
+    value: Any
+    types: ColumnType = UNKNOWN_TYPE
+    is_avro: bool = False
+    problem: Unreadable | None = None  # `value` has the bytes then
+
+
+class TopicDecoder:
+    def __init__(self, run: QueryRun, topic: str, mask: RecordMask | None) -> None:
+        self.mask = mask
+        self.schemas = TopicSchemas(run, topic)
+        self._key_schemas = TopicSchemas(run, topic)
+        self._topic = topic
+        self._new_shapes: dict[int, Shape] = {}
+
+    def take_shapes(self) -> list[Shape]:
+        """Return what the schemas of the values since the last call declare."""
+        shapes, self._new_shapes = list(self._new_shapes.values()), {}
+        return [self.schemas.latest_shape(), *shapes] if shapes else []
+
+    def value(self, data: bytes | None, headers: list[Header]) -> Any:
+        """Return the value of a row, or an Unreadable."""
+        value, types, is_avro, problem = self._payload(data, headers, is_key=False)
+        if problem is not None:
+            return problem if self.mask is None else Unreadable("it cannot be decoded with a registered schema")
+        value = self._masked(value, is_key=False)
+        if captured.is_wrapped(value):
+            with suppress(*UNREADABLE):
+                types = captured.wrapped_types(exact_json.dumps(value["schema"]))
+            value = self._masked(value["payload"], is_key=False)  # a rule may name the field with or without `payload`
+        described = tuple(header for header in headers if header[0] in _ROW_HEADERS)
+        if not described:
+            return captured.restored(captured.restorer(types, is_avro), value)
+        try:
+            return self._described(value, types, is_avro, _row_headers(described))
+        except UNREADABLE:
+            return Unreadable(f"its header {described[0][0]} is not valid")
+
+    def whole(self, data: bytes | None, headers: list[Header], *, is_key: bool) -> Any:
+        """Return a key or value to show as text. JSON and text keep their bytes, unless they are masked."""
+        if data is None or (self.mask is None and not headers and data[:1] > b"\1" and b'"payload"' not in data):
+            return data
+        payload = self._payload(data, headers, is_key=is_key).value
+        value = self._masked(payload, is_key=is_key)
+        if is_key and captured.is_wrapped(value):
+            return self._masked(value["payload"], is_key=True)
+        if frame(data, headers, is_key=is_key) is not None or value != payload:
+            return value
+        # Bytes may hold more than a mask has seen: an object can have a name twice.
+        return value if self.mask is not None and isinstance(value, dict | list) else data
+
+    def headers(self, headers: list[Header]) -> list[Header]:
+        return headers if self.mask is None else self.mask(DecodedRecord(None, None, headers)).headers
+
+    def _masked(self, value: Any, *, is_key: bool) -> Any:
+        if self.mask is None or value is None:
+            return value
+        if is_key:
+            return self.mask(DecodedRecord(value, None, [])).key
+        return self.mask(DecodedRecord(None, value, [])).value
+
+    def _described(self, value: Any, types: ColumnType, is_avro: bool, headers: RowHeaders) -> Any:
+        row = value.get("after") if captured.is_envelope(value) else value
+        has_exact_values = type(row) is dict and self.mask is None  # they would replace masked ones
+        if has_exact_values and headers.values:
+            row.update(exact_json.loads(dump_json(headers.values)))
+        value = captured.restored(captured.restorer(effective_type(types, headers.value_type), is_avro), value)
+        if has_exact_values:
+            row.update({name: text for name, text in headers.texts.items() if name in row})
+        return value
+
+    def _payload(self, data: bytes | None, headers: Sequence[Header], *, is_key: bool) -> _Payload:
+        if data is None:
+            return _Payload(None)
+        if (framed := frame(data, headers, is_key=is_key)) is None:
+            return _without_schema(data)
+        schemas = self._key_schemas if is_key else self.schemas
+        schema = schemas.get(framed.schema, schema_topics(self._topic, headers, data, is_key))
+        if isinstance(schema, Unreadable):
+            return _Payload(data, problem=schema)
+        if not is_key:
+            self._new_shapes[id(schema)] = schema.shape
+        try:
+            return _Payload(schema.parsed.decode(framed.payload), schema.captured, schema.parsed.kind == "AVRO")
+        except UNREADABLE as error:
+            return _Payload(data, problem=Unreadable(f"it does not fit schema {framed.schema}: {error}"))
+
+
+def _without_schema(data: bytes) -> _Payload:
+    with suppress(*UNREADABLE):
+        return _Payload(exact_json.loads(data))
+    try:
+        text = data.decode()
+    except UnicodeDecodeError:
+        with suppress(*UNREADABLE):
+            if data[0] in _MSGPACK_MAPS:
+                value = msgspec.to_builtins(msgspec.msgpack.decode(data), str_keys=True)
+                return _Payload(_lenient_json(json.dumps(value)), MSGPACK_TYPE)
+        return _Payload(data)
+    with suppress(*UNREADABLE):
+        if text.startswith(("{", "\ufeff{")):
+            return _Payload(_lenient_json(text.removeprefix("\ufeff")))
+    return _Payload(text)
+
+
+def _lenient_json(text: str) -> Any:
+    """Accept NaN and Infinity without quotes, as Python writes them. Half of a surrogate pair is still rejected."""
+    return exact_json.loads(exact_json.dumps(json.loads(text, parse_float=exact_json.number, parse_constant=str)))

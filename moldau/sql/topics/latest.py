@@ -1,0 +1,159 @@
+"""`latest('topic')`: the newest record of each key.
+
+A first pass finds the offsets of these records from the real keys, which a query never sees if they are masked. Scans
+then decode only these records, so replaced values affect neither the conditions of a query nor the types of columns.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from moldau.serialization.changes.events import ChangeEvent, ChangeEventReader, RowHeaders
+from moldau.serialization.changes.payloads import UNREADABLE, json_payload
+from moldau.serialization.changes.snapshot_marks import SNAPSHOT_HEADER, find_mark
+from moldau.serialization.schemas import exact_json
+from moldau.sql.arrow_source import registered
+from moldau.sql.documents.scalars import UNKNOWN
+from moldau.sql.documents.table import DocumentTable
+from moldau.sql.filters import OFFSET, PARTITION, TIMESTAMP, Mask
+from moldau.sql.run import QueryRun
+from moldau.sql.tables import Scan, ScannedTable
+from moldau.sql.topics.captured import is_envelope
+from moldau.sql.topics.decoding import RecordMask
+from moldau.sql.topics.log import selected
+from moldau.sql.topics.table import KEY, RECORD_COLUMNS, TopicBatch, TopicReader
+from moldau.streams.columnar.records import Numbers
+
+_RETRACTION = "moldau.retraction"
+_KEY_COLUMNS = pa.schema(map(RECORD_COLUMNS.field, (KEY, TIMESTAMP, PARTITION, OFFSET)))
+# Offsets decide within a partition. Timestamps decide for a key that has moved, as after partitions were added.
+_NEWEST = """
+SELECT newest._partition, newest._offset FROM (
+    SELECT max({'time': coalesce(time, '-infinity'), '_partition': _partition, '_offset': _offset}) AS newest FROM (
+        SELECT _key, _partition, max(_offset) AS _offset, arg_max_null(_timestamp, _offset) AS time
+        FROM "keys of latest" GROUP BY _key, _partition
+    ) GROUP BY _key
+)
+"""
+_MAY_BE_CHANGE = r'^[^{]|"(op|__op|__deleted|payload)"'
+
+
+def latest_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedTable:
+    newest, reader = _NewestRecords(TopicReader(run, topic, None)), TopicReader(run, topic, mask)
+
+    def batches(scan: Scan) -> Iterator[TopicBatch]:
+        is_empty = True
+        for batch in newest.batches(scan):
+            is_empty = False
+            yield replace(batch, reader=reader)
+        if is_empty and scan.is_sample:  # a table keeps its columns when all rows are deleted
+            yield from reader.batches(scan)
+
+    declared = UNKNOWN if reader.log.offset_count else reader.decoder.schemas.latest_shape()
+    return DocumentTable(run, topic, RECORD_COLUMNS, batches).open(declared, newest.count)
+
+
+class _NewestRecords:
+    def __init__(self, reader: TopicReader) -> None:
+        self._reader = reader
+        self._topic = reader.log.name
+        self._events = ChangeEventReader(json_payload, {}, has_all_columns=False, is_table=False)
+        self._no_headers = RowHeaders(())
+        self._retractions: dict[bytes, int] = {}  # the last offset, by `_identities`
+        self._truncates: dict[str, tuple[int, int]] = {}  # the last order, by captured table
+        self._snapshot_id = 0  # the latest
+        self._offsets = self._find_offsets()
+        self.count = sum(map(len, self._offsets.values()))
+
+    def batches(self, scan: Scan) -> Iterator[TopicBatch]:
+        count = 0
+        for batch in self._reader.batches(Scan((), scan.filter)):
+            wanted, offsets = self._offsets[batch.partition], batch.records.offsets
+            nearby = wanted[np.searchsorted(wanted, offsets[0]) : np.searchsorted(wanted, offsets[-1], "right")]
+            batch = _only(batch, np.isin(offsets, nearby))
+            count += len(batch)
+            if len(batch) and len(batch := _only(batch, self._are_rows(batch))):
+                self._check_snapshots(batch)
+                yield batch
+        if scan.filter is None and count < self.count:
+            self._reader.run.warn(f"{self._topic}: compaction or retention removed rows during the query; run it again")
+
+    def _find_offsets(self) -> dict[int, Numbers]:
+        engine = self._reader.run.engine
+        with registered(engine, "keys of latest", ScannedTable(_KEY_COLUMNS, self._keys)):
+            partitions, offsets = map(np.asarray, engine.execute(_NEWEST).fetchnumpy().values())
+        return {partition: np.sort(offsets[partitions == partition]) for partition in self._reader.log.ranges}
+
+    def _keys(self, scan: Scan) -> Iterator[pa.Table]:
+        keyless = 0
+        for batch in self._reader.batches(scan):
+            has_key = batch.records.keys.is_not_null().to_numpy()
+            if not has_key.all():
+                keyless += int((~has_key).sum()) - self._note_truncates(_only(batch, ~has_key))
+            self._snapshot_id = max([self._snapshot_id, *self._snapshot_ids(batch)])
+            batch = _only(batch, has_key & ~self._note_retractions(batch))
+            yield pa.table({name: batch.fixed(name) for name in scan.columns})
+        if keyless:
+            self._reader.run.warn(f"latest('{self._topic}') skipped the records without a key: {keyless:,}")
+
+    def _note_retractions(self, batch: TopicBatch) -> Mask:
+        if not batch.may_have_header(_RETRACTION):
+            return np.zeros(len(batch), np.bool_)
+        are_retractions = np.array([_RETRACTION in dict(headers) for headers in batch.headers])
+        self._retractions.update(_identities(_only(batch, are_retractions)))
+        return are_retractions
+
+    def _note_truncates(self, batch: TopicBatch) -> int:
+        truncates = [event for _, event in self._changes(batch) if event.is_truncate]
+        for event in truncates:
+            self._truncates[event.table] = max(event.order or (0, 0), self._truncates.get(event.table, (0, 0)))
+        return len(truncates)
+
+    def _are_rows(self, batch: TopicBatch) -> Mask:
+        are_rows = np.array([value is not None for value in batch.records.values])
+        if self._retractions:
+            are_rows &= [self._retractions.get(identity, -1) < offset for identity, offset in _identities(batch)]
+        for index, event in self._changes(batch):
+            is_truncated = event.order is not None and event.order < self._truncates.get(event.table, (0, 0))
+            are_rows[index] &= event.row is not None and not is_truncated
+        return are_rows
+
+    def _changes(self, batch: TopicBatch) -> Iterator[tuple[int, ChangeEvent]]:
+        """Yield the change events of captured tables, each with its index."""
+        values = batch.records.values
+        candidates = pc.match_substring_regex(pa.array(values, pa.large_binary()), _MAY_BE_CHANGE)
+        for index in pc.indices_nonzero(candidates).to_pylist():
+            value: Any = self._reader.decoder.value(values[index], batch.headers[index])
+            if is_envelope(value) or (type(value) is dict and ("__deleted" in value or "__op" in value)):
+                with suppress(*UNREADABLE):
+                    yield index, self._events.event(exact_json.dumps(value), self._no_headers, 0)
+
+    def _snapshot_ids(self, batch: TopicBatch) -> set[int]:
+        marks = map(find_mark, batch.headers) if batch.may_have_header(SNAPSHOT_HEADER) else [None]
+        return {mark.id if mark and mark.topic == self._topic else 0 for mark in marks}
+
+    def _check_snapshots(self, batch: TopicBatch) -> None:
+        if self._snapshot_id and min(self._snapshot_ids(batch)) < self._snapshot_id:
+            self._reader.run.warn(
+                f"latest('{self._topic}') has rows from before the table's last snapshot, which may have been deleted; "
+                "CREATE TABLE with changes = 'debezium' follows snapshots"
+            )
+
+
+def _only(batch: TopicBatch, mask: Mask) -> TopicBatch:
+    return batch if mask.all() else replace(batch, records=selected(batch.records, mask))
+
+
+def _identities(batch: TopicBatch) -> Iterator[tuple[bytes, int]]:
+    """Yield what a retraction has in common with the record that it takes back, and the offset."""
+    records = batch.records
+    for key, value, offset in zip(records.keys, records.values, records.offsets.tolist(), strict=True):
+        yield hashlib.blake2b(repr((batch.partition, key, value)).encode(), digest_size=16).digest(), offset

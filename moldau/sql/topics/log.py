@@ -1,0 +1,190 @@
+"""Fetches the committed records of a topic, up to the offsets at which it ended when it was opened."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator, Mapping
+from typing import TypeVar
+
+import numpy as np
+
+from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition, OffsetOutOfRange
+from moldau.client.errors import UNKNOWN_TOPIC, Unreachable
+from moldau.client.model import EARLIEST, LATEST
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.sql.errors import QueryError
+from moldau.sql.filters import NULL, OFFSET, PARTITION, TIMESTAMP, Mask, RecordFilter
+from moldau.sql.report import ScanReport
+from moldau.streams.columnar.records import Numbers, RecordColumns, columns, columns_without_kernels
+
+T = TypeVar("T")
+Chunks = Iterator[tuple[int, RecordColumns]]  # each with its partition
+
+_POLL_S = 0.1
+_STALL_TIMEOUTS = 3  # of the connection: an election may take longer than one
+_SAMPLE_PARTITIONS, _SAMPLE_RECORDS = 16, 100
+# A scan starts with small fetches and without the kernels, which take a second to load: a LIMIT may end it at once.
+_START_RECORDS, _START_FETCH_BYTES = 20_000, 128 << 10
+_FETCH_BYTES = 4 << 20
+_CHUNK_RECORDS = 65_536  # bounds the memory for batches that compress well
+_TIMESTAMP_MAX_MS = 2**63 // 1000 - 86_400_000
+_ELECTING = (
+    ErrorCode.LEADER_NOT_AVAILABLE,
+    ErrorCode.NOT_LEADER_OR_FOLLOWER,
+    ErrorCode.OFFSET_NOT_AVAILABLE,
+    ErrorCode.FENCED_LEADER_EPOCH,
+    ErrorCode.UNKNOWN_LEADER_EPOCH,
+)
+
+
+class TopicLog:
+    """`ranges` has the offsets of each partition."""
+
+    def __init__(self, connection: Connection, name: str, report: ScanReport) -> None:
+        self.name = name
+        self._connection = connection
+        self._report = report
+        with BulkReader(connection) as reader:
+            partitions = list(range(self._with_retries(lambda: reader.partitions(name))))
+            self._id = reader.topic_id(name)
+        ends, starts = self._offsets(partitions, LATEST), self._offsets(partitions, EARLIEST)
+        self.ranges = {partition: range(starts[partition], ends[partition]) for partition in partitions}
+
+    @property
+    def offset_count(self) -> int:
+        return sum(map(len, self.ranges.values()))
+
+    def read(self, filter: RecordFilter | None = None) -> Chunks:
+        """Yield the records that pass a filter, in the order of their offsets within each partition."""
+        for partition, records in self._fetch(self.ranges if filter is None else self._narrowed(filter), self._report):
+            if filter is not None:
+                records = selected(records, filter.matches(positions(partition, records)))
+            if len(records):
+                yield partition, records
+
+    def sample(self) -> Chunks:
+        """Yield the first and the last records of some partitions."""
+        ranges = [(partition, offsets) for partition, offsets in self.ranges.items() if offsets][:_SAMPLE_PARTITIONS]
+        heads = {partition: offsets[:_SAMPLE_RECORDS] for partition, offsets in ranges}
+        tails = {partition: offsets[_SAMPLE_RECORDS:][-_SAMPLE_RECORDS:] for partition, offsets in ranges}
+        for part in (heads, tails):
+            yield from self._fetch(part, ScanReport())
+
+    def _narrowed(self, condition: RecordFilter) -> dict[int, range]:
+        """A latest time narrows nothing, because any later offset may have an earlier timestamp."""
+        ranges: dict[int, range] = {}
+        by_earliest_ms: dict[int, list[int]] = {}
+        for partition, offsets in self.ranges.items():
+            (low, high), (earliest, latest) = (condition.bounds(name, partition) for name in (OFFSET, TIMESTAMP))
+            if low <= high and earliest <= latest:
+                ranges[partition] = range(int(max(offsets.start, low)), int(min(offsets.stop, high + 1)))
+                if earliest > 0:
+                    by_earliest_ms.setdefault(int(earliest) // 1000, []).append(partition)
+        for earliest_ms, partitions in by_earliest_ms.items():
+            for partition, first in self._offsets(partitions, earliest_ms).items():
+                offsets = ranges[partition]
+                ranges[partition] = range(0) if first < 0 else range(max(first, offsets.start), offsets.stop)
+        return ranges
+
+    def _fetch(self, ranges: Mapping[int, range], progress: ScanReport) -> Chunks:
+        left = {partition: offsets for partition, offsets in ranges.items() if offsets}
+        progress.expect(sum(map(len, left.values())))
+        count = 0
+        try:
+            for fetch_bytes, decode in ((_START_FETCH_BYTES, columns_without_kernels), (_FETCH_BYTES, columns)):
+                for part in self._parts(left, fetch_bytes, progress):
+                    for piece in _pieces(part):
+                        records = decode(piece)
+                        count += len(records)
+                        if stop := int(np.searchsorted(records.offsets, ranges[part.partition].stop)):
+                            yield part.partition, records if stop == len(records) else records.slice(0, stop)
+                    if fetch_bytes < _FETCH_BYTES and count >= _START_RECORDS:
+                        break
+        finally:
+            progress.expect(-sum(map(len, left.values())))
+
+    def _parts(self, left: dict[int, range], fetch_bytes: int, progress: ScanReport) -> Iterator[FetchedPartition]:
+        """Removes the offsets that it yields from `left`."""
+        ends = {(self.name, partition): offsets.stop for partition, offsets in left.items()}
+        with BulkReader(
+            self._connection, max_bytes=2 * fetch_bytes, partition_max_bytes=fetch_bytes, max_wait_ms=50
+        ) as reader:
+            reader.seek({(self.name, partition): offsets.start for partition, offsets in left.items()})
+            while reader.forget_finished(ends):
+                for part in self._next_parts(reader):
+                    before = left[part.partition]
+                    after = left[part.partition] = range(part.next_position, before.stop)
+                    progress.advance(len(before) - len(after), sum(batch.size for batch in part.batches))
+                    yield part._replace(batches=[batch for batch in part.batches if batch.base_offset < before.stop])
+
+    def _next_parts(self, reader: BulkReader) -> list[FetchedPartition]:
+        deadline_s = time.monotonic() + _STALL_TIMEOUTS * self._connection.timeout_s
+        while time.monotonic() < deadline_s:
+            self._report.check()
+            try:
+                parts = reader.read(_POLL_S)
+            except OffsetOutOfRange as error:
+                self._require_same_topic(reader)
+                reader.seek({error.key: self._start_after(error)})
+                return []
+            if parts:
+                self._require_same_topic(reader)
+                return parts
+        raise Unreachable(f"topic {self.name} cannot be read to its end: {reader.problem or 'no leader responds'}")
+
+    def _require_same_topic(self, reader: BulkReader) -> None:
+        current = reader.topic_id(self.name)
+        if any(current) and any(self._id) and current != self._id:
+            raise QueryError(f"topic {self.name} was deleted and created again during the query")
+
+    def _start_after(self, error: OffsetOutOfRange) -> int:
+        partition = error.key[1]
+        start = self._offsets([partition], EARLIEST)[partition]
+        if start <= error.offset:
+            raise error
+        self._report.warn(f"{self.name}: the oldest records were deleted before the query could read them")
+        return start
+
+    def _offsets(self, partitions: list[int], timestamp: int) -> dict[int, int]:
+        keys = [(self.name, partition) for partition in partitions]
+        with BulkReader(self._connection) as reader:
+            offsets = self._with_retries(lambda: reader.offsets(keys, timestamp))
+        return {partition: offset for (_, partition), offset in offsets.items()}
+
+    def _with_retries(self, request: Callable[[], T]) -> T:
+        deadline_s = time.monotonic() + self._connection.timeout_s
+        while True:
+            self._report.check()
+            try:
+                return request()
+            except KafkaError as error:
+                if error.code in (*UNKNOWN_TOPIC, ErrorCode.INVALID_TOPIC_EXCEPTION):
+                    raise QueryError(f"topic {self.name} does not exist. SHOW TABLES lists the tables.") from None
+                if error.code not in _ELECTING or time.monotonic() > deadline_s:
+                    raise
+            time.sleep(_POLL_S)
+
+
+def positions(partition: int, records: RecordColumns) -> dict[str, Numbers]:
+    """Return the columns that filters test. A timestamp is NULL if it is missing, or beyond DuckDB's year 294,247."""
+    times = records.timestamps
+    is_valid = (times != -1) & (times > -_TIMESTAMP_MAX_MS) & (times < _TIMESTAMP_MAX_MS)
+    return {
+        TIMESTAMP: np.where(is_valid, times * 1000, NULL),
+        PARTITION: np.full(len(records), partition),
+        OFFSET: records.offsets,
+    }
+
+
+def selected(records: RecordColumns, mask: Mask) -> RecordColumns:
+    return records if mask.all() else records.only(np.flatnonzero(mask).tolist())
+
+
+def _pieces(part: FetchedPartition) -> Iterator[FetchedPartition]:
+    start = count = 0
+    for stop, batch in enumerate(part.batches, 1):
+        count += batch.count
+        if count >= _CHUNK_RECORDS or stop == len(part.batches):
+            yield part._replace(batches=part.batches[start:stop])
+            start, count = stop, 0

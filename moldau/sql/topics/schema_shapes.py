@@ -1,0 +1,107 @@
+"""The column types that a registered schema declares for the JSON form of its values.
+
+What a schema leaves open, such as a union or a recursive type, is inferred from the values.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from moldau.serialization.schemas.avro.types import AvroArray, AvroMap, AvroRecord, AvroType, AvroUnion
+from moldau.serialization.structs.connect_json import only_branch
+from moldau.sql.documents import scalars
+from moldau.sql.documents.scalars import UNKNOWN
+from moldau.sql.documents.shapes import ListShape, MapShape, Shape, StructShape
+
+_DEPTH_MAX = 8
+_PLAIN = {
+    "boolean": scalars.BOOLEAN,
+    **dict.fromkeys(("int", "long", "integer"), scalars.BIGINT),
+    **dict.fromkeys(("float", "double", "number"), scalars.DOUBLE),
+    **dict.fromkeys(("string", "enum"), scalars.VARCHAR),
+    **dict.fromkeys(("bytes", "fixed"), scalars.LATIN_1),
+}
+_LOGICAL = {
+    "date": scalars.DATE,
+    "uuid": scalars.VARCHAR,
+    **dict.fromkeys(("time-millis", "time-micros"), scalars.TIME),
+    **dict.fromkeys(("timestamp-millis", "timestamp-micros", "date-time"), scalars.TIMESTAMPTZ),
+    **dict.fromkeys(("local-timestamp-millis", "local-timestamp-micros"), scalars.TIMESTAMP),
+    **dict.fromkeys(("timestamp-nanos", "local-timestamp-nanos"), scalars.VARCHAR),
+}
+_CONVERTED = ("io.debezium.time.", "io.debezium.data.VariableScale", "org.apache.kafka.connect.data.")  # see `captured`
+
+
+def declared_shape(schema: Any) -> Shape:
+    """`schema` is a ParsedSchema."""
+    if schema.kind == "AVRO":
+        return _avro(schema.type, ())
+    if schema.kind == "JSON":
+        return _json(schema.document.root, ())
+    return _message(schema.linked.paths.candidates([0])[0], ()) if schema.name else UNKNOWN
+
+
+def _avro(kind: AvroType, outer: tuple[AvroType, ...]) -> Shape:
+    if kind.logical == "decimal":
+        return scalars.decimal_type(kind.properties["precision"], kind.properties.get("scale", 0))
+    if kind.logical in _LOGICAL:
+        return _LOGICAL[kind.logical]
+    is_converted = str(kind.properties.get("connect.name", kind.label)).startswith(_CONVERTED)
+    if is_converted or kind in outer or len(outer) > _DEPTH_MAX:
+        return UNKNOWN
+    match kind:
+        case AvroRecord():
+            return StructShape({field.name: _avro(field.type, (*outer, kind)) for field in kind.fields})
+        case AvroArray():
+            return ListShape(_avro(kind.items, (*outer, kind)))
+        case AvroMap():
+            return MapShape(_avro(kind.values, (*outer, kind))) if outer else UNKNOWN
+        case AvroUnion():
+            branches = [branch for branch in kind.branches if branch.kind != "null"]
+            return _avro(branches[0], outer) if len(branches) == 1 else UNKNOWN
+    return _PLAIN.get(kind.kind, UNKNOWN)
+
+
+def _json(node: Any, outer: tuple[int, ...]) -> Shape:
+    if (node := only_branch(node)) is None or id(node.schema) in outer or len(outer) > _DEPTH_MAX:
+        return UNKNOWN
+    content, outer = node.schema, (*outer, id(node.schema))
+    if str(content.get("title")).startswith(_CONVERTED):
+        return UNKNOWN
+    if properties := content.get("properties"):
+        return StructShape({name: _json(node.child(inner), outer) for name, inner in properties.items()})
+    given = content.get("type")
+    match [name for name in (given if isinstance(given, list) else [given]) if name != "null"]:
+        case ["array"]:
+            return ListShape(_json(node.child(content.get("items")), outer))
+        case ["string"]:
+            return _LOGICAL.get(content.get("format"), scalars.VARCHAR)
+        case [str(name)]:
+            return _PLAIN.get(name, UNKNOWN)
+    return UNKNOWN
+
+
+def _message(message: Any, outer: tuple[str, ...]) -> Shape:
+    name = message.full_name
+    if name == "google.protobuf.Timestamp":
+        return scalars.TIMESTAMPTZ
+    if name in ("google.protobuf.Int64Value", "google.protobuf.UInt64Value"):  # their JSON form is text
+        return scalars.decimal_type(20, 0)
+    if name.startswith("google.protobuf.") or name in outer or len(outer) > _DEPTH_MAX:
+        return UNKNOWN
+    return StructShape({field.name: _field(field, (*outer, name)) for field in message.fields})
+
+
+def _field(field: Any, outer: tuple[str, ...]) -> Shape:
+    message = field.message_type
+    if message is not None and message.GetOptions().map_entry:
+        return MapShape(_field(message.fields_by_name["value"], outer))
+    plain = {
+        field.TYPE_BOOL: scalars.BOOLEAN,
+        field.TYPE_BYTES: scalars.BASE_64,
+        **dict.fromkeys((field.TYPE_FLOAT, field.TYPE_DOUBLE), scalars.DOUBLE),
+        **dict.fromkeys((field.TYPE_STRING, field.TYPE_ENUM), scalars.VARCHAR),
+    }
+    item = plain.get(field.type, scalars.BIGINT) if message is None else _message(message, outer)
+    is_repeated = field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED
+    return ListShape(item) if is_repeated else item

@@ -1,0 +1,152 @@
+"""A topic as a table, with a row for each record."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from moldau.serialization.changes.payloads import UNREADABLE
+from moldau.serialization.schemas import exact_json
+from moldau.sql.documents.batches import Decoded
+from moldau.sql.documents.columns import VALUE
+from moldau.sql.documents.scalars import UNKNOWN, text_of
+from moldau.sql.documents.table import DocumentTable
+from moldau.sql.filters import NULL, OFFSET, PARTITION, TIMESTAMP
+from moldau.sql.run import QueryRun
+from moldau.sql.tables import Scan, ScannedTable
+from moldau.sql.topics.captured import is_wrapped
+from moldau.sql.topics.decoding import DECODING_HEADERS, RecordMask, TopicDecoder
+from moldau.sql.topics.log import positions
+from moldau.streams.columnar.headers import Header, unpack_headers
+from moldau.streams.columnar.records import RecordColumns, ValueSpans
+
+KEY, HEADERS = "_key", "_headers"
+RECORD_COLUMNS = pa.schema(
+    {
+        KEY: pa.string(),
+        TIMESTAMP: pa.timestamp("us", "UTC"),
+        PARTITION: pa.int32(),
+        OFFSET: pa.int64(),
+        HEADERS: pa.map_(pa.string(), pa.string()),
+    }
+)
+
+_NEEDS_DECODING = r'^\x01|\x00|"payload"'
+
+
+class TopicReader:
+    def __init__(self, run: QueryRun, topic: str, mask: RecordMask | None) -> None:
+        self.run = run
+        self.log = run.topic(topic)
+        self.decoder = TopicDecoder(run, topic, mask)
+
+    def batches(self, scan: Scan) -> Iterator[TopicBatch]:
+        has_values = False
+        for partition, records in self.log.sample() if scan.is_sample else ():
+            has_values = has_values or any(records.values)
+            yield TopicBatch(self, partition, records)
+        if not has_values:  # a sample may have only tombstones, or offsets without committed records
+            for partition, records in self.log.read(scan.filter):
+                yield TopicBatch(self, partition, records)
+
+
+@dataclass(frozen=True)
+class TopicBatch:
+    """Implements `DocumentBatch`."""
+
+    reader: TopicReader
+    partition: int
+    records: RecordColumns
+
+    def __len__(self) -> int:
+        return len(self.records)
+
+    def slice(self, start: int, stop: int) -> TopicBatch:
+        return replace(self, records=self.records.slice(start, stop))
+
+    def fixed(self, name: str) -> pa.Array:
+        if name == KEY:
+            return self._texts(self.records.keys.to_arrow(), is_key=True)
+        if name == VALUE:
+            return self._texts(pa.array(self.records.values, pa.large_binary()), is_key=False)
+        if name == HEADERS:
+            return self._header_maps()
+        numbers = positions(self.partition, self.records)[name]
+        return pa.array(numbers, mask=numbers == NULL).cast(RECORD_COLUMNS.field(name).type)
+
+    def json(self) -> ValueSpans | None:
+        return self.records.spans if self.records.is_from_kernels and self._is_plain else None
+
+    def decoded(self) -> Decoded:
+        values: Sequence[Any] = self.records.values
+        if self._is_plain:
+            with suppress(*UNREADABLE):
+                parsed = [None if value is None else exact_json.loads(value) for value in values]
+                if not any(map(is_wrapped, parsed)):
+                    return Decoded(parsed)
+        decoder = self.reader.decoder
+        return Decoded(list(map(decoder.value, values, self.headers)), decoder.take_shapes())
+
+    def skip(self, reasons: Mapping[int, str]) -> None:
+        topic, offsets = self.reader.log.name, self.records.offsets[list(reasons)].tolist()
+        first = f"at offset {offsets[0]} of partition {self.partition}, {next(iter(reasons.values()))}"
+        self.reader.run.unreadable_offsets(topic, self.partition, offsets, f"{first}; records('{topic}') shows it")
+
+    @cached_property
+    def headers(self) -> list[list[Header]]:
+        cells = [None] * len(self) if self.records.headers is None else self.records.headers.to_list()
+        unpacked = {cell: unpack_headers(cell) for cell in set(cells)}
+        return [unpacked[cell] for cell in cells]
+
+    def may_have_header(self, *names: str) -> bool:
+        cells = self.records.headers
+        return cells is not None and pc.match_substring_regex(cells.to_arrow(), "|".join(names)).true_count > 0
+
+    @cached_property
+    def _is_plain(self) -> bool:
+        return self.reader.decoder.mask is None and not self.may_have_header(*DECODING_HEADERS)
+
+    def _texts(self, data: pa.Array, *, is_key: bool) -> pa.Array:
+        if self._is_plain and not pc.match_substring_regex(data, _NEEDS_DECODING).true_count:
+            with suppress(pa.ArrowInvalid):
+                return data.cast(pa.string())
+        whole = self.reader.decoder.whole
+        values = (whole(*record, is_key=is_key) for record in zip(data.to_pylist(), self.headers, strict=True))
+        return pa.array(map(_text, values), pa.string())
+
+    def _header_maps(self) -> pa.Array:
+        kind = RECORD_COLUMNS.field(HEADERS).type
+        if self.records.headers is None:
+            return pa.repeat(pa.scalar([], kind), len(self))
+        cells = self.records.headers.to_arrow().dictionary_encode(null_encoding="encode")
+        masked = (self.reader.decoder.headers(unpack_headers(cell)) for cell in cells.dictionary.to_pylist())
+        maps = [[(name, _text(value)) for name, value in dict(headers).items()] for headers in masked]
+        return pa.array(maps, kind).take(cells.indices)
+
+
+def _text(value: Any) -> str | None:
+    return None if value is None else text_of(value)
+
+
+def topic_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedTable:
+    reader = TopicReader(run, topic, mask)
+    count = reader.log.offset_count
+    declared = UNKNOWN if count else reader.decoder.schemas.latest_shape()
+    return DocumentTable(run, topic, RECORD_COLUMNS, reader.batches).open(declared, count)
+
+
+def records_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedTable:
+    """Return every record, readable or not, with its whole value as text."""
+    reader = TopicReader(run, topic, mask)
+
+    def rows(scan: Scan) -> Iterator[pa.Table]:
+        for batch in reader.batches(scan):
+            yield pa.table({name: batch.fixed(name) for name in scan.columns})
+
+    return ScannedTable(RECORD_COLUMNS.insert(0, pa.field(VALUE, pa.string())), rows, rows=reader.log.offset_count)
