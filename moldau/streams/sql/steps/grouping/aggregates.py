@@ -101,14 +101,16 @@ def _at_extreme(call: AggregateCall, *, is_highest: bool, keeps_nulls: bool = Fa
 
 
 def _in_order(call: AggregateCall, *, is_last: bool, keeps_nulls: bool = True) -> exp.Expr:
-    value = boxed(call.value) if keeps_nulls else call.value
-    picked: exp.Expr
-    if call.order or not call.has_event_time:
+    def picked(value: exp.Expr) -> exp.Expr:
+        if call.has_event_time and not call.order:
+            return call.column((dsl.last if is_last else dsl.first)(call.input(value)), call.type_of(value))
         order = call.order or [Ordering(call.value, is_descending=False, has_nulls_first=False)]
-        picked = formula("x[1]", x=call.best(value, call.sort_key(order), is_highest=is_last))
-    else:
-        picked = call.column((dsl.last if is_last else dsl.first)(call.input(value)), call.type_of(value))
-    return formula("x[1]", x=picked) if keeps_nulls else picked
+        return formula("x[1]", x=call.best(value, call.sort_key(order), is_highest=is_last))
+
+    if not keeps_nulls:
+        return picked(call.value)
+    # Unlike a boxed value, two plain columns need no Python object for each record.
+    return formula("CASE WHEN y THEN x END", x=picked(call.value), y=picked(formula("x IS NOT NULL", x=call.value)))
 
 
 def _list(call: AggregateCall) -> exp.Expr:
@@ -194,7 +196,7 @@ _STATISTICS = {
     "regr_syy": "CASE WHEN n = 1 THEN 0 ELSE yy END",
     "regr_sxy": "xy",
     "regr_slope": "xy / xx",
-    "regr_intercept": "CASE WHEN n > 1 AND xx <> 0 THEN mean_y - xy / xx * mean_x END",
+    "regr_intercept": "CASE WHEN NOT isnan(xy / xx) THEN mean_y - xy / xx * mean_x END",
     "regr_r2": "CASE WHEN n = 1 OR xx = 0 THEN NULL WHEN yy = 0 THEN 1 ELSE xy / xx * (xy / yy) END",
 }
 
