@@ -134,7 +134,7 @@ class TopicFormats:
         if (rows := row_format(value.type)) is not None:
             if form == JSON:
                 return rows.to_json
-            struct, convert = rows.typed_form()
+            struct, convert = rows.typed_form(form)
             encode = self.new_encoder(topic, form, value_type(struct))
             return lambda row: encode(convert(row))
         if form in REGISTRY_FORMATS:

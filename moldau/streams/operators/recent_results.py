@@ -76,7 +76,9 @@ class RecentResults:
         if (results := self._committed(window)) is None:
             return
         keys = self._keys(results)
-        is_selected = (keys >= start) if stop is None else (keys >= start) & (keys < stop)
+        is_selected = keys >= pl.Series([start])
+        if stop is not None:
+            is_selected &= keys < pl.Series([stop])
         places = is_selected.arg_true().gather(keys.filter(is_selected).arg_sort())
         for first in range(0, len(places), _PAGE_ROWS):
             page = places[first : first + _PAGE_ROWS]

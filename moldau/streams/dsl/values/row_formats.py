@@ -42,8 +42,8 @@ class RowFormat(Protocol):
 
     def to_json(self, row: Any) -> bytes: ...
 
-    def typed_form(self) -> tuple[type, Callable[[Any], Any]]:
-        """Return the Struct for the formats other than JSON, and the function that turns a row into one."""
+    def typed_form(self, form: str) -> tuple[type, Callable[[Any], Any]]:
+        """Return the Struct for a format other than JSON, and the function that turns a row into one."""
 
     def queried(self, row: Any) -> dict[str, Any]:
         """Return a row as queries show it."""

@@ -139,7 +139,10 @@ class SqlRows:
     def queried(self, row: Any) -> dict[str, Any]:
         return self._written(row, self._python_writers)
 
-    def typed_form(self, target: Target = Target.TYPED) -> tuple[type, Callable[[Any], Any]]:
+    def typed_form(self, form: str) -> tuple[type, Callable[[Any], Any]]:
+        return self.struct_for(Target.PROTOBUF if form == "protobuf" else Target.TYPED)
+
+    def struct_for(self, target: Target) -> tuple[type, Callable[[Any], Any]]:
         writers = self.writers(target)
         annotations = {column: write.annotation for column, write in writers.items()}
         struct = row_type(self.value.type.__name__, annotations).type

@@ -132,7 +132,7 @@ def _time_offsets(step: Step) -> dict[str, int]:
 def as_stream(relation: Relation, columns: Mapping[str, str], translation: Translation) -> Stream:
     """Return a query's result with Python's types. `columns` has the field of each column."""
     result = QueryResult(relation, columns, translation)
-    struct, convert = result.rows.typed_form(Target.PYTHON)
+    struct, convert = result.rows.struct_for(Target.PYTHON)
     value = value_type(struct)
     if any(write.convert for write in result.rows.writers(Target.PYTHON).values()):
         stream = converted(result.stream, value, repr(result.rows), convert)

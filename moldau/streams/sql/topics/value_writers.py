@@ -35,8 +35,9 @@ _ESCAPED = re.compile(r'["\\\x00-\x1f]')  # msgspec allows none of these in an e
 
 class Target(Enum):
     JSON = 0
-    TYPED = 1  # MessagePack and the formats of the registry
-    PYTHON = 2
+    TYPED = 1  # MessagePack, Avro and JSON Schema
+    PROTOBUF = 2
+    PYTHON = 3
 
 
 class ValueWriter(NamedTuple):
@@ -44,8 +45,15 @@ class ValueWriter(NamedTuple):
 
     annotation: Any
     convert: Callable[[Any], Any] | None = None
+    takes_null: bool = True
+
+    @property
+    def item_annotation(self) -> Any:
+        return self.annotation | None if self.takes_null else self.annotation
 
     def __call__(self, value: Any) -> Any:
+        if value is None and not self.takes_null:
+            raise ValueError("Protobuf has no NULL for a list, a map or their items: replace it with coalesce()")
         return value if value is None or self.convert is None else self.convert(value)
 
 
@@ -72,6 +80,13 @@ def _attributes(columns: Iterable[str]) -> list[str]:
 
 def value_writer(kind: DuckDBPyType, target: Target) -> ValueWriter:
     inner = {name: value_writer(member, target) for name, member in members(kind).items()}
+    if target is Target.PROTOBUF and kind.id in (*LISTS, "map"):
+        items = {name: write._replace(takes_null=False) for name, write in inner.items()}
+        return _writer(kind, items, target)._replace(takes_null=False)
+    return _writer(kind, inner, target)
+
+
+def _writer(kind: DuckDBPyType, inner: Mapping[str, ValueWriter], target: Target) -> ValueWriter:
     if kind.id in LISTS:
         return _list_writer(inner["child"])
     if kind.id in STRUCTS:
@@ -82,18 +97,19 @@ def value_writer(kind: DuckDBPyType, target: Target) -> ValueWriter:
         return _map_writer(key_type, inner["value"]) if is_object else _list_writer(_struct_writer(inner, target))
     if kind.id in ("enum", "interval"):
         return ValueWriter(str, lambda carried: carried.partition(" ")[2])
-    special = {Target.JSON: _json_writer, Target.TYPED: _typed_writer, Target.PYTHON: _python_writer}[target](kind)
+    special = {Target.JSON: _json_writer, Target.PYTHON: _python_writer}.get(target, _typed_writer)(kind)
     return special or ValueWriter(field_type(kind).python)
 
 
 def _list_writer(write: ValueWriter) -> ValueWriter:
-    annotation: Any = list[write.annotation | None]  # type: ignore[name-defined]
-    return ValueWriter(annotation, write.convert and (lambda items: list(map(write, items))))
+    annotation: Any = list[write.item_annotation]  # type: ignore[name-defined]
+    is_unchanged = write.convert is None and write.takes_null
+    return ValueWriter(annotation, None if is_unchanged else lambda items: list(map(write, items)))
 
 
 def _struct_writer(writers: Mapping[str, ValueWriter], target: Target) -> ValueWriter:
     annotations = {name: write.annotation | None for name, write in writers.items()}
-    if target is Target.TYPED:
+    if target in (Target.TYPED, Target.PROTOBUF):
         struct = row_type("Fields", annotations).type
         return ValueWriter(struct, lambda fields: struct(*(write(fields[name]) for name, write in writers.items())))
     annotation = typing.TypedDict("Struct", annotations)  # type: ignore[operator]
@@ -104,7 +120,7 @@ def _struct_writer(writers: Mapping[str, ValueWriter], target: Target) -> ValueW
 
 def _map_writer(key_type: DuckDBPyType, write: ValueWriter) -> ValueWriter:
     name = partial(_key_text, value_writer(key_type, Target.JSON))
-    annotation: Any = dict[str, write.annotation | None]  # type: ignore[name-defined]
+    annotation: Any = dict[str, write.item_annotation]  # type: ignore[name-defined]
     return ValueWriter(annotation, lambda entries: {name(entry["key"]): write(entry["value"]) for entry in entries})
 
 

@@ -53,7 +53,7 @@ def _check_format(rows: SqlRows, form: str, start: int) -> None:
         raise SqlError(f"a column's name has a character that {form} does not allow: rename it with AS", start)
     if form in REGISTRY_FORMATS:
         try:
-            derived_schema(REGISTRY_FORMATS[form], rows.typed_form()[0], None)
+            derived_schema(REGISTRY_FORMATS[form], rows.typed_form(form)[0], None)
         except (SchemaError, ConfigError) as error:
             raise SqlError(f"the view cannot be written as {form}: {error}", start) from None
 
@@ -69,4 +69,4 @@ def _key_type(statement: CreateView, relation: Relation, columns: Mapping[str, s
     names = {field: column for column, field in reversed(list(columns.items()))}
     key = SqlRows("Key", {names.get(field, field): result.types[field] for field in relation.key})
     _check_format(key, text.lower(), start)
-    return key.typed_form()[0]
+    return key.typed_form(text.lower())[0]
