@@ -31,6 +31,7 @@ COMMANDS = {
     "topic": ("moldau.cli.admin.topics", "topic", "List, create, describe, alter and delete topics."),
     "produce": ("moldau.cli.records.produce_consume", "produce", "Produce lines from standard input to a topic."),
     "consume": ("moldau.cli.records.produce_consume", "consume", "Consume and print records from topics."),
+    "sql": ("moldau.cli.sql.command", "sql", "Query topics with SQL."),
     "group": ("moldau.cli.admin.groups", "group", "List, describe, reset and delete consumer groups."),
     "connect": ("moldau.cli.services.connect", "connect", "Run connectors that copy data into and out of topics."),
     "connector": ("moldau.cli.services.connector", "connector", "List, create, restart and delete connectors."),
@@ -68,7 +69,7 @@ COMMANDS = {
 # The headings of --help and of the command reference. Each command is under exactly one.
 COMMAND_GROUPS = {
     "Start here": ("init", "up", "status"),
-    "Work with data": ("topic", "produce", "consume", "group", "schema", "connector", "streams", "eventstore"),
+    "Work with data": ("topic", "produce", "consume", "sql", "group", "schema", "connector", "streams", "eventstore"),
     "Run one part alone": ("serve", "connect", "registry", "console"),
     "Control access": ("user", "role", "acl", "tenant", "quota", "cert", "audit"),
     "Operate a cluster": ("cluster", "reassign", "apply", "diff", "export", "backup", "restore", "config", "storage"),

@@ -1,6 +1,7 @@
 """The tenants, topics, users, ACLs and quotas of the file are created or updated at each start, and never deleted.
 
 - A topic that one part writes and another reads is created with the broker's defaults, unless the file declares it.
+  A SQL program creates the topics of its views itself.
 - With `[broker]`, replication factors are capped at the number of brokers.
 - A user's password is a table, such as `{env = "NAME"}`. The user of `[client]` creates the file's users, so it must
   exist before them. On a new broker, declare it with PLAIN in the broker's settings.

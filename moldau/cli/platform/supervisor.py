@@ -233,6 +233,7 @@ class PlatformSupervisor:
         file, connection = self.platform.file, self.platform.connection
         checks = [part.checked for part in self.parts.values()]
         links = {topic for each in checks for topic in each.inputs} & {t for each in checks for t in each.outputs}
+        links -= {topic for check in checks for topic in check.created}
         if not file.bootstrap and not file.resources.items and not links:
             return
         from moldau.cli.platform import resources

@@ -7,8 +7,6 @@ import sys
 from pathlib import Path
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.platform.missing_extras import not_installed
-from moldau.core.base.extras import install_command
 from moldau.core.base.text import decode_text
 
 
@@ -42,8 +40,3 @@ def search_modules_in(*folders: str) -> None:
     for folder in map(os.path.abspath, folders):
         if folder not in sys.path:
             sys.path.append(folder)
-
-
-def require_sql_extra() -> None:
-    if not_installed(["sql"]):
-        raise CliError(f"SQL needs the extra sql, which is not installed: {install_command('sql')}")

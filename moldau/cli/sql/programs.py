@@ -15,7 +15,7 @@ import click
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.output import message
-from moldau.cli.sql.files import read_script, require_sql_extra
+from moldau.cli.sql.files import read_script
 
 if TYPE_CHECKING:
     from moldau.streams import App
@@ -34,12 +34,11 @@ def program_name(path: str) -> str:
 def load_sql(path: str, settings: Mapping[str, str], *, quiet: bool = False) -> App:
     """Build the program, and print its warnings unless `quiet`. `settings` locate the registry. Raises CliError."""
     from moldau.streams import App
-    from moldau.streams.errors import require_streams_extra
+    from moldau.streams.errors import require_sql_extra
     from moldau.streams.sql.topics.errors import SchemaUnavailable
 
     text = read_script(path)
     require_sql_extra()
-    require_streams_extra()
     with usage_errors(path, hint="the file's name is the program's name, so rename the file"):
         app = App(program_name(path), settings=settings)
     with usage_errors(), warnings.catch_warnings(record=True) as caught:

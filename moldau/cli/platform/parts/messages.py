@@ -66,6 +66,7 @@ class CheckResult(msgspec.Struct, frozen=True):
     problems: list[str] = []
     inputs: list[str] = []
     outputs: list[str] = []
+    created: list[str] = []  # the outputs that it creates itself, with settings of their own
     sources: list[str] = []  # a worker's connectors
     sinks: list[str] = []
     brokers: int = 0  # of the cluster, if the broker's section describes all of them

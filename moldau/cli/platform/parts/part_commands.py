@@ -243,7 +243,7 @@ def _check_app(app: App) -> CheckResult:
     plan = app.plan()
     outputs = [*plan.outputs, *plan.dead_letters]
     inputs = [*plan.sources, *(join.what.table.topic for join in plan.joins.values())]
-    return CheckResult(inputs=inputs, outputs=outputs, application=app.name)
+    return CheckResult(inputs=inputs, outputs=outputs, created=list(plan.created_outputs), application=app.name)
 
 
 def _check_sql(spec: PartSpec, path: str, settings: Mapping[str, str]) -> CheckResult:
@@ -256,7 +256,7 @@ def _check_sql(spec: PartSpec, path: str, settings: Mapping[str, str]) -> CheckR
                 result = _check_app(load_sql(path, {**spec.client, **settings}, quiet=True))
             except SchemaMissing:
                 inputs, outputs = declared_topics(read_script(path))
-                result = CheckResult(inputs=inputs, outputs=outputs, application=program_name(path))
+                result = CheckResult(inputs=inputs, outputs=outputs, created=outputs, application=program_name(path))
     except _SectionProblems as error:
         result = _failed_check(error)
     return msgspec.structs.replace(result, files=[os.path.abspath(path), *result.files])

@@ -1,0 +1,155 @@
+"""`moldau sql`: query the stored records of topics."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+from click.core import ParameterSource
+
+from moldau.cli.common.errors import Exit
+from moldau.cli.common.options import connection_options
+from moldau.cli.common.platform_defaults import platform_at, platform_use
+from moldau.cli.common.profile_files import REGISTRY_VARIABLE
+from moldau.cli.common.rest_options import profile_for
+from moldau.cli.common.signals import interrupted_by_signals
+from moldau.cli.records.produce_consume import registry_option
+from moldau.cli.sql.files import decode_script, read_script, search_modules_in
+
+if TYPE_CHECKING:
+    from moldau.client.config import Connection
+    from moldau.client.pipeline.parts import PartAddress
+    from moldau.sql import Database
+
+OUTPUTS = ("table", "json", "ndjson", "csv", "parquet", "name")
+_BY_SUFFIX = {".json": "json", ".ndjson": "ndjson", ".jsonl": "ndjson", ".csv": "csv", ".parquet": "parquet"}
+_STDIN = "standard input"
+
+
+@click.command()
+@click.argument("query", required=False)
+@click.option(
+    "-f",
+    "--file",
+    "files",
+    multiple=True,
+    type=click.Path(allow_dash=True),
+    metavar="FILE",
+    help="Statements to run before QUERY; may be repeated.",
+)
+@click.option(
+    "--output",
+    type=click.Choice(OUTPUTS),
+    default="table",
+    envvar="MOLDAU_OUTPUT",
+    help="The output format.  [default: table, or by the extension of --to]",
+)
+@click.option("--to", type=click.Path(dir_okay=False), metavar="FILE", help="Write the result to this file.")
+@click.option("--strict", is_flag=True, help="Fail with exit code 6 if a record is unreadable, instead of warning.")
+@registry_option
+@click.option(
+    "--program",
+    "programs",
+    multiple=True,
+    metavar="[NAME=]URL",
+    help="The HTTP listener of a stream program; may be repeated.  [default: the platform's]",
+)
+@connection_options
+def sql(
+    query: str | None,
+    files: Sequence[str],
+    output: str,
+    to: str | None,
+    strict: bool,
+    url: str | None,
+    programs: Sequence[str],
+    connection: Connection,
+) -> int:
+    """Query topics with SQL.
+
+    Every topic is a table, and the dialect is DuckDB's. Without QUERY and --file, it reads standard input, or opens a
+    shell in a terminal. For a script without a query, it prints the materialized views.
+
+    \b
+    Examples:
+      moldau sql "SELECT severity, count(*) FROM logs GROUP BY ALL"
+      moldau sql "FROM latest('items')" --to items.parquet
+      moldau sql --file shop.sql "FROM per_minute"
+    """
+    if to and click.get_current_context().get_parameter_source("output") is not ParameterSource.COMMANDLINE:
+        output = _BY_SUFFIX.get(Path(to).suffix.lower(), output)
+    if query and query.lower().endswith(".sql") and (os.path.isfile(query) or len(query.split()) == 1):
+        files, query = [*files, query], None
+    is_shell = not query and not files and sys.stdin.isatty()
+    if is_shell and (to or output == "parquet"):
+        raise click.UsageError("--to and --output parquet need a query; in the shell, write COPY (QUERY) TO 'FILE'")
+    if output == "parquet" and not to and sys.stdout.isatty():
+        raise click.UsageError("Parquet is binary: add --to FILE, or redirect the output")
+    from moldau.streams.errors import require_sql_extra
+
+    require_sql_extra()
+    from moldau.cli.sql.runner import ScriptRunner
+    from moldau.cli.sql.shell import Shell
+
+    search_modules_in(os.curdir)
+    scripts = [] if is_shell else [_script(file) for file in files or ([] if query else ["-"])]
+    with _database(connection, url, programs) as database:
+        runner = ScriptRunner(database, output, strict=strict)
+        if is_shell:
+            Shell(runner).run()
+        else:
+            with interrupted_by_signals():
+                runner.run_all([*scripts, *([(query, "")] if query else [])], to)
+    return Exit.OK
+
+
+def _script(file: str) -> tuple[str, str]:
+    """Return its text, and its name for messages."""
+    return (decode_script(sys.stdin.buffer.read(), _STDIN), _STDIN) if file == "-" else (read_script(file), file)
+
+
+@contextmanager
+def _database(connection: Connection, url: str | None, programs: Sequence[str]) -> Iterator[Database]:
+    from moldau.cli.records.key_value_formats import registry_login
+    from moldau.cli.services.schema import client_of
+    from moldau.serialization.settings import SerializerSettings, is_serializer_setting
+    from moldau.sql import Database
+
+    own = {key: value for key, value in connection.settings.items() if is_serializer_setting(key)}
+    client = {key: value for key, value in connection.settings.items() if key not in own}
+    options = click.get_current_context().params
+    with ExitStack() as stack:
+        registry = None
+        if own:
+            settings = SerializerSettings.parse(own, client, {REGISTRY_VARIABLE: url} if url else os.environ)
+            registry = stack.enter_context(closing(settings.clients()[0]))
+        elif (
+            url
+            or "registry" in _platform_addresses(connection)
+            or profile_for(options["bootstrap"], options["profile"]).registry
+        ):
+            registry = stack.enter_context(closing(client_of(registry_login(url))))
+        yield stack.enter_context(
+            Database(replace(connection, settings=client), registry, programs=_programs(programs, connection))
+        )
+
+
+def _programs(given: Sequence[str], connection: Connection) -> list[PartAddress]:
+    from moldau.cli.services.console import _part_address
+    from moldau.client.pipeline.parts import PartAddress
+
+    if given:
+        return [_part_address("--program", text) for text in given]
+    sections = _platform_addresses(connection).items()
+    return [PartAddress(name.removeprefix("streams."), url) for name, url in sections if name.startswith("streams.")]
+
+
+def _platform_addresses(connection: Connection) -> Mapping[str, str]:
+    platform = platform_use().platform or platform_at(connection.bootstrap)
+    return {} if platform is None else platform.addresses

@@ -1,0 +1,1 @@
+"""Runs the scripts of continuous queries once, over stored records."""

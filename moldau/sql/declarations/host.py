@@ -1,0 +1,24 @@
+"""What declarations need of the `Database` that owns them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol
+
+from duckdb import DuckDBPyConnection
+
+from moldau.serialization.registry_client import RegistryClient
+from moldau.sql.catalog import OpenTable
+from moldau.sql.limits import Limits
+from moldau.sql.run import QueryRun
+from moldau.sql.tables import ScannedTable
+
+
+class Host(Protocol):
+    duckdb: DuckDBPyConnection
+    registry: RegistryClient | None
+    limits: Limits
+
+    def add_table(self, name: str, open_table: Callable[[QueryRun], ScannedTable]) -> None: ...
+
+    def add_table_function(self, name: str, open_table: OpenTable) -> None: ...

@@ -1,0 +1,116 @@
+"""The tables, views and functions that a script has declared."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from contextlib import closing
+
+from moldau.serialization.schema_cache import SchemaCache
+from moldau.serialization.settings import SerializerSettings
+from moldau.sql.declarations.host import Host
+from moldau.sql.declarations.rewriting import TABLE_FUNCTION, Rewriter
+from moldau.sql.declarations.tables import Form, StoredTable
+from moldau.sql.declarations.tokens import WINDOW_CALL, words_of
+from moldau.sql.errors import QueryError
+from moldau.sql.execution import own_tables
+from moldau.sql.run import QueryRun
+from moldau.sql.tables import ScannedTable, quoted
+from moldau.streams.sql.program import imported_function
+from moldau.streams.sql.syntax.errors import SqlError, located
+from moldau.streams.sql.syntax.script import parse_script
+from moldau.streams.sql.syntax.statements import CreateFunction, CreateTable, CreateView, Statement
+from moldau.streams.sql.topics.options import VIEW_OPTIONS, parsed_options
+from moldau.streams.sql.values.python_functions import register_function
+from moldau.streams.sql.values.scalars import Scalars
+
+_OF_DECLARED_TABLES = re.compile(r"\b(asof|_key|_timestamp|_partition|_offset|_headers)\b")
+_KEEPS_EXISTING = re.compile(r"create (materialized )?\w+ if not exists ")
+
+
+class DeclaredSchema:
+    """A later declaration replaces an earlier one of the same name, so that a shell can read an edited file again."""
+
+    def __init__(self, database: Host) -> None:
+        self._database = database
+        self._tables: dict[str, StoredTable] = {}
+        self._plain_views: dict[str, Statement] = {}
+        self._functions: dict[str, object] = {}
+        self._rewriter = Rewriter(database.duckdb, self._tables, self._plain_views)
+        self._schemas = database.registry and SchemaCache(SerializerSettings(), [database.registry])
+        self.materialized_views: dict[str, str] = {}  # their spellings, by their names in lower case
+        database.add_table_function(TABLE_FUNCTION, self._open)
+
+    def statements(self, text: str) -> Iterator[str]:
+        """Translate one statement. Raises QueryError."""
+        start = len(text) - len(text.lstrip())
+        try:
+            for statement in parse_script(text):
+                for sql in self._translated(statement):
+                    yield text if sql == statement.text else "\n" * text.count("\n", 0, statement.start) + sql
+        except SqlError as error:
+            raise QueryError(str(located(error, text, default_index=start))) from None
+
+    def may_need_rewriting(self, words: str) -> bool:
+        names_table = any(name.replace('"', '""') in words for name in (*self._tables, *self._plain_views))
+        return bool(WINDOW_CALL.search(words) or (self._tables and names_table and _OF_DECLARED_TABLES.search(words)))
+
+    def _translated(self, statement: Statement) -> Iterator[str]:
+        if not isinstance(statement, CreateTable | CreateView | CreateFunction):
+            yield self._query(statement)
+        elif self._database.limits.is_locked:  # a declared table is not masked, and a function runs any code
+            raise QueryError("only a single query is allowed here, such as SELECT, DESCRIBE or SHOW TABLES")
+        elif isinstance(statement, CreateFunction):
+            self._create_function(statement)
+        elif _KEEPS_EXISTING.match(words_of(statement.text)) and self._exists(statement.name.lower()):
+            return
+        elif isinstance(statement, CreateTable):
+            self._create_table(statement)
+        else:
+            yield from self._create_view(statement)
+
+    def _query(self, query: Statement) -> str:
+        return self._rewriter.rewritten(query) if self.may_need_rewriting(words_of(query.text)) else query.text
+
+    def _exists(self, name: str) -> bool:
+        return name in self._tables or name in map(str.lower, own_tables(self._database.duckdb))
+
+    def _create_table(self, statement: CreateTable) -> None:
+        name = statement.name.lower()
+        if name not in self._tables and self._exists(name):
+            raise SqlError(f"there is already a view or a local table {statement.name}: drop it, or use another name")
+        scalars = Scalars()
+        with closing(scalars.connection):
+            [(zone,)] = self._database.duckdb.execute("SELECT current_setting('TimeZone')").fetchall()
+            scalars.set_time_zone(zone)
+            table = self._tables[name] = StoredTable(statement, scalars, self._schemas)
+        self._database.add_table(statement.name, table.open)
+
+    def _create_view(self, view: CreateView) -> Iterator[str]:
+        name = view.name.lower()
+        if name in self._tables:
+            raise SqlError(f"there is already a table {view.name}: give the view another name")
+        if view.options:
+            parsed_options(view, VIEW_OPTIONS)
+        columns = f"({', '.join(map(quoted, view.columns))})" if view.columns else ""
+        lines = "\n" * view.text.count("\n", 0, view.query.start - view.start)
+        yield f"CREATE OR REPLACE VIEW {quoted(view.name)}{columns} AS{lines or ' '}{self._query(view.query)}"
+        self._plain_views.pop(name, None)
+        self.materialized_views.pop(name, None)
+        if view.is_materialized:
+            self.materialized_views[name] = view.name
+        else:
+            self._plain_views[name] = view.query
+
+    def _create_function(self, statement: CreateFunction) -> None:
+        name, function = statement.name.lower(), imported_function(statement)
+        if self._functions.get(name, function) != function:
+            raise SqlError(f"there is already a function {statement.name}: give this one another name")
+        if name not in self._functions:
+            register_function(self._database.duckdb, name, function)
+            self._functions[name] = function
+
+    def _open(self, run: QueryRun, name: str, form: str) -> ScannedTable:
+        if name.lower() not in self._tables or form not in list(Form):
+            raise QueryError(f"{TABLE_FUNCTION} is internal; name the table in FROM")
+        return self._tables[name.lower()].open(run, Form(form))

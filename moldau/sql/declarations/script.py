@@ -1,0 +1,46 @@
+"""Finds the statements that are not plain DuckDB. Only those pay for importing sqlglot and the stream DSL."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from moldau.sql.declarations.host import Host
+from moldau.sql.declarations.tokens import WINDOW_CALL, split_statements, words_of
+
+if TYPE_CHECKING:
+    from moldau.sql.declarations.schema import DeclaredSchema
+
+_DECLARATION = re.compile(r"create (or replace )?(materialized|view|table|function) ")
+# These create an object of DuckDB, possibly in an attached database.
+_LOCAL = re.compile(r"create (or replace )?(table [^(]* as |view [^( ]+ \. )")
+
+
+class Declarations:
+    def __init__(self, database: Host) -> None:
+        self._database = database
+        self._schema: DeclaredSchema | None = None
+
+    @property
+    def materialized_views(self) -> list[str]:
+        return [] if self._schema is None else list(self._schema.materialized_views.values())
+
+    def statements(self, text: str) -> Iterator[str]:
+        """Yield what DuckDB has to run. Run each text before taking the next. Raises QueryError."""
+        statements = list(split_statements(text))
+        if not any(map(self._is_ours, statements)):
+            yield text
+            return
+        if self._schema is None:
+            from moldau.sql.declarations.schema import DeclaredSchema
+
+            self._schema = DeclaredSchema(self._database)
+        for statement in statements:
+            yield from self._schema.statements(statement) if self._is_ours(statement) else [statement]
+
+    def _is_ours(self, statement: str) -> bool:
+        words = words_of(statement)
+        if WINDOW_CALL.search(words) or (_DECLARATION.match(words) and not _LOCAL.match(words)):
+            return True
+        return self._schema is not None and self._schema.may_need_rewriting(words)

@@ -1,0 +1,136 @@
+"""A declared table for DuckDB. The scan yields its records, and SQL picks the current rows or the versions."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from enum import StrEnum
+from functools import partial
+
+import pyarrow as pa
+
+from moldau.serialization.schema_cache import SchemaCache
+from moldau.sql.declarations.records import RowReader
+from moldau.sql.filters import TIMESTAMP
+from moldau.sql.run import QueryRun
+from moldau.sql.tables import Scan, ScannedTable, quoted
+from moldau.sql.topics.table import RECORD_COLUMNS, TopicBatch, TopicReader
+from moldau.streams.dsl.app import App
+from moldau.streams.dsl.values.field_types import FieldType
+from moldau.streams.sql.syntax.errors import SqlError
+from moldau.streams.sql.syntax.statements import CreateTable
+from moldau.streams.sql.topics.tables import DeclaredTable
+from moldau.streams.sql.values.conversions import arrow_type, restored, to_arrow
+from moldau.streams.sql.values.scalars import Scalars
+from moldau.streams.sql.values.types import field_type
+
+IS_ROW, POSITION = "moldau:is_row", "moldau:position"
+
+# Offsets decide within a partition. Timestamps decide for a key that has moved, as after partitions were added.
+_CURRENT = """(
+    FROM (FROM {} QUALIFY row_number() OVER (PARTITION BY raw_key, _partition ORDER BY _offset DESC) = 1)
+    QUALIFY row_number() OVER (PARTITION BY raw_key ORDER BY _timestamp DESC, _partition DESC) = 1 AND is_row
+)"""
+# The times of versions follow `put_in_log_order` and `put_as_newest` of a lookup's row history.
+_VERSIONS = """(
+    SELECT * REPLACE ({replaced})
+    FROM (SELECT *, {own_time} AS own_time FROM {{}})
+    WINDOW log AS (PARTITION BY raw_key, _partition ORDER BY _offset),
+        later AS (log ROWS BETWEEN 1 FOLLOWING AND UNBOUNDED FOLLOWING)
+    QUALIFY {is_kept}
+)"""
+_NEWEST_ROW = "max(own_time) FILTER (is_row) OVER log"
+_NEXT_ROW = "first_value(CASE WHEN is_row THEN own_time END IGNORE NULLS) OVER later"
+
+
+class Form(StrEnum):
+    """In VERSIONS, a deletion has only its key and time. The columns IS_ROW and POSITION are added."""
+
+    DECLARED = "declared"
+    WITH_HIDDEN = "with_hidden"
+    VERSIONS = "versions"
+
+
+class StoredTable:
+    """Raises SqlError."""
+
+    def __init__(self, statement: CreateTable, scalars: Scalars, schemas: SchemaCache | None) -> None:
+        app = App("query")
+        self.name = statement.name
+        self.declared = table = DeclaredTable(statement, app, scalars, schemas)
+        table.stream(table.time_column).to("rows")  # a plan has only the sources that are used; it never runs
+        self._plan = app.plan()
+        self._schemas = schemas
+        self._scanned = {column: f"column_{index}" for index, column in enumerate(table.columns)}
+        if self._plan.uses_registry and schemas is None:
+            raise SqlError(f"the format of {self.name} needs a schema registry: set MOLDAU_REGISTRY", statement.start)
+
+    def open(self, run: QueryRun, form: Form = Form.DECLARED) -> ScannedTable:
+        table = self.declared
+        fields = [(self._scanned[column], arrow_type(field_type(kind))) for column, kind in table.columns.items()]
+        schema = pa.schema([*fields, *RECORD_COLUMNS, ("raw_key", pa.large_binary()), ("is_row", pa.bool_())])
+        count = run.topic(table.options["topic"]).offset_count
+        return ScannedTable(schema, partial(self._scan, run), self._select(form), rows=count)
+
+    def _scan(self, run: QueryRun, scan: Scan) -> Iterator[pa.Table]:
+        table = self.declared
+        fields = {name: table.rows.attributes[column] for column, name in self._scanned.items() if name in scan.columns}
+        reader, topic = RowReader(run, table, self._plan, self._schemas), TopicReader(run, table.options["topic"], None)
+        for partition, records, values in reader.read([*fields.values()], None if table.primary_key else scan.filter):
+            batch = TopicBatch(topic, partition, records)
+            yield pa.table(
+                {
+                    name: to_arrow(values[fields[name]]) if name in fields else _of_records(batch, name)
+                    for name in scan.columns
+                }
+            )
+
+    def _select(self, form: Form) -> str:
+        table = self.declared
+        values = {column: restored(self._scanned[column], kind) for column, kind in table.columns.items()}
+        if form is not Form.DECLARED:
+            values |= {name: name for name in table.hidden_columns}
+            if TIMESTAMP in table.hidden_columns and table.time_column:
+                values[TIMESTAMP] = f"make_timestamptz({self._field_micros} // 1000 * 1000)"
+        rows = _CURRENT if table.primary_key else "{}"
+        if form is Form.VERSIONS:
+            rows = self._versions()
+            values |= {IS_ROW: "is_row", POSITION: "[_partition, _offset]"}
+        return f"SELECT {', '.join(f'{value} AS {quoted(name)}' for name, value in values.items())} FROM {rows}"
+
+    def _versions(self) -> str:
+        table = self.declared
+        keys = (self._scanned[column] for column in table.primary_key)
+        replaced = {name: f"any_value({name}) OVER (PARTITION BY raw_key)" for name in keys}
+        own_time, is_kept = "epoch_us(_timestamp)", "count(*) OVER log > 0"
+        if table.time_column:
+            own_time = f"coalesce({self._field_micros}, {own_time})"
+            time = f"greatest(own_time, {_NEWEST_ROW})"
+            is_kept = (
+                f"is_row OR NOT coalesce({_NEXT_ROW} < {time} AND {_NEXT_ROW} >= coalesce({_NEWEST_ROW}, 0), false)"
+            )
+            name, of_deletion = (
+                self._scanned[table.time_column],
+                f"{time} // 1000" if self._has_epoch_time else f"make_timestamptz({time})",
+            )
+            replaced.setdefault(name, f"CASE WHEN is_row THEN {name} ELSE {of_deletion} END")
+        elif "changes" in table.options:
+            is_kept = "coalesce(own_time <= min(own_time) OVER later, true)"
+        columns = ", ".join(f"{value} AS {name}" for name, value in replaced.items())
+        return _VERSIONS.format(replaced=columns, own_time=own_time, is_kept=is_kept)
+
+    @property
+    def _has_epoch_time(self) -> bool:
+        return field_type(self.declared.columns[self.declared.time_column or ""]) is FieldType.INT
+
+    @property
+    def _field_micros(self) -> str:
+        name = self._scanned[self.declared.time_column or ""]
+        return f"{name} * 1000" if self._has_epoch_time else f"epoch_us({name})"
+
+
+def _of_records(batch: TopicBatch, name: str) -> pa.Array:
+    if name == "raw_key":
+        return to_arrow(batch.records.keys)
+    if name == "is_row":
+        return pa.array([value is not None for value in batch.records.values])
+    return batch.fixed(name)

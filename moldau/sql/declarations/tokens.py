@@ -1,0 +1,57 @@
+"""Divides text into statements and words with DuckDB's tokenizer, which knows its strings and comments."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from itertools import pairwise
+
+import duckdb
+
+WINDOW_CALL = re.compile(r"\b(tumble|hop|session) \(")  # in the result of `words_of`
+
+
+def split_statements(text: str) -> Iterator[str]:
+    """Each statement is padded to its line and column in `text`, so that errors name their place there."""
+    content, start = text.encode(), None
+    for offset, is_end in [*_tokens(content), (len(content), True)]:
+        if is_end and start is not None:
+            before = content[:start].decode()
+            yield "\n" * before.count("\n") + " " * len(before.rpartition("\n")[2]) + content[start:offset].decode()
+            start = None
+        elif not is_end and start is None:
+            start = offset
+
+
+def is_complete(text: str) -> bool:
+    """Whether the text has no statement, string or comment that continues in the next line."""
+    content = f"{text}\n;".encode()
+    tokens = _tokens(content)
+    return tokens[-1:] == [(len(content) - 1, True)] and all(is_end for _, is_end in tokens[-2:])
+
+
+def _tokens(content: bytes) -> list[tuple[int, bool]]:
+    """The byte offset of each token, and whether it is a semicolon. Only a comment that is not closed is a token."""
+    tokens = duckdb.tokenize(content.decode() + "\n;")
+    return [
+        (offset, content[offset : offset + 1] == b";")
+        for offset, kind in tokens
+        if offset < len(content) and (kind != duckdb.token_type.comment or offset == tokens[-1][0])
+    ]
+
+
+def words_of(text: str) -> str:
+    """Return the tokens in lower case, each followed by a space. Comments are left out, and strings are emptied."""
+    content = text.encode()
+    tokens = [*duckdb.tokenize(text), (len(content), duckdb.token_type.comment)]
+    words = (
+        "''" if kind == duckdb.token_type.string_const else content[start:end].decode().strip().lower()
+        for (start, kind), (end, _) in pairwise(tokens)
+        if kind != duckdb.token_type.comment
+    )
+    return " ".join(words) + " "
+
+
+def literal(text: str) -> str:
+    """Return text as a SQL string."""
+    return "'" + text.replace("'", "''") + "'"

@@ -1,0 +1,149 @@
+"""`tumble`, `hop` and `session` as subqueries, with the bounds that stream programs give them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import duckdb
+from sqlglot import exp
+
+from moldau.streams.sql.binding.trees import conjuncts
+from moldau.streams.sql.syntax.dialect import sql_of
+from moldau.streams.sql.syntax.errors import SqlError
+from moldau.streams.sql.syntax.statements import WindowCall
+from moldau.streams.sql.syntax.window_calls import function_name
+from moldau.streams.sql.values.catalog import is_aggregate
+
+# Overloads choose by the time's type, which is not known before the topics are read.
+MACROS = """
+CREATE OR REPLACE MACRO moldau_floor(n, step) AS n - (n % step + step) % step;
+CREATE OR REPLACE MACRO moldau_millis
+    (t BIGINT) AS t,
+    (t HUGEINT) AS t::BIGINT,
+    (t DATE) AS epoch_ms(t),
+    (t TIMESTAMP) AS moldau_floor(epoch_us(t), 1000) // 1000,
+    (t TIMESTAMPTZ) AS moldau_floor(epoch_us(t), 1000) // 1000,
+    (t VARCHAR) AS moldau_floor(epoch_us(t::TIMESTAMPTZ), 1000) // 1000;
+CREATE OR REPLACE MACRO moldau_time_like
+    (ms, t BIGINT) AS ms,
+    (ms, t HUGEINT) AS ms,
+    (ms, t DATE) AS make_timestamp(ms * 1000)::DATE,
+    (ms, t TIMESTAMP) AS make_timestamp(ms * 1000),
+    (ms, t TIMESTAMPTZ) AS make_timestamptz(ms * 1000),
+    (ms, t VARCHAR) AS make_timestamptz(ms * 1000);
+"""
+_BOUNDS = ("window_start", "window_end")
+_OVERLAP_MAX = 100_000
+# The source's columns travel with a prefix, so that no name in between can collide with one of them.
+_ROWS = """SELECT COLUMNS(*) AS "source:\\0", {added} FROM {source}"""
+_WITH_BOUNDS = """(
+    SELECT COLUMNS('(?s)^source:(.*)') AS '\\1',
+        moldau_time_like(start_ms, "moldau:time") AS window_start, moldau_time_like({end}, "moldau:time") AS window_end
+    FROM (
+        SELECT COLUMNS(lambda name: lower(name) NOT IN ('source:window_start', 'source:window_end', 'start_ms')),
+            {start} AS start_ms
+        FROM ({rows})
+    )
+)"""
+_MILLIS = 'moldau_millis("moldau:time")'
+_NUMBERED_SESSIONS = f"""
+    SELECT *, count_if("moldau:is_first") OVER (PARTITION BY "moldau:group" ORDER BY {_MILLIS}) AS "moldau:session"
+    FROM (
+        SELECT *, coalesce(
+            {_MILLIS} - lag({_MILLIS}) OVER (PARTITION BY "moldau:group" ORDER BY {_MILLIS}) >= {{gap}}, true
+        ) AS "moldau:is_first"
+        FROM ({{rows}})
+    )"""
+_IN_SESSION = 'OVER (PARTITION BY "moldau:group", "moldau:session")'
+
+
+def windowed(call: WindowCall, source: str, table: exp.Table, engine: duckdb.DuckDBPyConnection) -> str:
+    """Return the subquery for `table`. `source` is the text of its input in FROM."""
+    size = _milliseconds(call.size, engine)
+    time = f'{"now()" if call.time is None else sql_of(call.time)} AS "moldau:time"'
+    if call.kind == "session":
+        rows = _NUMBERED_SESSIONS.format(gap=size, rows=_grouped_rows(table, source, time))
+        return _WITH_BOUNDS.format(
+            rows=rows, start=f"min({_MILLIS}) {_IN_SESSION}", end=f"max({_MILLIS}) {_IN_SESSION} + {size}"
+        )
+    slide = size if call.slide is None else _milliseconds(call.slide, engine)
+    if slide > size:
+        raise SqlError("the slide is longer than the size: write hop(table, time, slide, size)", table)
+    if size > slide * _OVERLAP_MAX:
+        raise SqlError(f"a row would be in more than {_OVERLAP_MAX:,} windows: use a longer slide", table)
+    start = f"moldau_floor({_MILLIS}, {slide})"
+    if slide < size:
+        start = f"unnest(range({start}, {_MILLIS} - {size}, -{slide}))"
+    return _WITH_BOUNDS.format(rows=_ROWS.format(added=time, source=source), start=start, end=f"start_ms + {size}")
+
+
+def _milliseconds(duration: exp.Expr, engine: duckdb.DuckDBPyConnection) -> int:
+    query = f"SELECT year(i) <> 0 OR month(i) <> 0, epoch_us(i) FROM (SELECT CAST({sql_of(duration)} AS INTERVAL) AS i)"
+    try:
+        [(has_months, micros)] = engine.execute(query).fetchall()
+    except (duckdb.Error, ValueError):
+        raise SqlError("a window needs a constant duration, such as INTERVAL '1 minute'", duration) from None
+    if has_months:
+        raise SqlError("months differ in length: use days, or GROUP BY date_trunc('month', TIME)", duration)
+    if micros is None or micros <= 0 or micros % 1000:
+        raise SqlError("a window's duration must be a positive, whole number of milliseconds", duration)
+    return int(micros) // 1000
+
+
+def _grouped_rows(table: exp.Table, source: str, time: str) -> str:
+    """Sessions are formed after WHERE, for each group. Both may use the aliases of the select list."""
+    select = table.parent_select
+    if select is None or select.args.get("joins") or table.args.get("joins") or table.alias_column_names:
+        raise SqlError("session() must be alone in FROM: join and rename in its first argument, (SELECT ...)", table)
+    if not select.args.get("group"):
+        raise SqlError("sessions are formed for each group: add GROUP BY window_start, and the other keys", table)
+    later, aliases = set(_BOUNDS), []  # the names that have a value only after sessions are formed
+    for item in select.expressions:
+        if isinstance(item, exp.Alias) and _columns(item) & later:
+            later.add(item.alias.lower())
+        elif isinstance(item, exp.Alias) and not _aggregates(item, select):
+            aliases.append(sql_of(item))
+    keys = []
+    for key in _group_keys(select):
+        if not _columns(key) & later:
+            keys.append(sql_of(key))
+        elif _columns(key) - later:
+            raise SqlError("this key mixes a session's bound with other columns: group by each of them", key)
+    where = select.args.get("where")
+    early = [condition for condition in conjuncts(where.this) if not _columns(condition) & later] if where else []
+    conditions = " AND ".join(["true", *(f"({sql_of(condition)})" for condition in early)])
+    for condition in early:
+        condition.replace(exp.true())
+    group = f'row({", ".join(["0", *keys])}) AS "moldau:group"'
+    return f"{_ROWS.format(added=', '.join([time, *aliases, group]), source=source)} WHERE {conditions}"
+
+
+def _group_keys(select: exp.Select) -> Iterator[exp.Expr]:
+    group, items = select.args["group"], select.expressions
+    if special := group.find(exp.Rollup, exp.Cube, exp.GroupingSets):
+        raise SqlError("sessions need one list of keys: roll their results up in an outer query", special)
+    for key in (
+        [item for item in items if not _aggregates(item, select)] if group.args.get("all") else group.expressions
+    ):
+        if key.parent is group and key.is_int and 0 < key.to_py() <= len(items):
+            key = items[key.to_py() - 1]
+        if key.is_star:
+            raise SqlError("sessions cannot be grouped by *: name the columns", key)
+        yield from key.expressions if isinstance(key, exp.Tuple) else [key.unalias()]
+
+
+def _aggregates(item: exp.Expr, select: exp.Select) -> bool:
+    """Whether an item of the select list has an aggregate or a window function, also by an earlier alias."""
+    earlier = (other for other in select.expressions[: item.index] if other.alias.lower() in _columns(item))
+    has_own = any(isinstance(node, exp.Window) or is_aggregate(function_name(node)) for node in _own_nodes(item))
+    return has_own or any(
+        other.alias.lower() not in _columns(other) and _aggregates(other, select) for other in earlier
+    )
+
+
+def _columns(value: exp.Expr) -> set[str]:
+    return {node.name.lower() for node in _own_nodes(value) if isinstance(node, exp.Column)}
+
+
+def _own_nodes(value: exp.Expr) -> Iterator[exp.Expr]:
+    return value.walk(prune=lambda node: isinstance(node, exp.Query))
