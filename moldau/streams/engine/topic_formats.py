@@ -32,6 +32,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import polars as pl
 
+from moldau.serialization.changes.column_types import UNKNOWN_TYPE
 from moldau.serialization.changes.payloads import PayloadReader, json_payload, msgpack_payload, registry_payload
 from moldau.serialization.wire_format import BY_ID, ID_BYTES, ORIGIN_HEADERS, TOPIC_SEPARATOR, schema_in, schema_topics
 from moldau.streams.columnar.dataclass_defaults import writing_defaults
@@ -130,16 +131,16 @@ class TopicFormats:
             self._encoders[sink] = self.new_encoder(sink.topic, sink.format, self._sinks[sink])
         return self._encoders[sink]
 
-    def new_encoder(self, topic: str, form: str, value: ValueType) -> ValueEncoder:
+    def new_encoder(self, topic: str, form: str, value: ValueType, *, is_key: bool = False) -> ValueEncoder:
         if (rows := row_format(value.type)) is not None:
             if form == JSON:
                 return rows.to_json
             struct, convert = rows.typed_form(form)
-            encode = self.new_encoder(topic, form, value_type(struct))
+            encode = self.new_encoder(topic, form, value_type(struct), is_key=is_key)
             return lambda row: encode(convert(row))
         if form in REGISTRY_FORMATS:
             mirror = StructMirror(value.type, is_read=False)
-            return mirror.writer(self.registry.writer(topic, REGISTRY_FORMATS[form], mirror.struct))
+            return mirror.writer(self.registry.writer(topic, REGISTRY_FORMATS[form], mirror.struct, is_key=is_key))
         return writing_defaults(
             value.type,
             ValueSerde(value, is_external=True).encode
@@ -156,6 +157,9 @@ class TopicFormats:
     def _new_key_encoder(self, topic: str, key_format: str, key_type: Any) -> KeyEncoder:
         if key_format in JAVA_NUMBERS:
             return java_number_encoder(key_format)
+        if (rows := row_format(key_type)) is not None:
+            write = self.new_encoder(topic, key_format, value_type(key_type), is_key=True)
+            return lambda key: write(rows.row(({}, UNKNOWN_TYPE), rows.key((msgspec.Raw(key), UNKNOWN_TYPE))))
         kind = StructMirror(key_type, is_read=False).struct
         if schema_type := REGISTRY_FORMATS.get(key_format):
             return key_encoder(key_format, kind, self.registry.writer(topic, schema_type, kind, is_key=True))

@@ -54,15 +54,15 @@ _PROTOBUF_PACKAGES = ("google.protobuf", "google.type", "confluent.type")
 
 
 def registered_columns(
-    statement: CreateTable, options: Mapping[str, Any], settings: Mapping[str, str]
+    statement: CreateTable, options: Mapping[str, Any], registry: SchemaCache | Mapping[str, str]
 ) -> tuple[str, list[ColumnDeclaration]]:
-    """Return the topic's format and its columns. Raises SchemaUnavailable and SqlError."""
+    """Return the topic's format and its columns. `registry` may be settings. Raises SchemaUnavailable and SqlError."""
     advice = f"declare the columns, as in CREATE TABLE {statement.name} (id BIGINT, name TEXT)"
     try:
-        schema = _latest_schema(options["topic"], settings)
+        schema = _latest_schema(options["topic"], registry)
     except (ConfigError, RegistryUnavailable) as error:
         reason = f"the columns of {statement.name} cannot be read from the registry: {error}. Otherwise, {advice}"
-        raise SchemaUnavailable(reason, statement.start) from None
+        raise (SqlError if isinstance(error, ConfigError) else SchemaUnavailable)(reason, statement.start) from None
     row = schema_type(schema)
     if "changes" in options and members(row).keys() >= {"after", "op", "source"}:
         row = members(row)["after"]
@@ -73,13 +73,15 @@ def registered_columns(
     return options.get("format", form), columns
 
 
-def _latest_schema(topic: str, settings: Mapping[str, str]) -> CachedSchema:
-    given = {name: value for name, value in settings.items() if is_serializer_setting(name)}
-    with closing(SchemaCache(SerializerSettings.parse(given, settings))) as cache:
-        subject = cache.settings.subject(topic, "", is_key=False)
-        schema = wait_for_registry(lambda: cache.latest_if_any(subject, topic), timeout_s=_WAIT_S)
+def _latest_schema(topic: str, registry: SchemaCache | Mapping[str, str]) -> CachedSchema:
+    if isinstance(registry, Mapping):
+        given = {name: value for name, value in registry.items() if is_serializer_setting(name)}
+        with closing(SchemaCache(SerializerSettings.parse(given, registry))) as cache:
+            return _latest_schema(topic, cache)
+    subject = registry.settings.subject(topic, "", is_key=False)
+    schema = wait_for_registry(lambda: registry.latest_if_any(subject, topic, fresh=True), timeout_s=_WAIT_S)
     if schema is None:
-        raise ConfigError(f"there is no subject {subject}; register a schema for it")
+        raise RegistryUnavailable(f"there is no subject {subject}; register a schema for it")
     return schema
 
 

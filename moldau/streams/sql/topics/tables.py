@@ -25,6 +25,7 @@ from moldau.streams.sql.values.scalars import Scalars
 from moldau.streams.sql.values.types import field_type
 
 if TYPE_CHECKING:
+    from moldau.serialization.schema_cache import SchemaCache
     from moldau.streams.dsl.app import App
 
 
@@ -32,15 +33,16 @@ class DeclaredTable:
     """A `Source`. The app reads the topic from the first use on, once for all views. Raises SqlError.
 
     `options` has the arguments of `App.stream` or `App.table`, apart from `value` and `timestamp`.
+    `schemas` replaces the registry of the app's settings.
     """
 
-    def __init__(self, statement: CreateTable, app: App, scalars: Scalars) -> None:
+    def __init__(self, statement: CreateTable, app: App, scalars: Scalars, schemas: SchemaCache | None = None) -> None:
         self._statement = statement
         self._app = app
         self._streams: dict[str | None, Stream] = {}  # by the column with their time
         self.options = parsed_options(statement, TABLE_OPTIONS)
         self._check_options()
-        declarations = statement.columns or self._registered_columns()
+        declarations = statement.columns or self._registered_columns(schemas)
         self.columns: dict[str, DuckDBPyType] = {}
         for declaration in declarations:
             if folded(declaration.name) in map(folded, self.columns):
@@ -110,10 +112,12 @@ class DeclaredTable:
             if name in ("renames", "snapshot_wait") and "changes" not in self.options:
                 raise SqlError(f"{name} needs changes = 'debezium'", option.start)
 
-    def _registered_columns(self) -> list[ColumnDeclaration]:
+    def _registered_columns(self, schemas: SchemaCache | None) -> list[ColumnDeclaration]:
         from moldau.streams.sql.topics.registered_columns import registered_columns
 
-        self.options["format"], declarations = registered_columns(self._statement, self.options, self._app.settings)
+        self.options["format"], declarations = registered_columns(
+            self._statement, self.options, schemas or self._app.settings
+        )
         return declarations
 
     def _column(self, name: str, start: int | None) -> str:

@@ -5,11 +5,12 @@ from __future__ import annotations
 import re
 import typing
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime, time
 from decimal import Decimal
 from enum import Enum
 from functools import partial
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated, Any
 
 import msgspec
 import numpy as np
@@ -40,7 +41,8 @@ class Target(Enum):
     PYTHON = 3
 
 
-class ValueWriter(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class ValueWriter:
     """`annotation` is the type of its results. `convert` is None if values stay as they are."""
 
     annotation: Any
@@ -81,8 +83,8 @@ def _attributes(columns: Iterable[str]) -> list[str]:
 def value_writer(kind: DuckDBPyType, target: Target) -> ValueWriter:
     inner = {name: value_writer(member, target) for name, member in members(kind).items()}
     if target is Target.PROTOBUF and kind.id in (*LISTS, "map"):
-        items = {name: write._replace(takes_null=False) for name, write in inner.items()}
-        return _writer(kind, items, target)._replace(takes_null=False)
+        items = {name: replace(write, takes_null=False) for name, write in inner.items()}
+        return replace(_writer(kind, items, target), takes_null=False)
     return _writer(kind, inner, target)
 
 
@@ -112,7 +114,7 @@ def _struct_writer(writers: Mapping[str, ValueWriter], target: Target) -> ValueW
     if target in (Target.TYPED, Target.PROTOBUF):
         struct = row_type("Fields", annotations).type
         return ValueWriter(struct, lambda fields: struct(*(write(fields[name]) for name, write in writers.items())))
-    annotation = typing.TypedDict("Struct", annotations)  # type: ignore[operator]
+    annotation = typing.cast(Any, typing.TypedDict)("Struct", annotations)
     if not any(write.convert for write in writers.values()):
         return ValueWriter(annotation)
     return ValueWriter(annotation, lambda fields: {name: write(fields[name]) for name, write in writers.items()})

@@ -67,6 +67,7 @@ def _key_type(statement: CreateView, relation: Relation, columns: Mapping[str, s
             raise SqlError(f"key_format = {text!r} needs a key of one number: use 'json' or 'avro'", start)
         return str
     names = {field: column for column, field in reversed(list(columns.items()))}
-    key = SqlRows("Key", {names.get(field, field): result.types[field] for field in relation.key})
+    types = {names.get(field, f"_{field}"): result.types[field] for field in relation.key}
+    key = SqlRows("Key", types, key_columns=list(types))
     _check_format(key, text.lower(), start)
-    return key.typed_form(text.lower())[0]
+    return key.value.type
