@@ -333,7 +333,7 @@ class _OperatorPartition:
         what, table = self._task.plan.what, self._table
         if isinstance(what, StoredAggregationNode) and what.aggregation.reduces:
             plain = plain_key(key) if table.has_nulls else key
-            group = None if plain is None else key_decoder(table.keys)(plain)
+            group: Any = None if plain is None else key_decoder(table.keys)(plain)
             columns = zip(table.key_columns, group if len(table.keys) > 1 else [group], strict=True)
             return {**dict(columns), "value": msgspec.json.decode(to_json(row))}
         value = self._task.plan.step.value

@@ -50,7 +50,8 @@ def grouped_input(node: Aggregation, read: set[str], translation: Translation) -
     needed = read | fields_in(*node.groups.values())
     source, steps = node.input, list[RowStep]()
     while isinstance(source, RowStep):
-        source, steps = source.input, [source, *steps]
+        steps.insert(0, source)
+        source = source.input
     if isinstance(source, TimeWindows) and _grouped_bounds(node, source, steps):
         return _windowed_input(node, source, steps, read, translation)
     relation = translation.build(node.input, needed)
