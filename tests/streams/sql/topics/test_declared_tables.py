@@ -23,7 +23,8 @@ def started(table, selected="*"):
 
 def test_views_share_one_read_so_a_bad_record_is_reported_once():
     app = App("shop")
-    app.sql("""CREATE TABLE t (n INT NOT NULL, "Odd name" TEXT) WITH (dead_letters = 'bad'); CREATE TABLE unused (n INT);
+    app.sql("""CREATE TABLE t (n INT NOT NULL, "Odd name" TEXT) WITH (dead_letters = 'bad');
+        CREATE TABLE unused (n INT);
         CREATE MATERIALIZED VIEW a AS FROM t; CREATE MATERIALIZED VIEW b AS SELECT n AS "say ""n""\" FROM t""")
     driver = TestDriver(app)
     for value in b'{"N": 1, "ODD NAME": "x"}', b"{}", b'{"n": 2}':
