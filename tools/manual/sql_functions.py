@@ -13,15 +13,15 @@ from moldau.streams.sql.values import catalog
 # Internals, descriptions of the database, and functions of types that no column can have.
 _UNLISTED = re.compile(
     r"(icu_)?collate_.*|current_.*|(session_)?user|st_.*|vertex_.*|variant_.*|union_.*|.*_byte_comparable|json_copy_.*"
-    r"|json_(de)?serialize_.*|.*duckdb.*|(get|make|replace)_type|alias|combine|finalize|to_aggregate_state|index_key"
+    r"|json_(de)?serialize_.*|.*duckdb.*|(get|make|replace)_type|combine|finalize|to_aggregate_state|index_key"
     r"|constant_or_null|in_search_path|remap_struct|is_histogram_other_bin|invoke"
 )
 # The first pattern that is found in "NAME CATEGORIES TYPES" decides.
 _SUBJECTS = {
-    "Conditions and types": r"^(if|nullif|switch|error|assert_true|least|greatest|typeof|can_cast\w+|cast_to\w+|enum_\w+) ",
+    "Conditions and types": r"^(if|nullif|switch|error|assert_true|least|greatest|typeof) |^(can_cast|cast_to|enum_)",
     "JSON": r"^\w*json",
     "Structs and maps": r"^(struct_|map|row |element_at|cardinality)",
-    "Lists": r"^(list|array|range|generate_series|equi_width)|^\w+ (lambda )?list (?!string)",
+    "Lists": r"^(list|array|range|generate_series|equi_width)|^\w+ (lambda )?list (?!.*string )",
     "Text and bytes": r" (string|regex|text_similarity|blob|bitstring) |^(split_part|md5|contains|uuid|\w+_sort_key)",
     "Dates and times": r"^(?!add |subtract |multiply |divide |isinf|isfinite).*(DATE|TIME|INTERVAL)|^(date|days)_",
     "Numbers": r"",
@@ -69,7 +69,7 @@ def _overloads() -> dict[str, list[_Overload]]:
         SELECT function_name, if(function_type = 'macro', parameters, parameter_types), varargs IS NOT NULL,
             coalesce(return_type, ''), coalesce(categories, [])
         FROM duckdb_functions()
-        WHERE function_type IN ('scalar', 'macro') AND schema_name = 'main' AND function_name ~ '[a-z][a-z0-9_]*'
+        WHERE function_type IN ('scalar', 'macro') AND schema_name = 'main' AND function_name ~ '^[a-z]'
             AND NOT (function_name = 'age' AND len(parameters) = 1)
     """
     overloads = defaultdict[str, list[_Overload]](list)

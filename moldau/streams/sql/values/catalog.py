@@ -21,7 +21,7 @@ CLOCK_FUNCTIONS = frozenset(
     | {"current_date", "current_time", "current_timestamp", "current_localtime", "current_localtimestamp"}
     | {"localtime", "localtimestamp"}
 )
-_SESSION_FUNCTIONS = frozenset({"current_setting", "getvariable", "txid_current", "version", "get_block_size"})
+_SESSION_FUNCTIONS = frozenset({"current_setting", "getvariable", "txid_current", "version", "get_block_size", "alias"})
 AGGREGATE_MACROS = frozenset(
     {"geomean", "geometric_mean", "wavg", "weighted_avg"}
     | {"json_group_array", "json_group_object", "json_group_structure", "variant_group_array"}

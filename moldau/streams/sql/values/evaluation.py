@@ -43,6 +43,14 @@ def short_circuited(value: exp.Expr) -> exp.Expr:
     return root
 
 
+def _without_error_calls(value: exp.Expr) -> exp.Expr:
+    """TRY rejects `error(text)`. A cast to the type of NULL has the same type, and fails for the same rows."""
+    for call in reversed(list(value.find_all(exp.Anonymous))):
+        if call.name.lower() == "error":
+            call.replace(exp.var(f'CAST({sql_of(call.expressions[0])} AS "NULL")'))
+    return value
+
+
 class _Input:
     """An Arrow source whose rows can be replaced. That is faster than registering each batch."""
 
@@ -85,7 +93,8 @@ class DuckDbFunction:
         columns = ", ".join(f"{restored(quoted(name), kind)} AS {quoted(name)}" for name, kind in parameters.items())
         rows, sql = f"(SELECT {columns} FROM batch)", sql_of(short_circuited(value))
         self._results_query = f"SELECT {carried('_result', result)} FROM (SELECT {sql} AS _result FROM {rows})"
-        self._failures_query = f"SELECT TRY(({carried(sql, result)}) IS NULL) IS NULL FROM {rows}"
+        tried = carried(sql_of(_without_error_calls(short_circuited(value))), result)
+        self._failures_query = f"SELECT TRY(({tried}) IS NULL) IS NULL FROM {rows}"
 
     def __call__(self, *columns: pl.Series) -> pl.Series:
         """Raises ValueError if any row fails."""

@@ -1,7 +1,7 @@
 """Translates SQL operators to the DSL's own, where those give exactly DuckDB's result, and so saves a query per batch.
 
-An expression is translated as a whole or not at all. Division of floats is left out, because polars multiplies by the
-reciprocal of a constant. So is arithmetic on integers other than BIGINT, which overflow elsewhere.
+An expression is translated as a whole or not at all. Floats are only multiplied: polars divides by a constant with its
+reciprocal, and gives `0 - x` the wrong sign of zero. Only BIGINT overflows at the same values as the DSL's integers.
 """
 
 from __future__ import annotations
@@ -180,7 +180,7 @@ class _Translator:
             _require(precision not in _CAPPED_PRECISIONS and scale <= _SCALE_MAX)
             _require(_is_short_number(self._type(left)) and _is_short_number(self._type(right)))
             return apply(self.translated(left), self.translated(right))
-        _require(kind.id in ("bigint", "double") and "date" not in (self._type(left).id, self._type(right).id))
+        _require(kind.id == "bigint" or (kind.id == "double" and isinstance(value, exp.Mul)))
         return apply(self._as(left, kind), self._as(right, kind))
 
     def _division_operands(self, value: exp.Expr) -> tuple[Expr, int]:

@@ -99,8 +99,19 @@ class Scalars:
             raise SqlError("COLLATE is supported only in a comparison: use lower() or icu_sort_key() here", collation)
         if not fields_in(value):
             return self.literal(value, kind)
+        self._check_compared_strings(value, types)
         translated = native(value, types, self)
         return self._call(value, types) if translated is None else translated
+
+    def _check_compared_strings(self, value: exp.Expr, types: Types) -> None:
+        """A string that is no valid time or number would otherwise make every record fail."""
+        for comparison in value.find_all(exp.EQ, exp.NEQ, exp.LT, exp.LTE, exp.GT, exp.GTE, exp.Between):
+            tested, *others = comparison.iter_expressions()
+            if comparison.find_ancestor(exp.Lambda, exp.Comprehension, exp.Anonymous):  # variables, or TRY
+                continue
+            for string in (other for other in others if other.is_string):
+                if (kind := self.type_of(tested, types)).id not in ("varchar", "enum", "null"):
+                    self._evaluated(string, f"CAST(CAST(_value AS {kind}) AS VARCHAR)")
 
     def _call(self, value: exp.Expr, types: Types) -> ColumnFunctionExpr:
         kind = self.type_of(value, types)
@@ -110,6 +121,7 @@ class Scalars:
         signature = list(map(str, [*parameters.values(), kind]))
         functions = [self._functions[name] for name in called]
         function = DuckDbFunction(self.connection, value, parameters, kind, text, signature, self.time_zone, functions)
+        text += "" if self.time_zone == "UTC" else f" in {self.time_zone}"  # the shape of state has its keys' texts
         return ColumnFunctionExpr("sql", tuple(map(col, parameters)), function, carrier, text, function.find_failures)
 
     def literal(self, value: exp.Expr, kind: DuckDBPyType) -> LiteralExpr:
@@ -196,14 +208,11 @@ def _applied(template: str, value: exp.Expr) -> exp.Expr:
 
 
 def _readable(value: exp.Expr) -> str:
-    """Return the text without comments and needless quotes, and with the names of functions in lower case."""
+    """Return the text without quotes around fields."""
     value = value.copy()
     for node in value.walk():
-        node.comments = None
         if isinstance(node, exp.Column):
             node.this.set("quoted", False)
-        elif isinstance(node, exp.Anonymous):
-            node.set("this", node.name.lower())
     return sql_of(value)
 
 
@@ -211,7 +220,7 @@ def _check_functions(value: exp.Expr) -> None:
     """A retraction or a replay computes the expression again, and must get the same single value."""
     for call in value.find_all(exp.Anonymous, *_CLOCK_KEYWORDS):
         name = call.name.lower() if isinstance(call, exp.Anonymous) else sql_of(call).lower()
-        is_age = name == "age" and len(call.expressions) + isinstance(call.parent, exp.Dot) == 1
+        is_age = name == "age" and len(call.expressions) == 1
         if is_age or name in catalog.CLOCK_FUNCTIONS or isinstance(call, _CLOCK_KEYWORDS):
             raise SqlError(
                 f"{name} reads the clock, so a replay would give other results: use _timestamp, or a window", call
