@@ -138,7 +138,7 @@ class _Translator:
             case exp.Is(expression=exp.Null()):
                 return self.translated(value.this).is_null()
             case exp.Is(expression=exp.Boolean(this=truth)):
-                return (self._as(value.this, kind) == truth).fill_null(False)
+                return (self._as(value.this, kind) == bool(truth)).fill_null(False)
             case exp.Between() if not value.args.get("symmetric"):
                 tested, low, high = self._compared([value.this, value.args["low"], value.args["high"]])
                 return tested.is_between(low, high)

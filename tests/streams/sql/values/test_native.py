@@ -36,7 +36,7 @@ NATIVE = """big * 0.908; big * 0.908::DOUBLE; big % 123 = 0; big % 5; big // 5; 
     x IS NOT DISTINCT FROM single; flag IS NOT TRUE; word IS NOT NULL; coalesce(small, n, 3); epoch_ms(n)
     CASE WHEN n < 0 THEN coalesce(n, 1) + 9223372036854775807 END; CASE word WHEN 'a' THEN price ELSE 0.5 END
     placed - INTERVAL 10 SECOND; wall >= '2026-03-28'; NULL; NULL::TEXT; [1, NULL]; {'a': [1.5]}; []; NULL::INT[]"""
-IN_DUCKDB = r"""0 - x; small + 1; big // n; big % n; x / 3; round(x); x::INT; word::INT; TRY_CAST(word AS INT); TRY(1 // n)
+IN_DUCKDB = r"""small + 1; big // n; big % n; x / 3; round(x); x::INT; word::INT; TRY_CAST(word AS INT); TRY(1 // n)
     word || n; word LIKE 'a\%_' ESCAPE '\'; word NOT ILIKE 'a'; word SIMILAR TO '.'; word ~ 'a'; word GLOB 'a*'
     word COLLATE nocase = 'a'; substring(word FROM 2 FOR 1); trim(LEADING 'a' FROM word); position('a' IN word)
     word[1:2]; items[1]; items[-1]; items[n]; n IN items; n = ANY(items)
@@ -45,7 +45,8 @@ IN_DUCKDB = r"""0 - x; small + 1; big // n; big % n; x / 3; round(x); x::INT; wo
     placed + INTERVAL 1 DAY; wall + INTERVAL 1 MONTH; placed AT TIME ZONE 'Asia/Tokyo'; placed - wall; placed::DATE
     wall::TIME; due - due; due + 1; INTERVAL (n) HOUR; {'a b': n, 'c': [wall]}; (n, word); MAP {'k': n}; n ^ 2; n & 3
     nullif(n, 0); if(flag, n, x); greatest(n, small); CASE WHEN n > 0 THEN error('no') ELSE n END; price::DECIMAL
-    struct_pack(a := n).a; n << 2; ~n; word ^@ 'a'; word::BLOB; x::REAL; n::VARCHAR(1); n::INT8 / 2"""
+    struct_pack(a := n).a; n << 2; ~n; word ^@ 'a'; word::BLOB; x::REAL; n::VARCHAR(1); n::INT8 / 2
+    0 - x"""
 
 GRAMMAR = {
     "N": (
