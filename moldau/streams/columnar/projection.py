@@ -5,7 +5,7 @@ The columns equal those from decoding whole values. Anything the kernels do not 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from datetime import datetime
 from types import ModuleType
 from typing import Any
@@ -30,16 +30,25 @@ _CLASSES = (int, str, float, bool, datetime, Any)
 
 
 class JsonProjection:
-    """`checks_case`: a value with a field's name in another case is left to the caller."""
+    """`checks_case`: a value with a field's name in another case is left to the caller.
+
+    `as_text`: the float fields whose columns get the digits as they were written.
+    """
 
     def __init__(
-        self, value: ValueType, needed: Iterable[str], kernels: ModuleType, *, checks_case: bool = False
+        self,
+        value: ValueType,
+        needed: Iterable[str],
+        kernels: ModuleType,
+        *,
+        checks_case: bool = False,
+        as_text: Collection[str] = (),
     ) -> None:
         codes = (kernels.INTEGER, kernels.TEXT, kernels.FRACTION, kernels.LITERAL, kernels.TEXT, kernels.ANYTHING)
         kinds = dict(zip(_CLASSES, codes, strict=True))
         fields = msgspec.structs.fields(value.type)
         self._kernels = kernels
-        self._columns = {name: value.schema[name] for name in needed}
+        self._columns = {name: FieldType.STR if name in as_text else value.schema[name] for name in needed}
         names = [field.encode_name.encode() for field in fields]
         times = [name for name in value.schema if value.is_datetime(name)]  # all are parsed, to validate them
         places = {name: place for place, name in enumerate(dict.fromkeys([*self._columns, *times]))}

@@ -19,12 +19,13 @@ from moldau.streams.columnar.serde import ValueSerde, format_hint
 from moldau.streams.columnar.value_decoders import RecordDecoder
 from moldau.streams.dsl.values.schema import FieldType, value_type
 from moldau.streams.sql.topics.value_readers import INT64, integer_range, is_json
-from moldau.streams.sql.values.types import INTEGERS, TIMESTAMPTZ, field_type
+from moldau.streams.sql.values.types import INTEGERS, TIMESTAMPTZ, field_type, precision_and_scale
 
 if TYPE_CHECKING:
     from moldau.streams.sql.topics.rows import SqlRows
 
 _TIMESTAMPS = ("timestamp", TIMESTAMPTZ)
+_FROM_TEXT: dict[str, Any] = {"decimal": float, "date": str, "uuid": str}  # with their types in JSON
 _EPOCH_MS = range(-62_135_596_800_000, 253_402_300_800_000)  # the years 1 to 9999
 _ENVELOPE = ("schema", "payload")  # what Kafka Connect's JsonConverter may put around a row
 
@@ -78,8 +79,9 @@ class ColumnProjection:
         self._times = [rows.attributes[column] for column, kind in rows.columns.items() if kind.id in _TIMESTAMPS]
         self._ranges = {name: bounds for name, bounds in _integer_ranges(rows).items() if bounds != INT64}
         self._ranges |= dict.fromkeys(self._times, _EPOCH_MS)
+        self._texts = {rows.attributes[column]: kind for column, kind in rows.columns.items() if kind.id in _FROM_TEXT}
         self._projections: list[JsonProjection] = []
-        is_flat = all(is_plain(kind) or kind.id in _TIMESTAMPS for kind in rows.columns.values())
+        is_flat = all(is_plain(kind) or kind.id in (*_TIMESTAMPS, *_FROM_TEXT) for kind in rows.columns.values())
         if (
             is_flat
             and _has_batch_names(rows)
@@ -88,7 +90,11 @@ class ColumnProjection:
         ):
             self._projections = [
                 JsonProjection(
-                    value_type(_flat_struct(rows, time)), [*needed, *self._ranges], kernels, checks_case=True
+                    value_type(_flat_struct(rows, time)),
+                    [*needed, *self._ranges, *self._texts],
+                    kernels,
+                    checks_case=True,
+                    as_text=self._texts,
                 )
                 for time in ([datetime, int] if self._times else [int])
             ]
@@ -107,13 +113,35 @@ class ColumnProjection:
                     return None
                 if name in self._times:
                     columns[name] = (column * 1000).cast(DTYPES[FieldType.DATETIME])
+        for name, kind in self._texts.items():
+            if (parsed := _parsed(columns[name], kind)) is None:
+                return None
+            columns[name] = parsed
         return {name: columns[name] for name in self._needed}
+
+
+def _parsed(texts: pl.Series, kind: DuckDBPyType) -> pl.Series | None:
+    """Return None unless all texts are in the usual notation, and fit the type."""
+    if not texts.str.contains(f"^{_notation(kind)}$").all():
+        return None
+    if kind.id != "date":
+        return texts.cast(DTYPES[field_type(kind)])
+    dates = texts.str.to_date("%Y-%m-%d", strict=False)
+    return dates if dates.null_count() == texts.null_count() else None
+
+
+def _notation(kind: DuckDBPyType) -> str:
+    if kind.id == "decimal":
+        precision, scale = precision_and_scale(kind)
+        return rf"-?(0|[0-9]{{0,{precision - scale}}})(\.[0-9]{{0,{scale}}})?"
+    return "[1-9][0-9]{3}-[0-9]{2}-[0-9]{2}" if kind.id == "date" else "[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 
 
 def _flat_struct(rows: SqlRows, time: type) -> type:
     fields: list[Any] = []
     for column, kind in rows.columns.items():
-        name, python = rows.attributes[column], time if kind.id in _TIMESTAMPS else field_type(kind).python
+        name = rows.attributes[column]
+        python = time if kind.id in _TIMESTAMPS else _FROM_TEXT.get(kind.id, field_type(kind).python)
         fields.append((name, python) if column in rows.required else (name, python | None, None))
     # An envelope's schema does not fit this field, so the kernel does not accept it.
     guard = next(name for name in _ENVELOPE if name not in map(str.lower, rows.columns))

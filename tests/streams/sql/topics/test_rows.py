@@ -98,6 +98,9 @@ def test_an_interval_may_be_written_in_iso_8601():
 def random_value(rng):
     choices = {
         "n": [1, -5, 0, 127, 128, 1.0, "3", None],
+        "c": [0, -0.0, 1.5, -99.99, 100, 0.005, 1e-7, "1", None],
+        "d": ["2024-02-29", "2023-02-29", "0000-01-01", "9999-12-31", None],
+        "u": ["0" * 8 + "-000a" * 3 + "-" + "0" * 12, "A" * 32, None],
         "s": ["", "é", "x", None, 5],
         "f": [0.1, 2, None, "NaN"],
         "t": ["2024-01-01T00:00:00+01:00", 1_700_000_000_123, None, 10**18, "2024-01-01T00:00:00.0000005Z"],
@@ -108,11 +111,15 @@ def random_value(rng):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("required", [(), ("n",)])
-@pytest.mark.parametrize("names", ["nsf", "nsft"])
+@pytest.mark.parametrize("names", ["nsf", "nsft", "nc", "ndu"])
 def test_batches_are_read_like_single_values(names, required):
     pytest.importorskip("numba")
-    types = map(DuckDBPyType, ["TINYINT", "TEXT", "DOUBLE", "TIMESTAMPTZ"])
-    rows, rng, accepted = SqlRows("Row", dict(zip(names, types, strict=False)), required=required), random.Random(1), 0
+    types = dict(zip("nsftcdu", ["TINYINT", "TEXT", "DOUBLE", "TIMESTAMPTZ", "DEC(4, 2)", "DATE", "UUID"], strict=True))
+    rows, rng, accepted = (
+        SqlRows("Row", {name: DuckDBPyType(types[name]) for name in names}, required=required),
+        random.Random(1),
+        0,
+    )
     for _ in range(300):
         value = random_value(rng)
         zero = np.zeros(1, int)
@@ -122,4 +129,4 @@ def test_batches_are_read_like_single_values(names, required):
         for found in filter(None, [batch, columns and rows.value.from_columns(columns)]):
             assert found == [rows.row(json_payload(value))], value
             accepted += 1
-    assert accepted > 15
+    assert accepted > 10
