@@ -37,10 +37,11 @@ from moldau.client.pipeline.reports import (
 )
 from moldau.security.acl import AclOperation
 from moldau.streams.dsl.drawing import graph
-from moldau.streams.dsl.materialized import RecentResultsNode
+from moldau.streams.dsl.materialized import MaterializedNode, RecentResultsNode
 from moldau.streams.dsl.plan import ExecutionPlan, TablePlan
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.regrouping import StoredAggregationNode
+from moldau.streams.dsl.stateless import SelectNode
 from moldau.streams.dsl.topology import (
     REDUCED,
     WINDOW_END,
@@ -58,6 +59,7 @@ from moldau.streams.dsl.topology import (
 from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.dsl.values.field_types import TYPE_MARK
 from moldau.streams.dsl.windowing import DynamicWindowNode
+from moldau.streams.editing.program_graph import ProgramGraph
 from moldau.streams.runtime.process_pool import ProcessPool
 from moldau.streams.runtime.queries.queried_tables import KEY_COLUMN, QueriedTable, Windowing, queried_tables
 from moldau.streams.runtime.worker import StreamWorker
@@ -216,8 +218,10 @@ def _operator_table(plan: ExecutionPlan, table: QueriedTable) -> TableReport:
     report = TableReport(table.name, table.changelog, columns, table.key_columns or [KEY_COLUMN])
     if isinstance(what, ProcessNode):
         return structs.replace(report, fields={KEY_COLUMN: sorted(set(re.findall(r"\w[\w.]*", what.by)))})
-    if isinstance(what, RecentResultsNode):
-        return structs.replace(report, window_ms=what.window_ms)
+    if isinstance(what, MaterializedNode | RecentResultsNode):
+        fields = dict(zip(columns, _earlier_fields(plan, plan.operators[table.name].step), strict=True))
+        window_ms = what.window_ms if isinstance(what, RecentResultsNode) else None
+        return structs.replace(report, window_ms=window_ms, fields=fields)
     if not isinstance(what, StoredAggregationNode | DynamicWindowNode):
         return report
     return structs.replace(
@@ -226,6 +230,24 @@ def _operator_table(plan: ExecutionPlan, table: QueriedTable) -> TableReport:
         window_ms=what.aggregation.group.fixed_window.size_ms if table.windowing is Windowing.FIXED else None,
         fields=_input_fields(what.aggregation),
     )
+
+
+def _earlier_fields(plan: ExecutionPlan, table: Step) -> list[list[str]]:
+    """For each field of a table, the fields from which earlier selects and aggregations may have computed it."""
+    origins = [{name} for name in table.value.schema]
+    for step in sorted(ProgramGraph(plan).before([table]), key=lambda step: -step.number):
+        what = getattr(step.what, "aggregation", step.what)
+        if isinstance(what, SelectNode):
+            inputs = {name: [field] for name, field in what.passed.items()}
+            inputs |= {
+                name: [each.rsplit(TYPE_MARK, 1)[0] for each in fields_of(expr)] for name, expr in what.computed.items()
+            }
+        elif isinstance(what, AggregationNode):
+            inputs = _input_fields(what)
+        else:
+            continue
+        origins = [names.union(*(inputs.get(name, ()) for name in names)) for names in origins]
+    return [sorted(names) for names in origins]
 
 
 def _input_fields(what: AggregationNode) -> dict[str, list[str]]:

@@ -9,6 +9,8 @@ import pytest
 
 from moldau.streams import App, Table, TestDriver, col, count, tumbling
 from moldau.streams.runtime.queries.interactive_queries import TableQuery
+from moldau.streams.runtime.queries.queried_tables import queried_tables
+from moldau.streams.runtime.status import _operator_table
 from moldau.streams.sql.syntax.errors import SqlError
 from tests.support.sql_views import check_query
 
@@ -66,6 +68,12 @@ def test_a_null_key_is_null_in_a_key_format():
     driver = TestDriver(program("SELECT k, count(*) AS n FROM t GROUP BY k", "WITH (key_format = 'json')"))
     send(driver, (None, 0), (r"\N", 0))
     assert [record.key for record in driver.read("v")] == [b'{"k":null}', rb'{"k":"\\N"}']
+
+
+def test_the_status_names_the_inputs_of_each_column_for_masking():
+    plan = program("SELECT upper(max(k)) AS last, count(*) AS n FROM t").plan()
+    fields = _operator_table(plan, queried_tables(plan)["v"]).fields
+    assert ("k" in fields["last"], "k" in fields["n"]) == (True, False)
 
 
 def test_queries_show_only_the_columns_of_an_updating_view():
