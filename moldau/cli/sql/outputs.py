@@ -121,5 +121,6 @@ def _cell_pages(rows: duckdb.DuckDBPyRelation) -> Iterator[list[list[str]]]:
 
 
 def _pages(rows: duckdb.DuckDBPyRelation) -> Iterator[list[tuple[Any, ...]]]:
-    while page := rows.fetchmany(ROWS_PER_PAGE):
-        yield page
+    with rows.to_arrow_reader(ROWS_PER_PAGE) as batches:
+        for batch in filter(len, batches):
+            yield list(zip(*(column.to_pylist() for column in batch.columns), strict=True))

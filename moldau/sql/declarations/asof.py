@@ -55,7 +55,7 @@ class VersionJoin:
             reference.replace(exp.column(name, self._alias, quoted=True))
         if not join.side and join.parent is not None:
             alias = quoted(self._alias)
-            only_rows = parse(f"FROM t SEMI JOIN (SELECT 1) ON {alias}.{quoted(IS_ROW)}").args["joins"][0]
+            only_rows = parse(f"SELECT 1 FROM t SEMI JOIN (SELECT 1) ON {alias}.{quoted(IS_ROW)}").args["joins"][0]
             join.parent.set("joins", [join, only_rows], join.index)
         listed = ", ".join(f"{value} AS {quoted(name)}" for name, value in (columns | added).items())
         same = ", ".join(f"versions.{quoted(name)}" for name in (*table.primary_key, *self._ordered))

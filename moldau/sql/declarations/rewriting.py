@@ -100,6 +100,8 @@ class Rewriter:
 
     def _projected_table(self, node: exp.Expr) -> StoredTable | None:
         """Return the keyed table whose rows `node` only filters and projects."""
+        if node.args.get("joins"):
+            return None
         if stored := self._stored(node, node):
             return stored if stored.declared.primary_key else None
         if isinstance(node, exp.Table):
@@ -164,7 +166,7 @@ def _exclude_from_stars(table: exp.Table, columns: Sequence[str]) -> None:
     assert select is not None
     if isinstance(table.parent, exp.Join) and table.parent.kind in ("SEMI", "ANTI"):
         return
-    if any(join.method == "NATURAL" for join in select.args.get("joins") or ()):
+    if any(join.method == "NATURAL" for join in select.find_all(exp.Join) if join.parent_select is select):
         raise SqlError(f"a NATURAL JOIN would also compare {columns[0]}: write the join with USING", table)
     for star in list(select.find_all(exp.Star)):
         owner = star.parent

@@ -1,0 +1,159 @@
+"""A script gives the same answer once over stored records as it does continuously."""
+
+import json
+import warnings
+
+import duckdb
+import pytest
+from confluent_kafka import Producer
+
+from moldau.client.config import Connection
+from moldau.sql import Database, Limits, QueryError
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.sql_views import TABLES, assert_same_rows, changes, view_app, view_rows
+from tests.support.wire.topic_admin import make_topics
+
+pytestmark = pytest.mark.slow
+
+EVENTS = list(changes(3, 120))
+SESSIONS = "session(bids, placed, INTERVAL 12 SECONDS)"
+AS_OF = "JOIN items i ON item = id AND placed >= i._timestamp"
+
+
+def change(operation, position, **row):
+    source = {"connector": "postgresql", "table": "t", "lsn": position, "ts_ms": position}
+    return {"op": operation, "before": None, "after": row or None, "source": source, "ts_ms": position}
+
+
+RECORDS = [
+    *((table, key, row, int(now.timestamp() * 1000)) for table, key, row, now in EVENTS),
+    *(("mixed", None, value, 1) for value in ({"N": 1}, {"n": 1.5}, None, "text", {"n": 3}, {})),
+    ("prices", "a", {"since": 10, "cents": 1}, 500),
+    ("prices", "a", {"since": 10, "cents": 2}, 501),
+    ("prices", "a", None, 502),
+    ("prices", "a", {"since": 30, "cents": 3}, 503),
+    ("prices", "b", {"since": 10, "cents": 4}, 10),
+    ("prices", "b", None, 25),
+    ("captured", '{"id":1}', change("c", 1, id=1, note="old"), 1),
+    ("captured", None, change("t", 2), 2),
+    ("captured", '{"id":2}', change("c", 3, id=2, note="long"), 3),
+    ("captured", '{"id":2}', change("u", 4, id=2, note="__debezium_unavailable_value", n=7), 4),
+    ("captured", '{"id":3}', change("c", 5, id=3), 5),
+    ("captured", '{"id":3}', change("d", 6), 6),
+]
+
+
+@pytest.fixture(scope="module")
+def connection(tmp_path_factory):
+    with InProcessBroker(tmp_path_factory.mktemp("broker")) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        make_topics(address, sorted({record[0] for record in RECORDS}))
+        producer = Producer({"bootstrap.servers": address})
+        for topic, key, value, time in RECORDS:
+            producer.produce(topic, None if value is None else json.dumps(value), key, timestamp=time)
+        assert producer.flush(30) == 0
+        del producer
+        yield Connection.build(address, address, "", {})
+
+
+@pytest.fixture(scope="module")
+def database(connection):
+    with Database(connection) as database:
+        rows(database, TABLES)
+        yield database
+
+
+def rows(database, text):
+    with database.query(text) as result:
+        return result.rows()
+
+
+def doubled(number: int) -> int:
+    return 2 * number
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "SELECT *, b._timestamp AS time, i._key AS k FROM bids b LEFT JOIN items i ON item = id",
+        "SELECT item, window_start, count(*) n FROM hop(bids, placed, '20 seconds', INTERVAL 50 SECONDS) GROUP BY ALL",
+        "SELECT bids.* FROM tumble(bids, _timestamp, INTERVAL '7 seconds')",
+        "SELECT window_end, max(n) n FROM tumble((SELECT window_start, count(*) n FROM tumble(asks, placed, '10s') "
+        "GROUP BY 1), window_start, '1 minute') GROUP BY 1",
+        f"SELECT price > 2 AS big, window_start, window_end e, count(*) n FROM {SESSIONS} WHERE fee > 0 GROUP BY ALL",
+        f"SELECT upper(item) AS item, seq % 2 odd, window_end FROM {SESSIONS} s GROUP BY item, odd, 3",
+        f"SELECT * FROM bids ASOF {AS_OF}",
+        f"SELECT seq, i.*, i._timestamp AS since FROM bids ASOF LEFT {AS_OF}",
+    ],
+)
+def test_a_view_has_the_rows_of_its_continuous_query(database, query):
+    with warnings.catch_warnings(action="ignore"):
+        app = view_app(query)
+    with database.query(f"CREATE MATERIALIZED VIEW v AS {query}; FROM v") as result, duckdb.connect() as engine:
+        engine.register("stored_rows", result.to_arrow())
+        assert assert_same_rows(engine, "FROM stored_rows", view_rows(app, EVENTS)) > 3
+
+
+@pytest.mark.parametrize("condition", ["USING (id, since)", "ON o.id = p.id AND p.since <= o.since"])
+def test_versions_follow_the_log_where_a_deletion_has_another_clock(database, condition):
+    rows(database, "CREATE TABLE prices (id TEXT PRIMARY KEY, since BIGINT, cents INT) WITH (timestamp = 'since')")
+    orders = "(VALUES ('a', 5), ('a', 20), ('a', 900), ('b', 24), ('b', 25)) o(id, since)"
+    query = f"SELECT list(cents ORDER BY o.id, o.since) FROM {orders} ASOF LEFT JOIN prices p {condition}"
+    assert rows(database, query) == [([None, 2, 3, 4, None],)]
+
+
+def test_a_captured_table_follows_truncates_and_unchanged_values(database):
+    script = "CREATE TABLE captured (id INT PRIMARY KEY, note TEXT, n INT) WITH (changes = 'debezium'); FROM captured"
+    assert rows(database, script) == [(2, "long", 7)]
+    query = "SELECT t FROM range(8) r(t) ASOF JOIN captured c ON id = 3 AND to_timestamp(t / 1000) >= c._timestamp"
+    assert rows(database, query) == [(5,)]
+
+
+def test_a_record_that_does_not_fit_fails_or_is_counted(database):
+    with pytest.raises(QueryError, match=r"mixed: at offset 1 of partition 0, .*errors = 'skip'"):
+        rows(database, "CREATE TABLE mixed (n BIGINT); SELECT count(*) FROM mixed")
+    rows(database, "CREATE TABLE mixed (n BIGINT) WITH (errors = 'skip', timestamp = 'n')")
+    with database.query("SELECT *, a._offset FROM mixed a JOIN mixed b USING (n) ORDER BY n") as result:
+        assert (result.rows(), result.unreadable) == ([(1, 0), (3, 4)], {"mixed": 3})
+
+
+def test_hidden_columns_are_not_in_a_star_and_limit_the_read(database):
+    with database.query("FROM asks WHERE _offset = 2") as result:
+        assert (result.columns, result.row_count, result.records_read) == (["seq", "item", "amount", "placed"], 1, 1)
+    assert rows(database, "WITH asks AS (SELECT 1 AS _key) FROM asks WHERE _key = 1") == [(1,)]
+
+
+def test_functions_macros_and_local_tables(database):
+    script = f"""
+        CREATE FUNCTION doubled AS '{__name__}:doubled'; CREATE FUNCTION plus(a) AS a + 1;
+        CREATE TABLE own AS FROM tumble((SELECT -1 AS t), t, '1s');
+        SELECT plus(doubled(window_start)), 'session(' FROM own"""
+    assert rows(database, script) == [(-1999, "session(")]
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        ("SELECT 1;\n FROM tumble(bids, placed, INTERVAL 1 MONTH)", "line 2, column 28: months differ"),
+        ("FROM hop(bids, placed, '2s', '1s')", "the slide is longer"),
+        ("CREATE TABLE t (a INT) WITH (topik = 'x')", "did you mean topic"),
+        ("FROM bids ASOF JOIN items ON item = id AND price >= stock", "an inequality for _timestamp"),
+        (
+            "WITH i AS (SELECT id, _timestamp t FROM items) FROM bids ASOF JOIN i ON item = id AND placed >= t",
+            "names that table itself",
+        ),
+    ],
+)
+def test_errors_name_the_cause(database, text, reason):
+    with pytest.raises(QueryError, match=reason):
+        rows(database, text)
+
+
+def test_a_locked_database_has_windows_over_topics_but_no_declarations(connection):
+    with Database(connection, limits=Limits(is_locked=True)) as locked:
+        for text in "CREATE TABLE t (item TEXT) WITH (topic = 'bids')", f"CREATE FUNCTION f AS '{__name__}:doubled'":
+            with pytest.raises(QueryError, match="only a single query"):
+                rows(locked, text)
+        for time in "placed", "_timestamp":
+            query = f"SELECT DISTINCT window_start::TEXT FROM tumble(bids, {time}, INTERVAL 1 DAY)"
+            assert rows(locked, query) == [("2024-03-31 00:00:00+00",)]
