@@ -4,7 +4,8 @@ Of right records with the same value of `right_by`, the one that arrived last co
 headers of its left record.
 
 Without `grace`, both sides are stored until they are retracted. A result is emitted at once, with the clock's
-timestamp, and is replaced whenever its nearest record changes.
+timestamp, and is replaced whenever its nearest record changes. Call `materialize` before you write such results, or a
+rebuild may write them all again.
 
 With `grace`, the state is bounded, and a result has the timestamp of its left record:
 

@@ -8,6 +8,8 @@ A change takes time in proportion to the other side's rows with the same join ke
 clock's timestamp and no headers. A pair whose `where` fails is reported by the `errors` of its newer row, and does not
 match.
 
+Call `materialize` before you write the results. Otherwise a rebuild may write them all again.
+
 Implementation:
 
 The join of current rows in the topology. Does not import polars.
@@ -19,7 +21,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from moldau.streams.dsl.join_results import OUTER_SIDES, PairCondition, condition_text, pair_condition, result_type
+from moldau.streams.dsl.join_results import PairCondition, condition_text, pair_condition, result_type
 from moldau.streams.dsl.stream_joins import JoinKey, JoinSide, join_name, join_sides, keys_text
 from moldau.streams.dsl.tables import Register
 from moldau.streams.dsl.topology import OperatorInput, OperatorNode, Step, add_operator
@@ -62,7 +64,6 @@ def add_current_join(
         OperatorInput(step, side.by, keeps_null_keys=True, is_timed=False)
         for step, side in zip(steps, sides, strict=True)
     ]
-    is_updating = bool(OUTER_SIDES[how]) or left.is_updating or right.is_updating
-    joined = add_operator(node, value, inputs, is_updating=is_updating)
+    joined = add_operator(node, value, inputs, is_updating=True)
     joined.has_event_time = False
     return joined

@@ -94,5 +94,4 @@ class Results:
         if records:
             frame = pl.DataFrame(dict(zip(_SCHEMA, zip(*records, strict=True), strict=True)), _SCHEMA)
             unused = [HEADERS] if frame[HEADERS].null_count() == frame.height else []
-            unused += [] if self._context.plan.step.is_updating else [CHANGE]
             self._context.emit(frame.drop(unused), values)

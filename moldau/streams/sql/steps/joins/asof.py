@@ -13,7 +13,14 @@ from moldau.streams.dsl.values.expressions import Expr, lit, when
 from moldau.streams.dsl.values.field_types import FieldType
 from moldau.streams.sql.nodes import Computation, Filter, Join, Node, Scan, fields_in
 from moldau.streams.sql.relations import Changes, Relation
-from moldau.streams.sql.steps.joins.conditions import Comparison, all_of, comparison_of, join_keys, split_conditions
+from moldau.streams.sql.steps.joins.conditions import (
+    Comparison,
+    all_of,
+    comparison_of,
+    join_keys,
+    split_conditions,
+    uncast,
+)
 from moldau.streams.sql.steps.joins.time_bounds import is_same_clock
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.topics.tables import DeclaredTable
@@ -46,20 +53,35 @@ class _KeyedScan(NamedTuple):
         return self.columns.get(value.name) if isinstance(value, exp.Column) else None
 
 
+class _Versions:
+    """A `Source` for a keyed table whose versions have the times in `time_column`."""
+
+    def __init__(self, table: DeclaredTable, time_column: str) -> None:
+        self.columns, self.hidden_columns = table.columns, table.hidden_columns
+        self._table, self._time_column = table, time_column
+
+    def read(self, columns: Mapping[str, str], needed: set[str], translation: Translation) -> Relation:
+        versions = self._table.versions(columns, needed, translation, self._time_column)
+        assert versions is not None
+        return versions
+
+
 def build_asof_join(node: Join, needed: set[str], translation: Translation) -> Relation:
     if node.kind not in ("inner", "left"):
         raise SqlError("ASOF RIGHT JOIN and ASOF FULL JOIN are not supported: use ASOF LEFT JOIN", node.at)
     match, right_node = _match(node, translation)
     kept = needed | fields_in(*node.conditions)
     left = translation.selected(translation.build(node.left, kept), kept)
-    right = translation.selected(replace(translation.build(right_node, kept), key=None), kept)
     scan = _keyed_scan(right_node)
-    if scan is not None and scan.column(_uncast(match.order.right)) not in scan.table.primary_key:
-        return _look_up(node, match, left, right, scan, translation)
+    if scan is not None and scan.column(uncast(match.order.right)) not in scan.table.primary_key:
+        column = _version_time(match.order, left, scan, translation)
+        versions = translation.build(_with_source(right_node, _Versions(scan.table, column)), kept)
+        return _look_up(node, match, left, versions, scan, translation)
+    right = translation.selected(replace(translation.build(right_node, kept), key=None), kept)
     order = match.order
-    offset = left.times.get(_uncast(order.left).name)
+    offset = left.times.get(uncast(order.left).name)
     is_timed = _looks_back(order, translation) and offset is not None
-    is_timed = is_timed and offset == right.times.get(_uncast(order.right).name)
+    is_timed = is_timed and offset == right.times.get(uncast(order.right).name)
     on, right_on = join_keys(match.equalities, translation)
     stream = left.stream.join_asof(
         right.stream,
@@ -100,14 +122,9 @@ def _match(node: Join, translation: Translation) -> tuple[_Match, Node]:
     return _Match(equalities, order, all_of(guards, translation)), right
 
 
-def _uncast(value: exp.Expr) -> exp.Expr:
-    """Remove the cast that `comparison_of` has added. Unlike one of the user, it is not part of a condition."""
-    return value.this if isinstance(value, exp.Cast) and value.parent is None else value
-
-
 def _looks_back(order: Comparison, translation: Translation) -> bool:
     """Whether it asks for a right time field that is before a left one."""
-    left, right = _uncast(order.left), _uncast(order.right)
+    left, right = uncast(order.left), uncast(order.right)
     are_fields = isinstance(left, exp.Column) and isinstance(right, exp.Column)
     return are_fields and order.operator.startswith(">") and is_same_clock(left.name, right.name, translation)
 
@@ -124,6 +141,25 @@ def _keyed_scan(node: Node) -> _KeyedScan | None:
     return scan._replace(columns={**scan.columns, **aliases})
 
 
+def _with_source(node: Node, source: _Versions) -> Node:
+    if isinstance(node, Scan):
+        return replace(node, source=source)
+    assert isinstance(node, Computation | Filter)
+    return replace(node, input=_with_source(node.input, source))
+
+
+def _version_time(order: Comparison, left: Relation, scan: _KeyedScan, translation: Translation) -> str:
+    """Return the table's column that says from when a version counts."""
+    column = scan.column(uncast(order.right))
+    if column is None or not _looks_back(order, translation) or left.times.get(uncast(order.left).name) != 0:
+        raise SqlError(
+            "an ASOF JOIN with a keyed table needs a stream's event time >= or > a column of the same type: name the "
+            f"stream's column in WITH (timestamp = '...'), {_AS_STREAM}",
+            order.condition,
+        )
+    return column
+
+
 def _look_up(
     node: Join, match: _Match, left: Relation, right: Relation, scan: _KeyedScan, translation: Translation
 ) -> Relation:
@@ -132,17 +168,10 @@ def _look_up(
         raise SqlError(
             f"an ASOF JOIN cannot skip versions of a keyed table: filter after it, {_AS_STREAM}", scan.filter
         )
-    is_version_time = scan.column(_uncast(order.right)) in (table.time_column or "_timestamp", "_timestamp")
-    if not (_looks_back(order, translation) and is_version_time and left.times.get(_uncast(order.left).name) == 0):
-        raise SqlError(
-            "an ASOF JOIN with a keyed table compares a stream's time with the table's, by >= or >: name both columns "
-            f"in WITH (timestamp = '...'), use _timestamp, {_AS_STREAM}",
-            order.condition,
-        )
-    values = {scan.column(equality.right): equality.left for equality in match.equalities}
+    values = {scan.column(equality.right): equality.left for equality in match.equalities if equality.operator == "="}
     if values.keys() != set(table.primary_key) or len(values) < len(match.equalities):
         raise SqlError(
-            f"an ASOF JOIN with a keyed table needs one equality for each of {', '.join(table.primary_key)}, with a "
+            f"an ASOF JOIN with a keyed table needs one = for each of {', '.join(table.primary_key)}, with a "
             f"value of that column's type: move other conditions to WHERE, {_AS_STREAM}",
             node.at,
         )

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
+from itertools import chain
 from typing import NamedTuple
 
 from duckdb.sqltypes import VARCHAR, DuckDBPyType
@@ -10,11 +11,11 @@ from sqlglot import exp
 
 from moldau.streams.dsl.values.expressions import Expr, lit
 from moldau.streams.dsl.values.field_types import FieldType
+from moldau.streams.sql.binding.trees import cast, conjuncts, filled
 from moldau.streams.sql.nodes import Join, fields_in
-from moldau.streams.sql.syntax.dialect import parse
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.translation import Translation
-from moldau.streams.sql.values.types import INTEGERS, field_type
+from moldau.streams.sql.values.types import INTEGERS, field_type, type_ids
 
 NULL_SAFE = "IS NOT DISTINCT FROM"
 OPERATORS: dict[type[exp.Expr], str] = {
@@ -44,7 +45,7 @@ class Comparison(NamedTuple):
 def split_conditions(node: Join, translation: Translation) -> tuple[list[Comparison], list[exp.Expr]]:
     """Return the equalities between the two sides, and the other conditions."""
     equalities, others = [], []
-    for condition in conjuncts(node.conditions):
+    for condition in chain.from_iterable(map(conjuncts, node.conditions)):
         comparison = comparison_of(condition, node, translation)
         if comparison is not None and comparison.is_equality:
             equalities.append(comparison)
@@ -53,14 +54,8 @@ def split_conditions(node: Join, translation: Translation) -> tuple[list[Compari
     return equalities, others
 
 
-def conjuncts(conditions: Iterable[exp.Expr]) -> Iterator[exp.Expr]:
-    for condition in conditions:
-        bare = condition.unnest()
-        yield from conjuncts([bare.left, bare.right]) if isinstance(bare, exp.And) else [bare]
-
-
 def comparison_of(condition: exp.Expr, node: Join, translation: Translation) -> Comparison | None:
-    if type(condition) not in OPERATORS or condition.find(exp.Collate, exp.Any, exp.All):
+    if type(condition) not in OPERATORS or condition.find(exp.Any, exp.All):
         return None
     left, operator, right = condition.this.unnest(), OPERATORS[type(condition)], condition.expression.unnest()
     if reads_only(left, node.right.fields):
@@ -73,7 +68,10 @@ def comparison_of(condition: exp.Expr, node: Join, translation: Translation) -> 
         return Comparison(left, operator, right, condition)
     if (common := _common_type(left, right, translation)) is None:
         return None
-    return Comparison(cast(left, common, translation), operator, cast(right, common, translation), condition)
+    left, right = (
+        value if kind == common else cast(value, common) for value, kind in zip((left, right), kinds, strict=True)
+    )
+    return Comparison(left, operator, right, condition)
 
 
 def reads_only(value: exp.Expr, fields: Iterable[str]) -> bool:
@@ -92,22 +90,17 @@ def _common_type(left: exp.Expr, right: exp.Expr, translation: Translation) -> D
     if len(others) == 1:
         return others[0] if "VARCHAR" in map(str, kinds) else None
     try:
-        common = translation.type_of(_call("coalesce", left, right))
+        common = translation.type_of(filled("coalesce(a, b)", a=left, b=right))
     except SqlError:
         return None
     # Beyond 38 digits, coalesce gives up decimal places, which a comparison keeps.
     is_rounded = common.id == "decimal" and any(field_type(kind).scale > field_type(common).scale for kind in kinds)
-    return None if is_rounded else common
+    return None if is_rounded or "tuple" in type_ids(common) else common  # sqlglot cannot cast to a tuple
 
 
-def cast(value: exp.Expr, kind: DuckDBPyType, translation: Translation, function: str = "CAST") -> exp.Expr:
-    if str(translation.type_of(value)) == str(kind):
-        return value
-    converted = parse(f"{function}(NULL AS {kind})")
-    for part in converted.walk():
-        part.meta.pop("start", None)
-    converted.set("this", value.copy())
-    return converted
+def uncast(value: exp.Expr) -> exp.Expr:
+    """Remove the cast that `comparison_of` has added. Unlike one of the user, it is not part of a condition."""
+    return value.this if isinstance(value, exp.Cast) and value.parent is None else value
 
 
 def join_keys(equalities: Sequence[Comparison], translation: Translation) -> tuple[list[Expr], list[Expr]]:
@@ -121,18 +114,11 @@ def _key(value: exp.Expr, operator: str, translation: Translation) -> Expr:
     """In a list, a null is equal to a null, and the DSL accepts a float."""
     value = translation.scalars.equality_key(value, translation.types)
     if operator == NULL_SAFE:
-        value = _call("list_value", value)
+        value = filled("[v]", v=value)
     elif field_type(translation.type_of(value)) is FieldType.FLOAT:
-        value = exp.case().when(exp.paren(value).is_(exp.null()).not_(), _call("list_value", value))
+        value = filled("CASE WHEN v IS NOT NULL THEN [v] END", v=value)
     return translation.compiled(value)
 
 
 def all_of(conditions: Sequence[exp.Expr], translation: Translation) -> Expr | None:
-    """Compile the conjunction. As in any condition, a number or a text is cast to a boolean."""
-    if not conditions:
-        return None
-    return translation.compiled(cast(exp.and_(*conditions), DuckDBPyType("BOOLEAN"), translation))
-
-
-def _call(name: str, *arguments: exp.Expr) -> exp.Expr:
-    return exp.Anonymous(this=name, expressions=[argument.copy() for argument in arguments])
+    return translation.compiled(exp.and_(*conditions)) if conditions else None

@@ -52,8 +52,7 @@ def build_join(node: Join, needed: set[str], translation: Translation) -> Relati
         if node.kind == "inner" and where is not None:
             joined = replace(joined, stream=joined.stream.filter(where))
     else:
-        stream = left.stream.join_current(right.stream, where=where, **options)
-        joined = Relation(stream, Changes.UPDATES if stream._step.is_updating else Changes.NONE)
+        joined = Relation(left.stream.join_current(right.stream, where=where, **options), Changes.UPDATES)
     if not bound and (left.grows or right.grows):
         translation.warn_of_growth(_GROWTH, node.at)
     return replace(joined, key=key, grows=left.grows or (right.grows and node.kind not in LEFT_ONLY))

@@ -8,13 +8,15 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Sequence
 from fractions import Fraction
+from itertools import chain
 from typing import NamedTuple
 
 from sqlglot import exp
 
+from moldau.streams.sql.binding.trees import conjuncts
 from moldau.streams.sql.nodes import fields_in
 from moldau.streams.sql.relations import Relation
-from moldau.streams.sql.steps.joins.conditions import NULL_SAFE, OPERATORS, Comparison, conjuncts
+from moldau.streams.sql.steps.joins.conditions import NULL_SAFE, OPERATORS, Comparison
 from moldau.streams.sql.translation import Translation
 from moldau.streams.sql.values.types import INTEGERS, LOCAL_TIMESTAMPS, TIMESTAMPTZ
 
@@ -51,7 +53,7 @@ def time_bound(
     """Return how many milliseconds the right record can be before and after the left one, if both are limited."""
     sums = [
         total
-        for condition in conjuncts(conditions)
+        for condition in chain.from_iterable(map(conjuncts, conditions))
         for smaller, larger in _orderings(condition)
         if (total := _sum(exp.Sub(this=smaller.copy(), expression=larger.copy()), translation)) is not None
     ]
