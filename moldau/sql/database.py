@@ -177,7 +177,8 @@ class Database:
     def _execute(self, run: QueryRun, statement: Statement, parameters: Any) -> Result:
         if statement.lists_tables:
             return Result(pa.table({"name": pa.array(self.table_names(), pa.string())}).to_reader(), ["VARCHAR"])
-        result = Execution(run, self._catalog, statement.text, parameters).result()
+        result = Execution(run, self._catalog, statement, parameters).result()
+        result.is_query &= statement.has_rows
         if statement.is_definition:
             self._definitions.append(statement.text)
         return result

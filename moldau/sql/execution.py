@@ -15,24 +15,26 @@ import duckdb
 from moldau.sql.arrow_source import registered
 from moldau.sql.catalog import Catalog
 from moldau.sql.errors import ColumnsChanged, QueryError
-from moldau.sql.result import Result, no_rows
+from moldau.sql.result import Result, no_rows, result_of
 from moldau.sql.run import QueryRun
-from moldau.sql.tables import ScannedTable, quoted
+from moldau.sql.statements import Statement
+from moldau.sql.tables import Inference, ScannedTable, quoted
 
-_BATCH_ROWS = 16_384
 _MISSING_TABLE = re.compile(r"Catalog Error: Table with name \"?(.+?)\"? does not exist!")
 _DOTTED_NAME = re.compile(r'"([\w-]*\.[\w.-]*)"')
 _UNQUOTED_NAME = re.compile(r"(?i)\b(?:FROM|JOIN|DESCRIBE|SUMMARIZE)\s+(\w+[.-][\w.-]+)")
-_DESCRIBES = re.compile(r"(?im)(^|\()\s*(DESCRIBE|DESC|SHOW)\s+[\w\"(]")
+_DESCRIBES = re.compile(r"(?i)(^|\()(\s|--.*\n)*(DESCRIBE|DESC|SHOW)\s+[\w\"(]")
+_CONDITION = re.compile(r"(?i)\b(WHERE|HAVING)\b")
 # Further fields or wider types may resolve these errors.
 _OF_COLUMNS = re.compile(r"(Binder|Conversion) Error: (?!.*(GROUP BY clause|Ambiguous|cannot contain))")
 
 
 class Execution:
-    def __init__(self, run: QueryRun, catalog: Catalog, text: str, parameters: Any) -> None:
+    def __init__(self, run: QueryRun, catalog: Catalog, statement: Statement, parameters: Any) -> None:
         self._run = run
         self._catalog = catalog
-        self._text = text
+        self._text = statement.text
+        self._is_repeatable = statement.kind in ("SELECT", "COPY")
         self._parameters = parameters
         self._tables: dict[str, ScannedTable] = {}
 
@@ -44,7 +46,9 @@ class Execution:
         while True:
             self._run.check()
             try:
-                return self._attempt()
+                result = self._attempt()
+                if not self._was_misled():
+                    return result
             except ColumnsChanged:
                 continue
             except duckdb.Error as error:
@@ -57,19 +61,23 @@ class Execution:
             for name, table in self._tables.items():
                 stack.enter_context(registered(self._run.engine, name, table))
             relation: duckdb.DuckDBPyRelation | None = self._run.engine.sql(self._text, params=self._parameters)
-            if relation is None:
-                return no_rows()
-            types = list(map(str, relation.types))
-            with relation.to_arrow_reader(_BATCH_ROWS) as reader:
-                return Result(reader, types, self._run.limits.rows_max)
+            return no_rows() if relation is None else result_of(relation, self._run.limits.rows_max)
+
+    def _was_misled(self) -> bool:
+        """DuckDB omits a scan if no value of a column's type meets its condition, but the type may be too narrow."""
+        if not self._is_repeatable or not _CONDITION.search(self._text) or _DESCRIBES.search(self._text):
+            return False
+        return any(not inference.is_scanned and inference.search() for inference in self._inferences())
+
+    def _inferences(self) -> list[Inference]:
+        return [table.inference for table in self._tables.values() if table.inference]
 
     def _resolve(self, message: str) -> bool:
         """Return whether another attempt may succeed."""
         if (missing := _MISSING_TABLE.match(message)) and missing[1] not in self._tables:
             self._open(missing[1])
             return True
-        inferences = [table.inference for table in self._tables.values() if table.inference]
-        return bool(_OF_COLUMNS.match(message)) and any(inference.search() for inference in inferences)
+        return bool(_OF_COLUMNS.match(message)) and any(inference.search() for inference in self._inferences())
 
     def _open(self, name: str) -> None:
         table = self._tables[name] = self._catalog.open(self._run, name)

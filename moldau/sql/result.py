@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import tempfile
 import weakref
 from collections.abc import Iterator, Sequence
@@ -19,6 +20,9 @@ if TYPE_CHECKING:
     import polars as pl
 
 _IN_MEMORY_BYTES = 16 << 20
+_BATCH_ROWS = 16_384
+# Arrow would lose a part of these types, or show their internal bytes.
+_AS_TEXT = re.compile(r"\b(BIT|BIGNUM|UHUGEINT|TIME WITH TIME ZONE)(?=$|[,)\[])")
 
 
 class Result:
@@ -29,7 +33,7 @@ class Result:
     Attributes:
         columns: The names of the columns.
         types: Their SQL types.
-        schema: Their Arrow schema.
+        schema: Their Arrow schema. BIT, BIGNUM, UHUGEINT and TIMETZ are text there.
         row_count: The number of rows.
         is_truncated: Whether rows were left out because of `Limits.rows_max`.
         is_query: False for a statement such as SET or CREATE.
@@ -111,7 +115,7 @@ class Result:
     @contextmanager
     def _relation(self) -> Iterator[duckdb.DuckDBPyRelation]:
         """Restore the types that Arrow lacks, such as the HUGEINT of a sum."""
-        if not self.is_query:
+        if not self.columns:
             raise QueryError("the last statement is not a query, so it has no rows")
         table = self.to_arrow().rename_columns([f"c{index}" for index in range(len(self.columns))])
         casts = [
@@ -122,6 +126,17 @@ class Result:
         with duckdb.connect(config={"threads": 1}) as engine:
             engine.execute("SET TimeZone = ?", [zone]).register("result", table)
             yield engine.sql(f"FROM (SELECT {', '.join(casts)} FROM result)")
+
+
+def result_of(relation: duckdb.DuckDBPyRelation, rows_max: int | None) -> Result:
+    """Run a query to its end."""
+    types = list(map(str, relation.types))
+    if any(map(_AS_TEXT.search, types)):
+        columns = enumerate(zip(relation.columns, types, strict=True), 1)
+        casts = (f"#{number}::{_AS_TEXT.sub('VARCHAR', kind)} AS {quoted(name)}" for number, (name, kind) in columns)
+        relation = relation.project(", ".join(casts))
+    with relation.to_arrow_reader(_BATCH_ROWS) as reader:
+        return Result(reader, types, rows_max)
 
 
 def no_rows() -> Result:

@@ -28,6 +28,10 @@ class Statement(NamedTuple):
         return self.kind == "SELECT"
 
     @property
+    def has_rows(self) -> bool:
+        return self.is_read_only or self.kind in ("CALL", "EXECUTE", "EXPLAIN", "PRAGMA")
+
+    @property
     def is_definition(self) -> bool:
         return self.kind in ("CREATE", "PREPARE")
 

@@ -25,6 +25,8 @@ class Scan(NamedTuple):
 class Inference(Protocol):
     """The columns of a table that learns them from its rows."""
 
+    is_scanned: bool  # since `bind`
+
     def bind(self) -> pa.Schema:
         """Return the columns for the next attempt. They only become more or wider, so the attempts come to an end."""
 

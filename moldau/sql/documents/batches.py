@@ -40,5 +40,8 @@ class DocumentBatch(Protocol):
 
     def decoded(self) -> Decoded: ...
 
+    def texts(self) -> list[str | None]:
+        """Return each whole value as text."""
+
     def skip(self, reasons: Mapping[int, str]) -> None:
         """Count the rows with these indexes as unreadable."""

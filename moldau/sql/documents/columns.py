@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from itertools import chain, count
 from typing import Any
 
 import pyarrow as pa
 
-from moldau.sql.documents.scalars import JSON, UNKNOWN
+from moldau.sql.documents.scalars import JSON, MIXED, UNKNOWN, VARCHAR
 from moldau.sql.documents.shapes import Shape, StructShape, arrow_field, field_values, widened, with_declared
 
 VALUE = "_value"  # the values that are no objects
@@ -42,13 +42,20 @@ class InferredColumns:
             if column := self.by_field.get(field):
                 self.shapes[column] = with_declared(self.shapes[column], declared)
 
-    def learn(self, values: Sequence[Any], columns: Collection[str]) -> dict[str, list[Any]]:
-        """Add the new fields, widen these columns, and return their cells."""
+    def learn(
+        self, values: Sequence[Any], columns: Collection[str], texts: Callable[[], list[Any]]
+    ) -> dict[str, list[Any]]:
+        """Add the new fields, widen these columns, and return their cells.
+
+        `texts` gives the values as they were written: a line of text that happens to be JSON must stay as it is.
+        """
         objects = [value if type(value) is dict else None for value in values]
         added = self._add(dict.fromkeys(chain.from_iterable(filter(None, objects))))
         cells = {column: self._cells(column, values, objects) for column in (*columns, *added)}
         for column, content in cells.items():
             self.shapes[column] = widened(self.shapes[column], content)
+        if VALUE in cells and self.shapes[VALUE] in (VARCHAR, MIXED, JSON):
+            self.shapes[VALUE], cells[VALUE] = VARCHAR, texts()
         return cells
 
     def _cells(self, column: str, values: Sequence[Any], objects: Sequence[Any]) -> list[Any]:

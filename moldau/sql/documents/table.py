@@ -19,7 +19,7 @@ from moldau.serialization.schemas import exact_json
 from moldau.sql.documents.batches import Decoded, DocumentBatch, Unreadable
 from moldau.sql.documents.columns import VALUE, InferredColumns
 from moldau.sql.documents.flat_json import flat_columns
-from moldau.sql.documents.scalars import UNKNOWN
+from moldau.sql.documents.scalars import UNKNOWN, text_of
 from moldau.sql.documents.shapes import Shape, arrow_array, caveats
 from moldau.sql.errors import ColumnsChanged, QueryError
 from moldau.sql.run import QueryRun
@@ -47,6 +47,7 @@ class DocumentTable:
         self._columns = InferredColumns(fixed.names, run.limits.columns_max)
         self._bound: dict[str, Shape] = {}  # the columns that DuckDB knows
         self._is_searched = False
+        self.is_scanned = False
 
     def open(self, declared: Shape = UNKNOWN, rows: int | None = None) -> ScannedTable:
         self._columns.declare(declared)
@@ -54,7 +55,7 @@ class DocumentTable:
         return ScannedTable(self.bind(), self._scan, inference=self, rows=rows)
 
     def bind(self) -> pa.Schema:
-        self._bound = dict(self._columns.shapes)
+        self._bound, self.is_scanned = dict(self._columns.shapes), False
         return pa.schema([*self._columns.arrow_fields(), *self._fixed])
 
     def search(self) -> bool:
@@ -88,9 +89,10 @@ class DocumentTable:
             raise QueryError(f"{self._name} cannot be read: {values[0].reason}")
         if 2 * sum(type(value) is dict for value in readable) < len(readable) or not (values or self._columns.shapes):
             self._columns.shapes.setdefault(VALUE, UNKNOWN)
-        self._columns.learn(readable, list(self._columns.shapes))
+        self._columns.learn(readable, list(self._columns.shapes), texts=list)
 
     def _scan(self, scan: Scan) -> Iterator[pa.Table]:
+        self.is_scanned = True
         return self._checked(scan, reads_all=self._bound.keys() <= set(scan.columns))
 
     def _checked(self, scan: Scan, *, reads_all: bool) -> Iterator[pa.Table]:
@@ -146,7 +148,7 @@ class DocumentTable:
             batch.skip(reasons)
             values = [None if index in reasons else value for index, value in enumerate(values)]
         inferred = [name for name in names if name in shapes]
-        cells = self._columns.learn(values, inferred)
+        cells = self._columns.learn(values, inferred, batch.texts)
         for name in inferred:
             for caveat in caveats(name, shapes[name], cells[name]):
                 self._run.warn(f"{self._name}: {caveat}")
@@ -208,6 +210,11 @@ class _TextBatch:
 
     def decoded(self) -> Decoded:
         return Decoded(list(map(_parsed, self.rows[VALUE].to_pylist())))
+
+    def texts(self) -> list[str | None]:
+        return [
+            None if value is None or type(value) is Unreadable else text_of(value) for value in self.decoded().values
+        ]
 
     def skip(self, reasons: Mapping[int, str]) -> None:
         for index, reason in reasons.items():

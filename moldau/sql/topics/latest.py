@@ -8,25 +8,18 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
-from contextlib import suppress
 from dataclasses import replace
-from typing import Any
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
-from moldau.serialization.changes.events import ChangeEvent, ChangeEventReader, RowHeaders
-from moldau.serialization.changes.payloads import UNREADABLE, json_payload
-from moldau.serialization.changes.snapshot_marks import SNAPSHOT_HEADER, find_mark
-from moldau.serialization.schemas import exact_json
 from moldau.sql.arrow_source import registered
 from moldau.sql.documents.scalars import UNKNOWN
 from moldau.sql.documents.table import DocumentTable
 from moldau.sql.filters import OFFSET, PARTITION, TIMESTAMP, Mask
 from moldau.sql.run import QueryRun
 from moldau.sql.tables import Scan, ScannedTable
-from moldau.sql.topics.captured import is_envelope
+from moldau.sql.topics.captured_deletes import CapturedDeletes
 from moldau.sql.topics.decoding import RecordMask
 from moldau.sql.topics.log import selected
 from moldau.sql.topics.table import KEY, RECORD_COLUMNS, TopicBatch, TopicReader
@@ -43,7 +36,6 @@ SELECT newest._partition, newest._offset FROM (
     ) GROUP BY _key
 )
 """
-_MAY_BE_CHANGE = r'^[^{]|"(op|__op|__deleted|payload)"'
 
 
 def latest_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedTable:
@@ -65,11 +57,8 @@ class _NewestRecords:
     def __init__(self, reader: TopicReader) -> None:
         self._reader = reader
         self._topic = reader.log.name
-        self._events = ChangeEventReader(json_payload, {}, has_all_columns=False, is_table=False)
-        self._no_headers = RowHeaders(())
+        self._captured = CapturedDeletes()
         self._retractions: dict[bytes, int] = {}  # the last offset, by `_identities`
-        self._truncates: dict[str, tuple[int, int]] = {}  # the last order, by captured table
-        self._snapshot_id = 0  # the latest
         self._offsets = self._find_offsets()
         self.count = sum(map(len, self._offsets.values()))
 
@@ -81,7 +70,6 @@ class _NewestRecords:
             batch = _only(batch, np.isin(offsets, nearby))
             count += len(batch)
             if len(batch) and len(batch := _only(batch, self._are_rows(batch))):
-                self._check_snapshots(batch)
                 yield batch
         if scan.filter is None and count < self.count:
             self._reader.run.warn(f"{self._topic}: compaction or retention removed rows during the query; run it again")
@@ -97,8 +85,8 @@ class _NewestRecords:
         for batch in self._reader.batches(scan):
             has_key = batch.records.keys.is_not_null().to_numpy()
             if not has_key.all():
-                keyless += int((~has_key).sum()) - self._note_truncates(_only(batch, ~has_key))
-            self._snapshot_id = max([self._snapshot_id, *self._snapshot_ids(batch)])
+                keyless += int((~has_key).sum()) - self._captured.note_truncates(_only(batch, ~has_key))
+            self._captured.note_snapshots(batch)
             batch = _only(batch, has_key & ~self._note_retractions(batch))
             yield pa.table({name: batch.fixed(name) for name in scan.columns})
         if keyless:
@@ -111,41 +99,11 @@ class _NewestRecords:
         self._retractions.update(_identities(_only(batch, are_retractions)))
         return are_retractions
 
-    def _note_truncates(self, batch: TopicBatch) -> int:
-        truncates = [event for _, event in self._changes(batch) if event.is_truncate]
-        for event in truncates:
-            self._truncates[event.table] = max(event.order or (0, 0), self._truncates.get(event.table, (0, 0)))
-        return len(truncates)
-
     def _are_rows(self, batch: TopicBatch) -> Mask:
         are_rows = np.array([value is not None for value in batch.records.values])
         if self._retractions:
             are_rows &= [self._retractions.get(identity, -1) < offset for identity, offset in _identities(batch)]
-        for index, event in self._changes(batch):
-            is_truncated = event.order is not None and event.order < self._truncates.get(event.table, (0, 0))
-            are_rows[index] &= event.row is not None and not is_truncated
-        return are_rows
-
-    def _changes(self, batch: TopicBatch) -> Iterator[tuple[int, ChangeEvent]]:
-        """Yield the change events of captured tables, each with its index."""
-        values = batch.records.values
-        candidates = pc.match_substring_regex(pa.array(values, pa.large_binary()), _MAY_BE_CHANGE)
-        for index in pc.indices_nonzero(candidates).to_pylist():
-            value: Any = self._reader.decoder.value(values[index], batch.headers[index])
-            if is_envelope(value) or (type(value) is dict and ("__deleted" in value or "__op" in value)):
-                with suppress(*UNREADABLE):
-                    yield index, self._events.event(exact_json.dumps(value), self._no_headers, 0)
-
-    def _snapshot_ids(self, batch: TopicBatch) -> set[int]:
-        marks = map(find_mark, batch.headers) if batch.may_have_header(SNAPSHOT_HEADER) else [None]
-        return {mark.id if mark and mark.topic == self._topic else 0 for mark in marks}
-
-    def _check_snapshots(self, batch: TopicBatch) -> None:
-        if self._snapshot_id and min(self._snapshot_ids(batch)) < self._snapshot_id:
-            self._reader.run.warn(
-                f"latest('{self._topic}') has rows from before the table's last snapshot, which may have been deleted; "
-                "CREATE TABLE with changes = 'debezium' follows snapshots"
-            )
+        return are_rows & ~self._captured.are_gone(batch)
 
 
 def _only(batch: TopicBatch, mask: Mask) -> TopicBatch:

@@ -93,6 +93,9 @@ class TopicBatch:
         decoder = self.reader.decoder
         return Decoded(list(map(decoder.value, values, self.headers)), decoder.take_shapes())
 
+    def texts(self) -> list[str | None]:
+        return list(self.fixed(VALUE).to_pylist())
+
     def skip(self, reasons: Mapping[int, str]) -> None:
         topic, offsets = self.reader.log.name, self.records.offsets[list(reasons)].tolist()
         first = f"at offset {offsets[0]} of partition {self.partition}, {next(iter(reasons.values()))}"

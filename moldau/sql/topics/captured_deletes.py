@@ -1,0 +1,82 @@
+"""Finds the rows of a captured table that are gone without a tombstone: by a delete event, a truncate or a snapshot."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from moldau.serialization.changes.events import ChangeEvent, ChangeEventReader, RowHeaders
+from moldau.serialization.changes.payloads import UNREADABLE, json_payload
+from moldau.serialization.changes.snapshot_marks import SNAPSHOT_HEADER, SnapshotMark, SnapshotState, find_mark
+from moldau.serialization.schemas import exact_json
+from moldau.sql.filters import Mask
+from moldau.sql.topics.captured import is_envelope
+from moldau.sql.topics.table import TopicBatch
+
+_MAY_BE_CHANGE = r'^[^{]|"(op|__op|__deleted)"'
+_FINISHED = (SnapshotState.LAST, SnapshotState.READ, SnapshotState.TRUNCATED)
+
+
+class CapturedDeletes:
+    """It has to see the whole topic before it is asked."""
+
+    def __init__(self) -> None:
+        self._events = ChangeEventReader(json_payload, {}, has_all_columns=False, is_table=False)
+        self._no_headers = RowHeaders(())
+        self._truncates: dict[str, tuple[int, int]] = {}  # the last order, by table
+        self._snapshot_ms = 0  # the id of the last finished snapshot, which is its start
+        self._follows_snapshots = True
+
+    def note_truncates(self, keyless: TopicBatch) -> int:
+        """Return how many of the records are truncates."""
+        truncates = [event for _, event in self._changes(keyless) if event.is_truncate]
+        for event in truncates:
+            self._truncates[event.table] = max(event.order or (0, 0), self._truncates.get(event.table, (0, 0)))
+        return len(truncates)
+
+    def note_snapshots(self, batch: TopicBatch) -> None:
+        for mark in filter(None, _marks(batch)):
+            self._follows_snapshots &= not mark.routed and mark.state != SnapshotState.KEPT
+            if mark.state in _FINISHED:
+                self._snapshot_ms = max(self._snapshot_ms, mark.id)
+
+    def are_gone(self, batch: TopicBatch) -> Mask:
+        are_gone = self._are_missing_from_snapshot(batch)
+        for index, event in self._changes(batch):
+            is_truncated = event.order is not None and event.order < self._truncates.get(event.table, (0, 0))
+            are_gone[index] |= event.row is None or is_truncated
+        return are_gone
+
+    def _are_missing_from_snapshot(self, batch: TopicBatch) -> Mask:
+        if self._snapshot_ms:
+            times = zip(_marks(batch), batch.records.timestamps.tolist(), strict=True)
+            are_older = np.array([(mark.id if mark else time) < self._snapshot_ms for mark, time in times])
+            if self._follows_snapshots:
+                return are_older
+            if are_older.any():
+                batch.reader.run.warn(
+                    f"{batch.reader.log.name}: rows from before the last snapshot are kept, "
+                    "because a transform routes its records or drops its deletes"
+                )
+        return np.zeros(len(batch), np.bool_)
+
+    def _changes(self, batch: TopicBatch) -> Iterator[tuple[int, ChangeEvent]]:
+        """Yield each change event with its index."""
+        values = batch.records.values
+        candidates = pc.match_substring_regex(pa.array(values, pa.large_binary()), _MAY_BE_CHANGE)
+        for index in pc.indices_nonzero(candidates).to_pylist():
+            value = batch.reader.decoder.value(values[index], batch.headers[index])
+            if is_envelope(value) or (type(value) is dict and ("__deleted" in value or "__op" in value)):
+                with suppress(*UNREADABLE):
+                    yield index, self._events.event(exact_json.dumps(value), self._no_headers, 0)
+
+
+def _marks(batch: TopicBatch) -> list[SnapshotMark | None]:
+    """A stream program may have passed on the marks of another topic."""
+    if not batch.may_have_header(SNAPSHOT_HEADER):
+        return [None] * len(batch)
+    return [mark if mark and mark.topic == batch.reader.log.name else None for mark in map(find_mark, batch.headers)]

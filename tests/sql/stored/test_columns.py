@@ -1,0 +1,100 @@
+"""The columns of topics without a schema."""
+
+from __future__ import annotations
+
+import json
+import math
+from decimal import Decimal
+
+import duckdb
+import msgspec
+import pytest
+
+from moldau import sql
+from tests.support.stored_topics import Sent, amid
+
+pytestmark = pytest.mark.slow
+
+
+def test_late_fields_and_wider_types_give_what_duckdb_reads_from_a_file(topics, database, tmp_path) -> None:
+    values = amid(
+        {"n": 1, "empty": None, "user": {"name": "a"}, "tags": []},
+        {"n": 1.5, "empty": 7, "user": {"age": 3}, "tags": [{"k": True}, None], "traceId": "x"},
+    )
+    topic, path = topics.new(values), tmp_path / "values.json"
+    path.write_text("\n".join(map(json.dumps, values)))
+    metadata = "NULL _key, NULL _timestamp, NULL _partition, NULL _offset, NULL _headers"
+    with duckdb.connect() as oracle:
+        oracle.execute(f"CREATE TABLE {topic} AS SELECT *, {metadata} FROM '{path}'")
+        for template in (
+            "SELECT * EXCLUDE (_key, _timestamp, _partition, _offset, _headers) FROM {0}",
+            "SELECT count(traceid), sum(empty) FROM {0}",
+            "SELECT count(*) FROM {0} WHERE n = 1.5",
+            "SELECT count(*) FROM {0} WHERE n > 1 AND n < 2",
+            "SELECT count(*) FROM {0} WHERE n * 2 = 3",
+            "SELECT count(*) FROM {0} WHERE n * 2 = 3 OR tags IS NULL",
+            "SELECT max(t.user.age), count(tags[1].k) FROM {0} t",
+            "SELECT count(COLUMNS('^(n|trace.*)$')) FROM {0}",
+            "SELECT (SELECT count(*) FROM {0} WHERE traceId = 'x') FROM (SELECT 'y' AS traceId)",
+            "SELECT count(*) FROM {0} a JOIN {0} b USING (n)",
+        ):
+            text = template.format(topic)
+            assert database.query(text).rows() == oracle.sql(text).fetchall(), template
+    assert "traceId" in database.query(f"FROM {topic}").columns
+    assert ("empty", "BIGINT") in [row[:2] for row in database.query(f"DESCRIBE {topic}").rows()]
+
+
+@pytest.mark.parametrize(
+    ("usual", "late", "expected"),
+    [
+        (1, 2**64 + 1, [Decimal(1), Decimal(2**64 + 1)]),
+        (1, 10**40, ["1", str(10**40)]),
+        (2**53 + 1, 0.5, [str(2**53 + 1), "0.5"]),
+        (200, "timeout", ["200", "timeout"]),
+        (1, True, ["1", "true"]),
+        (1, math.inf, [1.0, math.inf]),
+        ("a", {"b": 1}, ['"a"', '{"b":1}']),
+        ({}, {"a": 1, "A": 2}, [{}, {"a": 1, "A": 2}]),
+        ("2026-01-01T00:00:00Z", "2026-01-01T00:00:00.123456789Z", None),
+        ("2026-01-01", "2026-02-30", None),
+    ],
+)
+def test_values_of_different_types_are_all_kept(topics, database, usual, late, expected) -> None:
+    topic = topics.new(amid({"v": usual}, {"v": late}))
+    rows = database.query(f"SELECT v FROM {topic}").rows()
+    assert [value for (value,) in rows[149:151]] == (expected or [usual, late])
+
+
+def test_rounded_numbers_are_reported(topics, database) -> None:
+    topic = topics.new([b'{"a": 0.10000000000000001, "b": 12345678901234567890.12}'])
+    (warning,) = database.query(f"FROM {topic}").warnings
+    assert "b has more digits" in warning
+
+
+def test_fields_that_sql_cannot_tell_apart_get_a_number(topics, database) -> None:
+    topic = topics.new([Sent({"a": 1, "A": 2, "_key": 3, "": 4, 'x"{}': 5}, "k", headers={"h": b"\xff"})])
+    text = f'SELECT a, A_1, _key_1, _1, "x""{{}}", _key, _headers.h FROM {topic}'
+    assert database.query(text).rows() == [(1, 2, 3, 4, 5, "k", "\\xFF")]
+
+
+def test_fields_beyond_the_limit_share_a_column(topics) -> None:
+    topic, limits = topics.new(amid({"a": 1}, {"b": 2})), sql.Limits(columns_max=1)
+    result = sql.query(f"SELECT max(_other->>'b') FROM {topic}", bootstrap_servers=topics.bootstrap, limits=limits)
+    assert result.rows() == [("2",)]
+
+
+def test_an_unreadable_record_is_counted_once(topics, database) -> None:
+    bad = [b'{"n":', b"\xff", b"", b"[1]", b"\0\0\0\0\1x", b'{"n":"\\ud800"}', b'{"n":' * 5000]
+    topic = topics.new(amid({"n": 1}, *bad, None, msgspec.msgpack.encode({"n": 0.5})))
+    result = database.query(f"SELECT count(*), sum(a.n) FROM {topic} a JOIN {topic} b USING (_offset)")
+    assert (result.rows(), result.unreadable) == ([(302, 300.5)], {topic: len(bad)})
+    assert "offset 150" in result.warnings[0]
+    assert database.query(f"SELECT _value FROM records('{topic}') WHERE _offset = 150").rows() == [('{"n":',)]
+
+
+def test_values_that_are_no_objects_are_one_column(topics, database) -> None:
+    lines, numbers = topics.new([b"one", b'"two"', b"1.50", b"null", b"x", b"y", {"n": 1}]), topics.new([1, 2])
+    rows = database.query(f"SELECT _value, n FROM {lines}").rows()
+    assert rows == [*((text, None) for text in ("one", '"two"', "1.50", "null", "x", "y")), ('{"n": 1}', 1)]
+    assert database.query(f"SELECT sum(_value) FROM {numbers}").rows() == [(3,)]
+    assert database.query(f"SELECT count(*) FROM {topics.new()}").rows() == [(0,)]

@@ -1,0 +1,112 @@
+"""Names, statements, results, limits and masks."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+import pyarrow as pa
+import pytest
+
+from moldau import sql
+from moldau.client.errors import Unreachable
+from moldau.sql.tables import ScannedTable
+from moldau.sql.topics.decoding import DecodedRecord
+from tests.support.stored_topics import Sent, amid
+
+pytestmark = pytest.mark.slow
+
+
+def test_any_topic_can_be_named(topics, database) -> None:
+    names = ["shop.public.orders", "web-logs.json", "Twin", "twin", "Mixed"]
+    for name in names:
+        topics.new([{"name": name}], name=name)
+    tables = ['"shop.public.orders"', '"web-logs.json"', "topic('Twin')", "topic('twin')", "mixed"]
+    result = database.query(" UNION ALL ".join(f"SELECT name FROM {table}" for table in tables))
+    assert result.rows() == [(name,) for name in names]
+    assert set(result.rows()) <= set(database.query("SHOW TABLES;").rows())
+    for table, message in {
+        "Twin, twin b": "differ only in case",
+        "shop.public.orders": "double quotes",
+        "web-logs.json": "double quotes",
+        "Mixd": 'Did you mean "Mixed"',
+        "latest('none')": "does not exist",
+    }.items():
+        with pytest.raises(sql.QueryError, match=message):
+            database.query(f"FROM {table}")
+
+
+def test_a_view_sees_new_records_and_fields(topics, database) -> None:
+    topic = topics.new([{"n": 1}])
+    assert not database.query(f"SELECT 'é;'; CREATE VIEW everything AS FROM {topic}").is_query
+    topics.append(topic, [{"n": 0.5, "m": 2}])
+    assert database.query("SELECT sum(n), sum(m) FROM everything").rows() == [(1.5, 2)]
+
+
+def test_a_statement_that_starts_again_writes_once(topics, database, tmp_path) -> None:
+    topic, path = topics.new(amid({"n": 1}, {"n": 0.5})), tmp_path / "n.parquet"
+    database.query("CREATE TABLE kept AS SELECT 0::DOUBLE AS n")
+    database.query(f"INSERT INTO kept SELECT n FROM {topic}; COPY {topic} TO '{path}'")
+    assert database.query(f"SELECT sum(n), (SELECT sum(n) FROM kept) FROM '{path}'").rows() == [(300.5, 300.5)]
+
+
+def test_a_result_has_several_forms(database) -> None:
+    with database.query("SELECT sum($n) AS n, INTERVAL 1 DAY AS span", {"n": 2}) as result:
+        assert result.rows() == result.to_polars().rows() == [(2, timedelta(1))]
+        assert type(result.rows()[0][0]) is int
+        assert result.to_pandas()["n"].tolist() == result.to_arrow()["n"].to_pylist() == [2]
+
+
+def test_types_that_arrow_lacks_keep_their_values(database) -> None:
+    text = f"SELECT ['101'::BIT] a, '10:00:00+02'::TIMETZ a, {2**128 - 1}::UHUGEINT, {2**127 - 1}::HUGEINT, NULL"
+    assert database.query(text).rows() == [(["101"], "10:00:00+02", 2**128 - 1, 2**127 - 1, None)]
+
+
+def test_a_scan_can_be_cancelled_and_its_errors_keep_their_class(database) -> None:
+    rows = pa.table({"n": range(10_000)})
+
+    def endless(scan):
+        while True:
+            database.cancel()
+            yield rows
+
+    def failing(scan):
+        yield from [rows] * 300
+        raise Unreachable("gone")
+
+    database.add_table("endless", lambda run: ScannedTable(rows.schema, endless))
+    database.add_table("failing", lambda run: ScannedTable(rows.schema, failing))
+    with pytest.raises(sql.QueryCancelled):
+        database.query("SELECT sum(n) FROM endless")
+    with pytest.raises(Unreachable):
+        database.query("FROM failing")
+
+
+def test_a_locked_database_runs_only_limited_queries(topics, tmp_path) -> None:
+    (path := tmp_path / "own.csv").write_text("a\n1\n")
+    with sql.connect(topics.bootstrap, limits=sql.Limits(is_locked=True, rows_max=2)) as database:
+        result = database.query("FROM range(1000000000000)")
+        assert (result.row_count, result.is_truncated) == (2, True)
+        assert database.query(f"PIVOT {topics.new([{'n': 1}])} ON n GROUP BY _offset").rows() == [(0, 1)]
+        for text in (f"FROM '{path}'", "SET threads = 9", "SELECT 1; SELECT 2", "EXPLAIN ANALYZE CREATE SCHEMA s"):
+            with pytest.raises(sql.QueryError):
+                database.query(text)
+    with pytest.raises(sql.QueryCancelled, match="time limit"):
+        sql.query(
+            "SELECT sum(hash(range)) FROM range(1000000000000)",
+            bootstrap_servers=topics.bootstrap,
+            limits=sql.Limits(timeout_s=0.01),
+        )
+
+
+def test_masks_apply_before_any_table_sees_a_record(topics, database) -> None:
+    def mask(record: DecodedRecord) -> DecodedRecord:
+        value = {**record.value, "card": "*"} if isinstance(record.value, dict) else "*"
+        return DecodedRecord("*", value, [(name, b"*") for name, _ in record.headers])
+
+    headers = {"moldau.texts": '{"card": ["text", "secret"]}'}
+    topic = topics.new([Sent({"card": "secret"}, f"secret-{n}", headers=headers) for n in range(2)])
+    with sql.Database(database.connection, masks=lambda _: mask) as masked:
+        for function in ("topic", "latest", "records"):
+            rows = masked.query(f"FROM {function}('{topic}')").rows()
+            assert len(rows) == 2
+            assert "secret" not in repr(rows)

@@ -1,0 +1,36 @@
+"""The kernel's columns equal those of decoded values."""
+
+from __future__ import annotations
+
+import itertools
+
+import pytest
+
+from moldau.serialization.schemas import exact_json
+from moldau.sql.documents import scalars
+from moldau.sql.documents.flat_json import flat_columns
+from moldau.sql.documents.shapes import arrow_array, caveats, widened
+from moldau.streams.columnar.records import from_lists
+
+pytestmark = pytest.mark.slow
+
+TEXTS = (
+    *("null", "true", "0", "-0", "-0.0", "7", "9007199254740993", "9223372036854775808", "1.50", "1e-7", "1e999"),
+    *("0.30000000000000004", "0.1234567890123456789", "9007199254740993.0", "[1]", '{"a":1}', '""', '"é\\n\\u00e9"'),
+    *('"NaN"', '"2026-01-01"', '"2026-01-01T10:00:00+01:00"', '"2026-01-01 10:00"', '"10:00:00"', '1,"new":1', "01"),
+)
+
+
+def test_the_kernel_accepts_only_what_fits_without_a_warning() -> None:
+    shapes = [shape for shape in vars(scalars).values() if isinstance(shape, scalars.Scalar)]
+    accepted = 0
+    for shape, text in itertools.product(shapes, TEXTS):
+        lines = [f'{{"v":{text}}}'.encode(), b'{"w":[{}]}'] * 128
+        spans = from_lists([None] * 256, lines, [0] * 256, range(256)).spans
+        if (columns := flat_columns(spans, {"v": shape, "w": scalars.UNKNOWN}, ["v"])) is not None:
+            accepted += text != "null"
+            values = [exact_json.loads(line).get("v") for line in lines]
+            assert "new" not in text
+            assert (widened(shape, values), list(caveats("v", shape, values))) == (shape, []), text
+            assert columns == [arrow_array(shape, values)], text
+    assert accepted >= 20

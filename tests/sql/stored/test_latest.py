@@ -1,0 +1,60 @@
+"""`latest('topic')`."""
+
+from __future__ import annotations
+
+import json
+from datetime import date
+from decimal import Decimal
+
+import pytest
+
+from tests.support.stored_topics import Sent
+
+pytestmark = pytest.mark.slow
+
+
+def test_each_key_has_its_newest_record_unless_it_is_deleted(topics, database) -> None:
+    retraction = {"moldau.retraction": "true"}
+    records = [
+        *(Sent({"n": "old"}, "clock", timestamp=9), Sent({"n": 1}, "clock", timestamp=1)),
+        *(Sent({"n": 0}, "moved", 0, 1), Sent({"n": 2}, "moved", 1, 2)),
+        *(Sent({"n": 0}, "deleted"), Sent(None, "deleted")),
+        *(Sent({"n": 0}, "broken"), Sent(b"{", "broken")),
+        *(Sent({"n": 0}, "retracted"), Sent({"n": 0}, "retracted", headers=retraction)),
+        *(Sent({"n": 0}, "revised"), Sent({"n": 3}, "revised"), Sent({"n": 0}, "revised", headers=retraction)),
+        Sent({"n": 0}),
+    ]
+    topic = topics.new(records, 2)
+    result = database.query("SELECT _key, n FROM latest(?) ORDER BY n", [topic])
+    assert result.rows() == [("clock", 1), ("moved", 2), ("revised", 3)]
+    assert result.unreadable == {topic: 1}
+    assert "without a key: 1" in result.warnings[1]
+    assert database.query(f"SELECT _key FROM latest('{topic}') WHERE _offset = 0").rows() == [("moved",)]
+
+
+def test_a_table_keeps_its_columns_when_all_rows_are_deleted(topics, database) -> None:
+    topic = topics.new([Sent({"n": 1}, "a"), Sent(None, "a")])
+    assert database.query(f"SELECT sum(n) FROM latest('{topic}')").rows() == [(None,)]
+    assert database.query(f"FROM latest('{topics.new()}')").rows() == []
+
+
+def test_a_captured_table_follows_deletes_and_truncates(topics, database) -> None:
+    types = {"value": {"envelope": "x", "row": {"day": "date", "price": {"type": "decimal", "scale": 2}}}}
+
+    def change(time_ms: int, operation: str, key: str | None, partition: int = 0) -> Sent:
+        after = {"day": 1, "price": "BOI="} if operation == "c" else None
+        value = {"after": after, "op": operation, "source": {"table": "t"}, "ts_ms": time_ms}
+        return Sent(value, key, partition, headers={"moldau.types": json.dumps(types)})
+
+    changes = [(1, "c", "a", 1), (2, "t", None), (3, "c", "b"), (4, "c", "c"), (5, "d", "c")]
+    topic = topics.new([change(*arguments) for arguments in changes], 2)
+    result = database.query(f"SELECT _key, after.* FROM latest('{topic}')")
+    assert (result.rows(), result.warnings) == ([("b", date(1970, 1, 2), Decimal("12.50"))], [])
+
+
+@pytest.mark.parametrize(("state", "keys"), [("reading", ["gone", "kept"]), ("last", ["kept"])])
+def test_a_finished_snapshot_removes_the_rows_that_it_lacks(topics, database, state, keys) -> None:
+    topic = topics.new([Sent({"n": 1}, key, timestamp=1) for key in ("gone", "kept")])
+    mark = json.dumps({"id": 5, "topic": topic, "state": state, "rows": 1})
+    topics.append(topic, [Sent({"n": 2}, "kept", headers={"moldau.snapshot": mark})])
+    assert database.query(f"SELECT list(_key) FROM latest('{topic}')").rows() == [(keys,)]
