@@ -18,14 +18,14 @@ WINDOWS = f"FROM {PER_MINUTE.format('bids')} b {{}} JOIN {PER_MINUTE.format('ask
 
 QUERIES = [
     PAIRS.format("", "b.fee = a.amount AND b.seq < a.seq + 30"),
-    PAIRS.format("LEFT", "b.item IS NOT DISTINCT FROM a.item AND b.price > 0"),
     PAIRS.format("FULL", f"b.item = a.item AND {NEAR} AND b.price > a.amount"),
-    PAIRS.format("ASOF LEFT", "b.item = a.item AND b.seq < a.seq AND b.price > 0 AND a.amount > 0"),
     "SELECT b.seq, a.placed FROM bids b ASOF JOIN asks a USING (item, placed)",
     "SELECT id, name, country FROM items LEFT JOIN sellers ON seller = name AND stock >= rating",
-    f"SELECT item, window_start, b.n, a.n AS m {WINDOWS.format('LEFT')}",
 ]
 MORE_QUERIES = [
+    PAIRS.format("LEFT", "b.item IS NOT DISTINCT FROM a.item AND b.price > 0"),
+    PAIRS.format("ASOF LEFT", "b.item = a.item AND b.seq < a.seq AND b.price > 0 AND a.amount > 0"),
+    f"SELECT item, window_start, b.n, a.n AS m {WINDOWS.format('LEFT')}",
     *(
         query
         for kind in ("", "LEFT", "RIGHT", "FULL", "SEMI", "ANTI")
