@@ -1,0 +1,1 @@
+"""Event stores and the tables of stream programs, as tables of a query."""

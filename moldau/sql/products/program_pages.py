@@ -1,0 +1,92 @@
+"""Reads all rows of a running program's table over HTTP, page by page in the order of their keys.
+
+Each page is as of the program's last commit at that moment. No key is read twice.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Callable, Iterator, Mapping
+from http import HTTPStatus
+from typing import Any
+from urllib.parse import quote, urlencode
+
+import msgspec
+
+from moldau.client.pipeline.parts import PartClient, PartRejected, PartUnreachable
+from moldau.client.pipeline.reports import TableReport
+from moldau.sql.errors import QueryError
+
+Row = dict[str, Any]
+
+PAGE_ROWS = 10_000  # the most that a program returns
+_RETRY_S = 0.2
+_AMBIGUOUS = re.compile(r"^(\\+N|NaN|-?Infinity)$|\ufffd")  # the null group, special floats, and bytes that are no text
+
+
+class _Page(msgspec.Struct):
+    windows: list[int]
+    rows: list[Row]
+
+
+class TablePages:
+    """`check` raises if the query was cancelled. A rebalance is waited for up to `timeout_s`."""
+
+    def __init__(self, client: PartClient, table: TableReport, check: Callable[[], None], timeout_s: float) -> None:
+        self._client = client
+        self._table = table
+        self._check = check
+        self._timeout_s = timeout_s
+
+    def __iter__(self) -> Iterator[list[Row]]:
+        """Yield the rows of all windows that the program keeps. Raises QueryError."""
+        for window in self._get({"first": 0}).windows if self._table.window_ms else [""]:
+            yield from self._pages({"window": window, "first": PAGE_ROWS})
+
+    def _pages(self, query: dict[str, Any]) -> Iterator[list[Row]]:
+        rows = self._get(query).rows
+        # A SQL view that does not select its key shows one only in queries with a start.
+        hidden = set(self._table.keys).difference(rows[0]) if len(rows) == PAGE_ROWS else set()
+        if hidden:
+            rows = self._get({**query, "start": ""}).rows
+        while len(rows) == PAGE_ROWS:
+            count, start = self._next_start(rows)
+            yield _without(hidden, rows[:count])
+            rows = self._get({**query, "start": start}).rows
+        if rows:
+            yield _without(hidden, rows)
+
+    def _next_start(self, rows: list[Row]) -> tuple[int, str]:
+        """Return the index and the key of the row at which the next page starts. A key may have several sessions."""
+        keys = [[row[name] for name in self._table.keys] for row in rows]
+        for index in reversed(range(1, len(keys))):
+            if (fields := keys[index]) != keys[index - 1] and all(map(_is_exact_bound, fields)) and fields != [None]:
+                key = fields if len(fields) > 1 else fields[0]
+                return index, key if isinstance(key, str) else msgspec.json.encode(key).decode()
+        raise QueryError(
+            f"table {self._table.name} cannot be read in pages, because its keys are nested or binary, or one key has "
+            f"{PAGE_ROWS:,} rows; query the program's output topic instead"
+        )
+
+    def _get(self, query: Mapping[str, Any]) -> _Page:
+        deadline_s = time.monotonic() + self._timeout_s
+        while True:
+            self._check()
+            try:
+                page: _Page = self._client.get(f"/tables/{quote(self._table.name, safe='')}?{urlencode(query)}", _Page)
+                return page
+            except (PartRejected, PartUnreachable) as error:
+                is_rebalancing = isinstance(error, PartRejected) and error.status == HTTPStatus.SERVICE_UNAVAILABLE
+                if not is_rebalancing or time.monotonic() > deadline_s:
+                    raise QueryError(f"cannot read table {self._table.name}: {error}") from None
+            time.sleep(_RETRY_S)
+
+
+def _is_exact_bound(field: Any) -> bool:
+    """Whether a key's field has an order, and the program reads it back as the same value."""
+    return not _AMBIGUOUS.search(field) if isinstance(field, str) else not isinstance(field, dict | list)
+
+
+def _without(names: set[str], rows: list[Row]) -> list[Row]:
+    return [{name: value for name, value in row.items() if name not in names} for row in rows] if names else rows

@@ -1,0 +1,132 @@
+"""`program_table('program', 'table')`: a table of a running stream program.
+
+Only configured URLs are contacted. An address in a query, or one that a group member advertises, could collect logins.
+"""
+
+from __future__ import annotations
+
+from base64 import b64decode
+from collections.abc import Callable, Iterator, Sequence
+from datetime import date, datetime
+from decimal import Decimal
+from typing import Any, NamedTuple
+
+import msgspec
+import pyarrow as pa
+
+from moldau.client.pipeline.parts import PartAddress, PartClient, PartRejected, PartUnreachable
+from moldau.client.pipeline.reports import STATUS_PATH, ProgramReport, TableReport
+from moldau.sql.documents.table import document_table
+from moldau.sql.errors import QueryError
+from moldau.sql.products.program_pages import Row, TablePages
+from moldau.sql.run import QueryRun
+from moldau.sql.tables import Scan, ScannedTable
+from moldau.streams.dsl.topology import WINDOW_END, WINDOW_START
+from moldau.streams.dsl.values.field_types import DECIMAL_DIGITS
+
+
+class ProgramTable(NamedTuple):
+    """A table, and the URL of a process that serves it. `mask` replaces the hidden parts of a row with text."""
+
+    program: str
+    url: str
+    report: TableReport
+    mask: Callable[[Row], Row] | None = None
+
+
+class _ColumnType(NamedTuple):
+    """`parse` converts the values that JSON holds as strings."""
+
+    arrow: pa.DataType
+    parse: Callable[[str], Any] = str
+
+    def column(self, values: Sequence[Any]) -> pa.Array:
+        return pa.array([self.parse(value) if isinstance(value, str) else value for value in values], self.arrow)
+
+
+_TEXT = _ColumnType(pa.string())
+_MILLISECONDS = _ColumnType(pa.timestamp("ms", "UTC"), datetime.fromisoformat)
+_TYPES = {
+    "int": _ColumnType(pa.int64()),
+    "float": _ColumnType(pa.float64(), float),
+    "bool": _ColumnType(pa.bool_()),
+    "str": _TEXT,
+    "uuid": _TEXT,
+    "bytes": _ColumnType(pa.binary(), b64decode),
+    "date": _ColumnType(pa.date32(), date.fromisoformat),
+    "datetime": _ColumnType(pa.timestamp("us", "UTC"), datetime.fromisoformat),
+}
+
+
+class ProgramTables:
+    """The tables of the programs at some addresses, which are asked anew for each query."""
+
+    def __init__(self, addresses: Sequence[PartAddress]) -> None:
+        self._addresses = addresses
+
+    def open(self, run: QueryRun, program: str, name: str) -> ScannedTable:
+        """Return the table with these two names. A program is known by its own name and by that of its address."""
+        tables, problems = list[ProgramTable](), list[str]()
+        for alias, url in self._addresses:
+            try:
+                report: ProgramReport = _client(run, url).get(STATUS_PATH, ProgramReport)
+            except (PartRejected, PartUnreachable) as error:
+                problems.append(str(error))
+                continue
+            programs = dict.fromkeys([alias or report.name, report.name])
+            tables += [ProgramTable(known_as, url, table) for known_as in programs for table in report.tables]
+        hint = "; ".join(problems) or "give the URL of each program with --program, or with programs= in Python"
+        return open_program_table(tables, hint, run, program, name)
+
+
+def open_program_table(
+    tables: Sequence[ProgramTable], hint: str, run: QueryRun, program: str, name: str
+) -> ScannedTable:
+    """Return the one of `tables` with this program and name. Raises QueryError, with `hint` if there is none."""
+    names = program, name
+    table = next((table for table in tables if (table.program, table.report.name) == names), None)
+    if table is None:
+        known = ", ".join(sorted({repr((table.program, table.report.name)) for table in tables})) or "none"
+        raise QueryError(f"program_table{names!r} was not found: {hint}. Known tables: {known}")
+    types = _column_types(table)
+    pages = TablePages(_client(run, table.url), table.report, run.check, run.connection.timeout_s)
+
+    def read(_: Scan) -> Iterator[pa.Table]:
+        for rows in pages:
+            run.advance(len(rows), 0)
+            yield _as_arrow(list(map(table.mask, rows)) if table.mask else rows, types)
+
+    schema = pa.schema({name: kind.arrow for name, kind in types.items()})
+    return document_table(run, "/".join(names), schema, read)
+
+
+def _client(run: QueryRun, url: str) -> PartClient:
+    return PartClient(url, run.connection.settings, run.connection.timeout_s)
+
+
+def _column_types(table: ProgramTable) -> dict[str, _ColumnType]:
+    """Return the columns whose types the program reports. Those of the others are inferred from their JSON."""
+    report, types = table.report, {}
+    bounds = [WINDOW_START, WINDOW_END] if report.window_ms else []
+    for name in (*report.keys, *bounds, *report.columns):
+        family, _, scale = report.columns.get(name, "").removesuffix("]").partition("[")
+        if table.mask and table.mask({name: None})[name] is not None:
+            types[name] = _TEXT
+        elif name in (*bounds, *report.times) and family in ("", "int"):
+            types[name] = _MILLISECONDS
+        elif family == "decimal":
+            types[name] = _ColumnType(pa.decimal128(DECIMAL_DIGITS, int(scale)), Decimal)
+        elif family in _TYPES:
+            types[name] = _TYPES[family]
+    return types
+
+
+def _as_arrow(rows: list[Row], types: dict[str, _ColumnType]) -> pa.Table:
+    """Return the typed columns, and the other fields as JSON in `_value`."""
+    columns = {}
+    for name, kind in types.items():
+        try:
+            columns[name] = kind.column([row.pop(name, None) for row in rows])
+        except (ValueError, TypeError, ArithmeticError):
+            raise QueryError(f"a value of column {name} does not fit {kind.arrow}; query the output topic") from None
+    return pa.table({**columns, "_value": pa.array(list(map(msgspec.json.encode, rows)), pa.large_string())})
