@@ -4,6 +4,7 @@
 - **Overview** shows problems with their fixes, consumer lag, and the busiest topics.
 - **Topics** shows records, partitions, consumers and settings. You can create and delete topics, produce and delete
   records, add partitions, and change settings.
+- **SQL** queries topics, event stores and the tables of programs, and draws time series.
 - **Consumer groups** shows members, offsets, and a day of lag in records and in time. You can reset offsets with a
   preview, and delete offsets and groups.
 - **Connectors** shows tasks, errors, offsets and settings. You can create, edit, pause, stop, restart and delete
@@ -31,6 +32,7 @@ from moldau.console.pages import (
     programs,
     reassignment,
     schemas,
+    sql,
 )
 from moldau.console.pages.access import acls, audit, quotas, tenants, users
 from moldau.console.pages.events import stores, streams, subscriptions
@@ -60,6 +62,7 @@ PAGES: tuple[ConsolePage, ...] = (
     topic_settings.PAGE,
     trim.PAGE,
     bulk_delete.PAGE,
+    sql.PAGE,
     groups.PAGE,
     group.PAGE,
     connectors.PAGE,

@@ -16,6 +16,9 @@ from moldau.console.auth.clusters import ConsoleCluster
 from moldau.console.auth.sessions import BrowserSessions, ClusterLogin
 from moldau.console.records.masking import MaskingRules
 from moldau.console.rendering import filters
+from moldau.console.sql.child_processes import ChildProcesses
+from moldau.console.sql.messages import SqlLimits
+from moldau.console.sql.query_process import QuerySlots
 
 REFRESHERS = 4
 
@@ -49,6 +52,7 @@ class ConsoleOptions:
     shown_characters_max: int = 200_000  # of a key or a value on a record's page
     map_nodes_max: int = 500
     tenant_services: Mapping[str, TenantServices] = field(default_factory=dict)
+    sql: SqlLimits = field(default_factory=SqlLimits)
 
     def for_tenant(self, tenant: str) -> ConsoleOptions:
         """With only that tenant's services. One without logins would show everything to any tenant's administrator."""
@@ -66,6 +70,8 @@ class Site:
         self.options = options
         self.executor = ThreadPoolExecutor(REFRESHERS, "refresh")
         self.sessions = BrowserSessions(self.executor, options.idle_s)
+        self.sql_slots = QuerySlots(options.sql.queries_max)
+        self.sql_processes = ChildProcesses()
         self._templates = jinja2.Environment(
             loader=jinja2.PackageLoader("moldau.console"),
             autoescape=True,
@@ -96,6 +102,7 @@ class Site:
 
     def close(self) -> None:
         self.sessions.close()
+        self.sql_processes.close()
         self.executor.shutdown(wait=False, cancel_futures=True)
 
 

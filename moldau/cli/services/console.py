@@ -85,6 +85,37 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
     metavar="N",
     help="The most nodes that the pipeline map shows.",
 )
+@click.option(
+    "--sql-timeout",
+    type=NumberRange(1, 3600),
+    default=60.0,
+    show_default=True,
+    help="The seconds after which a SQL query is stopped.",
+)
+@click.option(
+    "--sql-memory",
+    type=click.IntRange(512, 1 << 20),
+    default=1024,
+    show_default=True,
+    metavar="MIB",
+    help="The memory of a SQL query's process, in MiB.",
+)
+@click.option(
+    "--sql-max-rows",
+    type=click.IntRange(1, 100_000),
+    default=10_000,
+    show_default=True,
+    metavar="N",
+    help="The most rows of a SQL result that are shown.",
+)
+@click.option(
+    "--sql-max-queries",
+    type=click.IntRange(0, 64),
+    default=4,
+    show_default=True,
+    metavar="N",
+    help="The most SQL queries that run at a time; 0 disables SQL.",
+)
 @click.option("--with-parent", type=int, default=0, hidden=True, help="Exit when the parent process exits.")
 @connection_options
 def console(connection: Connection, listen: str, url: str, masking: str | None, idle_min: float, **given: Any) -> None:
@@ -107,6 +138,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
     from moldau.console.records.masking import MaskingRules
     from moldau.console.records.masking import read as read_masking
     from moldau.console.site import ConsoleOptions, TenantServices
+    from moldau.console.sql.messages import SqlLimits
 
     if given["with_parent"] and not signal_when_orphaned(given["with_parent"]):
         sys.exit(Exit.ERROR)
@@ -128,6 +160,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
         map_nodes_max=given["max_map_nodes"],
         login_always=host not in _LOOPBACK,
         masking=read_masking(masking) if masking else MaskingRules(),
+        sql=SqlLimits(given["sql_timeout"], given["sql_memory"] << 20, given["sql_max_rows"], given["sql_max_queries"]),
     )
     # A tenant that runs its own console needs no --tenant-service.
     tenant, separator, _ = connection.settings.get("sasl.username", "").partition("/")

@@ -24,10 +24,13 @@ from moldau.client.net.http_client import parse_base_url
 from moldau.client.pipeline.parts import PartClient, PartRejected, PartUnreachable
 from moldau.client.pipeline.reports import ProgramReport, TableReport
 from moldau.console.errors import PageError
+from moldau.console.monitoring.pipeline import pipeline_view
 from moldau.console.page import PageContext
 from moldau.console.records.masking import FieldMask, TopicMask, mask_fields
 from moldau.console.rendering.filters import NONE, moment, number
 from moldau.console.services import TIMEOUT_S
+from moldau.console.site import ConsoleOptions
+from moldau.console.sql.messages import ReadableTable
 
 LIMITS = ("100", "1000", "10000")  # rows; the last is the most that a program returns
 CELL_MAX = 500  # characters
@@ -71,15 +74,12 @@ class _TableResponse(msgspec.Struct):
 def read_table(context: PageContext, url: str, program: ProgramReport, table: TableReport) -> TableRows:
     """The rows that the query string selects with `window`, `key`, `sort` and `limit`."""
     query, options = context.query, context.options
-    if program.has_hidden_topics and options.masking.touches(()):  # their masking rules cannot be looked up
+    if (masks := _table_masks(options, program, table)) is None:
         raise PageError("With masking rules, reading a table needs DESCRIBE on all topics of its program.", 403)
-    topics = (table.changelog, *program.source_topics, *program.joined_topics, *program.outputs)
-    masks = [options.masking.of(topic) for topic in topics]
-    configured = next(each.url for each in options.programs if parse_base_url(each.url, "").url == url)  # with a login
-    client = PartClient(configured, context.login.connection.settings, TIMEOUT_S)
+    client = PartClient(_configured_url(options, url), context.login.connection.settings, TIMEOUT_S)
 
     def is_masked(column: str) -> bool:
-        return _masked({column: None}, table, masks)[column] is not None
+        return masked_row({column: None}, table, masks)[column] is not None
 
     order, may_look_up = query.get("sort", ""), not any(map(is_masked, table.keys))
     column = order.removeprefix("-")
@@ -110,7 +110,7 @@ def read_table(context: PageContext, url: str, program: ProgramReport, table: Ta
         return found if is_no_row else replace(found, notice=str(error))
     end = rows[0].get("window_end") if rows else None  # calendar windows differ in length
     found = replace(found, window_end=end if isinstance(end, int) else None)
-    rows = [_masked(row, table, masks) for row in rows]
+    rows = [masked_row(row, table, masks) for row in rows]
     names = [
         name
         for name in (rows[0] if rows else table.columns or table.keys)
@@ -124,6 +124,35 @@ def read_table(context: PageContext, url: str, program: ProgramReport, table: Ta
     return replace(found, columns=columns, rows=cells)
 
 
+def readable_tables(context: PageContext) -> list[ReadableTable]:
+    """The tables of running programs whose pages the user may open."""
+    options = context.options
+    if not options.programs:
+        return []
+    sample = pipeline_view(context).value.sample
+    readable = {topic.name for topic in sample.cluster.topics if "READ" in topic.may}
+    return [
+        ReadableTable(part.name, _configured_url(options, part.url), table, masks)
+        for part in sorted(sample.programs, key=lambda part: bool(part.problem))
+        if part.report is not None
+        for table in part.report.tables
+        if table.changelog in readable and (masks := _table_masks(options, part.report, table)) is not None
+    ]
+
+
+def _table_masks(options: ConsoleOptions, program: ProgramReport, table: TableReport) -> list[TopicMask] | None:
+    """None if rules may apply that cannot be looked up, because the user does not see their topics."""
+    if program.has_hidden_topics and options.masking.touches(()):
+        return None
+    topics = (table.changelog, *program.source_topics, *program.joined_topics, *program.outputs)
+    return [options.masking.of(topic) for topic in topics]
+
+
+def _configured_url(options: ConsoleOptions, url: str) -> str:
+    """The URL as it was given, which may contain a login."""
+    return next(address.url for address in options.programs if parse_base_url(address.url, "").url == url)
+
+
 def _key_text(typed: str, table: TableReport) -> str:
     """The program takes several fields as a JSON array. Without brackets they are separated by commas."""
     if len(table.keys) < 2 or typed.lstrip().startswith("["):
@@ -134,7 +163,7 @@ def _key_text(typed: str, table: TableReport) -> str:
     return f"[{','.join(encoded)}]"
 
 
-def _masked(row: dict[str, Any], table: TableReport, masks: Sequence[TopicMask]) -> dict[str, Any]:
+def masked_row(row: dict[str, Any], table: TableReport, masks: Sequence[TopicMask]) -> dict[str, Any]:
     for mask in masks:
         for rule in mask.key:  # a key column does not say which field of the record's key it is
             row = {name: rule.text if name in table.keys else value for name, value in row.items()}

@@ -28,7 +28,7 @@ UNDECODED = "Hidden: some fields of this topic are masked, and this cannot be de
 _SCHEMA_FORMATS = {each.schema_type: each.name for each in FORMATS.values() if each.schema_type}
 _SPELLINGS = frozenset({"json", "text", "uuid", "bytes", "hex", "base64"})  # formats that show the bytes themselves
 BINARY_FORMATS = FORMATS.keys() - _SPELLINGS - set(_SCHEMA_FORMATS.values())
-_OPAQUE = (("**", OPAQUE_BYTES), ("**", UNKNOWN_FIELDS))  # undecoded data may contain a masked field
+OPAQUE_FIELDS = (("**", OPAQUE_BYTES), ("**", UNKNOWN_FIELDS))  # undecoded data may contain a masked field
 
 
 class DisplayContent(NamedTuple):
@@ -119,7 +119,7 @@ class DisplayDecoder:
         return DisplayRecord(self._topic, partition, record.offset, record.timestamp, key, value, headers, size, masked)
 
     def _header(self, name: str, value: bytes | None) -> DisplayContent:
-        instead = self._mask.headers.get(name.lower()) if self._mask.headers else None
+        instead = self._mask.header_text(name)
         if value is None:
             return NULL
         if instead is not None:
@@ -145,7 +145,7 @@ class DisplayDecoder:
         try:
             value = found.value
             for part in parts:
-                opaque = _OPAQUE if found.kind == "protobuf" else ()
+                opaque = OPAQUE_FIELDS if found.kind == "protobuf" else ()
                 value = mask_fields(value, (*part.fields, *opaque), part.text)
         except RecursionError:
             return DisplayContent("masked", None, UNDECODED, None)

@@ -15,6 +15,7 @@ hides the whole key or value. Masking is not access control: any other client wi
 - A record with masked fields cannot be resent.
 - In a topic with masked fields, data that cannot be decoded is hidden completely. That includes MessagePack, because
   you cannot choose the format of a key or value with a rule.
+- A rule for values also hides the headers in which change capture repeats the values of columns.
 - Connectors that use such a topic show only the type of an error.
 - Write rules for the names in the topic. A connector that infers a schema can rename `user.email` to `user_email`, or
   move it into `other_fields`.
@@ -35,6 +36,7 @@ from typing import Any
 
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.text import decode_text
+from moldau.serialization.changes.headers import TEXTS_HEADER, VALUES_HEADER
 
 HIDDEN = "•••"
 _KEYS = frozenset({"topics", "value", "key", "headers", "text"})
@@ -64,6 +66,12 @@ class TopicMask:
 
     def __bool__(self) -> bool:
         return bool(self.key or self.value or self.headers)
+
+    def header_text(self, name: str) -> str | None:
+        """What replaces a header's value; None if it is shown."""
+        if name.lower() in self.headers:
+            return self.headers[name.lower()]
+        return self.value[0].text if self.value and name in (VALUES_HEADER, TEXTS_HEADER) else None
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,7 @@ from playwright.sync_api import expect
 from moldau import streams
 from moldau.client.pipeline.parts import PartAddress
 from moldau.client.pipeline.reports import TableReport, TopologyStep
-from moldau.console.monitoring.program_tables import _masked
+from moldau.console.monitoring.program_tables import masked_row
 from moldau.console.pages.programs import StepChain, chains
 from moldau.console.records import masking
 from moldau.console.site import ConsoleOptions
@@ -24,6 +24,7 @@ from tests.support.apps.shop_processes import HOSTILE, START_MS, ShopProcess, fi
 from tests.support.clients.group_members import wait_until
 from tests.support.console.asgi_client import Answer, Web
 from tests.support.console.browser import Chromium, Console
+from tests.support.console.sql_queries import run_query
 from tests.support.security.limited_user import Team, team_in
 
 BY_CITY = f"/programs/table?program=sales&table=by-city&window={START_MS}"
@@ -91,7 +92,7 @@ def test_a_topology_is_split_into_chains_where_it_branches() -> None:
 def test_a_column_that_is_computed_from_a_partly_masked_field_is_masked() -> None:
     rule = masking.FieldMask(fields=(("address", "street"),))
     table = TableReport(fields={"home": ["address"], "total": ["amount"]})
-    row = _masked({"home": {"street": "Main"}, "total": 3}, table, [masking.TopicMask(value=[rule])])
+    row = masked_row({"home": {"street": "Main"}, "total": 3}, table, [masking.TopicMask(value=[rule])])
     assert row == {"home": masking.HIDDEN, "total": 3}
 
 
@@ -137,6 +138,16 @@ def test_masking_rules_hide_columns_and_messages(shop: Shop, tmp_path: Path) -> 
 
 
 @pytest.mark.slow
+def test_sql_sees_a_table_with_its_masks(shop: Shop, tmp_path: Path) -> None:
+    (tmp_path / "rules").write_text('[[mask]]\ntopics = ["orders"]\nvalue = ["time"]\n')
+    with Web({"here": shop.team.admin}, shop.options(masking=masking.read(str(tmp_path / "rules")))) as web:
+        log_in(web, "alice", "secret")
+        assert "sales / by-city" in web.get("/sql").text
+        text = "SELECT total, last FROM program_table('sales', 'by-city') WHERE total = 7"
+        assert run_query(web, text)["rows"] == [["7", "•••"]]
+
+
+@pytest.mark.slow
 def test_acls_apply_although_the_program_has_no_login(shop: Shop) -> None:
     def as_bob(path: str) -> Answer:
         with Web({"here": shop.team.admin}, shop.options()) as web:
@@ -152,6 +163,9 @@ def test_acls_apply_although_the_program_has_no_login(shop: Shop) -> None:
     drawn = as_bob("/map").source
     assert ("that needs READ on its topic" in drawn, "JSON is malformed" in drawn) == (True, False)
     assert as_bob(BY_CITY).status == 403
+    with Web({"here": shop.team.admin}, shop.options()) as web:
+        log_in(web, "bob", "b")
+        assert "Known tables: none" in run_query(web, "FROM program_table('sales', 'by-city')")["message"]
     shop.team.allow("read on topic sales-by-city-changelog", "read on topic orders")
     assert "Prague" in as_bob(BY_CITY).text
     overview = as_bob("/programs/show?program=sales").text

@@ -1,0 +1,101 @@
+"""The SQL page: an editor, the tables that the user may read, and the route that runs a query."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator
+from importlib.util import find_spec
+
+from starlette.responses import Response, StreamingResponse
+
+from moldau.console.errors import PageError
+from moldau.console.events.event_topics import TopicKind, topic_kinds
+from moldau.console.monitoring.cluster_monitor import latest_snapshot
+from moldau.console.monitoring.program_tables import readable_tables
+from moldau.console.page import ConsolePage, PageContext
+from moldau.console.sql.messages import QueryJob, QueryProgress, event_line
+from moldau.console.sql.query_process import QueryProcess
+from moldau.core.base.extras import install_command
+
+PAGE = ConsolePage("/sql", "SQL")
+TOPICS_MAX = 500  # in the list beside the editor
+_PACKAGES = ("duckdb", "sqlglot", "pyarrow", "polars")
+_POLL_S = 0.05
+_PROGRESS_EVERY_S = 0.25
+
+
+@PAGE.get("/sql")
+def show(context: PageContext) -> Response:
+    """`q` fills the editor. A link never runs a query."""
+    if problem := _why_unavailable(context):
+        return context.page("sql.html", problem=problem)
+    snapshot = latest_snapshot(context.login).value
+    readable = [topic for topic in snapshot.state.topics if "READ" in topic.may and topic.name not in snapshot.internal]
+    listed = readable[:TOPICS_MAX]
+    kinds = topic_kinds(context.login, listed).kinds
+    stores = [name for name, kind in kinds.items() if kind is not TopicKind.OTHER]
+    sources = {
+        "Topics": {topic.name: _topic_source(topic.name) for topic in listed if topic.name not in stores},
+        "Event stores": {name: f"events({_literal(name)})" for name in stores},
+        "Tables of programs": {
+            f"{program} / {report.name}": f"program_table({_literal(program)}, {_literal(report.name)})"
+            for program, _, report, _ in readable_tables(context)
+        },
+    }
+    return context.page("sql.html", problem="", sources=sources, unlisted=len(readable) - len(listed))
+
+
+@PAGE.post("/sql/run")
+def run(context: PageContext) -> Response:
+    """Stream the query's events, one on each line. The query is cancelled if the browser disconnects."""
+    if problem := _why_unavailable(context):
+        raise PageError(problem, 404)
+    if not (text := context.form.get("q", "")).strip():
+        raise PageError("Type a query, such as SHOW TABLES.")
+    login, options = context.login, context.site.options
+    job = QueryJob(
+        text=text,
+        user=login.user,
+        bootstrap=login.connection.bootstrap,
+        settings=dict(login.connection.settings),
+        request_timeout_s=login.connection.timeout_s,
+        registry=context.registry,
+        masking=options.masking,
+        tables=readable_tables(context) if "program_table" in text.lower() else (),
+        limits=options.sql,
+    )
+    headers = {"x-accel-buffering": "no"}  # otherwise nginx holds back the progress
+    return StreamingResponse(_events(context, job), media_type="application/x-ndjson", headers=headers)
+
+
+async def _events(context: PageContext, job: QueryJob) -> AsyncIterator[bytes]:
+    login, due_s = context.login, 0.0
+    process = QueryProcess(job, context.site.sql_processes, login.ended.is_set)
+    process.start(context.site.sql_slots, f"{login.tenant}/" if login.tenant else login.user)
+    try:
+        while isinstance(event := process.latest, QueryProgress):
+            if time.monotonic() >= due_s:
+                due_s = time.monotonic() + _PROGRESS_EVERY_S
+                yield event_line(event)
+            await asyncio.sleep(_POLL_S)
+        yield event_line(event)
+    finally:
+        process.cancel()
+
+
+def _why_unavailable(context: PageContext) -> str:
+    if not context.site.options.sql.queries_max:
+        return "SQL is disabled: the console was started with --sql-max-queries 0."
+    if not all(map(find_spec, _PACKAGES)):
+        return f"SQL needs the extra sql. Run this on the console's machine: {install_command('sql')}"
+    return ""
+
+
+def _topic_source(topic: str) -> str:
+    """SQL's names ignore case, and those of topics do not."""
+    return f'"{topic}"' if topic == topic.lower() else f"topic({_literal(topic)})"
+
+
+def _literal(text: str) -> str:
+    return "'" + text.replace("'", "''") + "'"

@@ -1,0 +1,61 @@
+"""Decides whether a result is a time series, and arranges its values as lines. Pure."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from datetime import UTC, datetime
+
+from moldau.console.sql.messages import Chart, ResultColumn
+
+LINES_MAX = 8  # as many as there are colours
+LABELS_MAX = 2  # a result with more text columns is a list of records
+_LABEL_CHARACTERS_MAX = 80
+_POSITIONS = ("_partition", "_offset")  # numbers that measure nothing
+
+
+def chart_of(columns: Sequence[ResultColumn], rows: Sequence[Sequence[str | None]]) -> Chart | None:
+    """The first time column is the axis. Each number column has a line for each value of the other columns.
+
+    Return None if a line would have two values at one time, because only the query can say how to combine them.
+    """
+    times = [at for at, column in enumerate(columns) if _is_time(column.type)]
+    numbers = [at for at, column in enumerate(columns) if column.is_number and column.name not in _POSITIONS]
+    labels = [at for at in range(len(columns)) if at not in times and at not in numbers]
+    if not times or not numbers or len(labels) > LABELS_MAX:
+        return None
+    lines: dict[tuple[int, tuple[str | None, ...]], dict[float, float | None]] = {}
+    for row in rows:
+        if (time := _seconds(row[times[0]])) is None:
+            continue
+        for number in numbers:
+            points = lines.setdefault((number, tuple(row[at] for at in labels)), {})
+            if time in points:
+                return None
+            value = float(row[number] or "nan")
+            points[time] = value if math.isfinite(value) else None
+    if all(len(points) < 2 for points in lines.values()):
+        return None
+
+    def title(number: int, values: tuple[str | None, ...]) -> str:
+        parts = ["NULL" if value is None else value[:_LABEL_CHARACTERS_MAX] for value in values]
+        return " · ".join(parts if parts and len(numbers) == 1 else [*parts, columns[number].name])
+
+    largest = sorted(lines, key=lambda line: -sum(abs(value or 0) for value in lines[line].values()))[:LINES_MAX]
+    axis = sorted({time for points in lines.values() for time in points})
+    return Chart(
+        axis, [(title(*line), list(map(lines[line].get, axis))) for line in largest], len(lines) - len(largest)
+    )
+
+
+def _is_time(sql_type: str) -> bool:
+    return sql_type.startswith(("TIMESTAMP", "DATE")) and not sql_type.endswith("]")
+
+
+def _seconds(text: str | None) -> float | None:
+    """Return None for NULL, infinity, and years that Python lacks."""
+    try:
+        time = datetime.fromisoformat(text or "")
+    except ValueError:
+        return None
+    return time.replace(tzinfo=time.tzinfo or UTC).timestamp()

@@ -1,0 +1,86 @@
+"""Starts and ends the processes of queries. No process serves a second query, or has a login before its first.
+
+Imports take longer than most queries. So after a query, the next process starts at once, and waits for a while.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager, suppress
+from tempfile import TemporaryDirectory
+from threading import Lock, Timer
+
+COMMAND = (sys.executable, "-P", "-m", "moldau.console.sql.query_child")
+SPARE_S = 300.0
+
+
+class _Child:
+    """It has a temporary directory of its own, because it cannot clean up when it is killed."""
+
+    def __init__(self, command: Sequence[str]) -> None:
+        self._directory = TemporaryDirectory(prefix="moldau-sql-")
+        self.process = subprocess.Popen(
+            [*command, str(os.getpid())],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            env={**os.environ, "TMPDIR": self._directory.name},
+            start_new_session=True,  # Ctrl-C is for the console
+        )
+
+    def close(self) -> None:
+        with self._directory, self.process:
+            self.process.kill()
+
+
+class ChildProcesses:
+    """Thread-safe."""
+
+    def __init__(self, command: Sequence[str] = COMMAND) -> None:
+        self._command = command
+        self._starter = ThreadPoolExecutor(1, "sql starter")  # on Linux, a child ends with the thread that started it
+        self._spare: tuple[_Child, Timer] | None = None
+        self._lock = Lock()
+
+    @contextmanager
+    def take(self) -> Iterator[subprocess.Popen[bytes]]:
+        """Yield a process that waits for its job, and kill it afterwards."""
+        try:
+            with closing(self._take_spare() or self._start()) as child:
+                yield child.process
+        finally:
+            with suppress(OSError, RuntimeError):  # the next query reports it, or the console is stopping
+                self._start_spare()
+
+    def close(self) -> None:
+        self._starter.shutdown()
+        self._end_spare()
+
+    def _start(self) -> _Child:
+        return self._starter.submit(_Child, self._command).result()
+
+    def _start_spare(self) -> None:
+        with self._lock:
+            if self._spare is None:
+                expiry = Timer(SPARE_S, self._end_spare)
+                expiry.daemon = True
+                self._spare = self._start(), expiry
+                expiry.start()
+
+    def _take_spare(self) -> _Child | None:
+        with self._lock:
+            if self._spare is None:
+                return None
+            (child, expiry), self._spare = self._spare, None
+        expiry.cancel()
+        if child.process.poll() is None:
+            return child
+        child.close()
+        return None
+
+    def _end_spare(self) -> None:
+        if child := self._take_spare():
+            child.close()

@@ -1,0 +1,96 @@
+"""What the console and a query's process exchange.
+
+The job is pickled to the child's standard input, so that no password is on a command line. The child responds with one
+JSON event on each line of its standard output: progress, and then a result or a failure. The browser gets the same.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+import msgspec
+
+from moldau.client.pipeline.reports import TableReport
+from moldau.console.records.masking import MaskingRules, TopicMask
+
+
+@dataclass(frozen=True, slots=True)
+class SqlLimits:
+    """`memory_bytes` is for a query's whole process. `queries_max` can run at a time; 0 disables SQL."""
+
+    timeout_s: float = 60.0
+    memory_bytes: int = 1024 << 20
+    rows_max: int = 10_000
+    queries_max: int = 4
+
+    @property
+    def memory_message(self) -> str:
+        return (
+            f"The query needs too much memory: its process has {self.memory_bytes >> 20} MiB (--sql-memory). "
+            "Select fewer records or groups, or run it with `moldau sql`."
+        )
+
+
+class ReadableTable(NamedTuple):
+    """A table of a stream program that the user may read."""
+
+    program: str
+    url: str
+    report: TableReport
+    masks: Sequence[TopicMask]
+
+
+class QueryJob(NamedTuple):
+    """`settings` contain the login of `user`."""
+
+    text: str
+    user: str
+    bootstrap: str
+    settings: dict[str, str]
+    request_timeout_s: float
+    registry: str
+    masking: MaskingRules
+    tables: Sequence[ReadableTable]
+    limits: SqlLimits
+
+
+class ResultColumn(msgspec.Struct):
+    name: str
+    type: str
+    is_number: bool
+
+
+class Chart(msgspec.Struct):
+    """`times` are ascending epoch seconds, and each line has a value for each. `omitted` counts further lines."""
+
+    times: list[float]
+    lines: list[tuple[str, list[float | None]]]
+    omitted: int = 0
+
+
+class QueryProgress(msgspec.Struct, tag="progress"):
+    records: int = 0
+    total: int = 0
+
+
+class QueryResult(msgspec.Struct, tag="result"):
+    """Cells are text, because JavaScript's numbers would lose digits."""
+
+    columns: list[ResultColumn]
+    rows: list[list[str | None]]
+    notices: list[str]
+    records: int
+    chart: Chart | None
+
+
+class QueryFailure(msgspec.Struct, tag="failure"):
+    message: str
+
+
+QueryEvent = QueryProgress | QueryResult | QueryFailure
+
+
+def event_line(event: QueryEvent) -> bytes:
+    return msgspec.json.encode(event) + b"\n"

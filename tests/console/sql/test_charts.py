@@ -1,0 +1,30 @@
+"""Which results are time series, and their lines."""
+
+from __future__ import annotations
+
+import pytest
+
+from moldau.console.sql.charts import chart_of
+from moldau.console.sql.messages import Chart, ResultColumn
+
+TIME = ResultColumn("minute", "TIMESTAMP WITH TIME ZONE", is_number=False)
+PAGE = ResultColumn("page", "VARCHAR", is_number=False)
+COUNT = ResultColumn("n", "BIGINT", is_number=True)
+FIRST, SECOND = "1970-01-01 00:01:00+00", "1970-01-01 00:02:00"
+
+
+def test_text_splits_lines_and_missing_values_are_gaps() -> None:
+    rows = [[SECOND, "a", "5"], [FIRST, "a", "0"], [FIRST, None, "1"], ["infinity", "a", "9"], [FIRST, "b", "nan"]]
+    lines = [("a", [0, 5]), ("NULL", [1, None]), ("b", [None, None])]
+    assert chart_of([TIME, PAGE, COUNT], rows) == Chart([60, 120], lines)
+
+
+def test_the_smallest_lines_are_left_out_and_counted() -> None:
+    chart = chart_of([TIME, PAGE, COUNT], [[time, f"p{n}", str(n)] for time in (FIRST, SECOND) for n in range(10)])
+    assert chart is not None
+    assert ([title for title, _ in chart.lines], chart.omitted) == ([f"p{n}" for n in range(9, 1, -1)], 2)
+
+
+@pytest.mark.parametrize("times", [[], [FIRST], [FIRST, SECOND, FIRST]])
+def test_too_few_or_repeated_times_give_no_chart(times: list[str]) -> None:
+    assert chart_of([TIME, COUNT], [[time, "1"] for time in times]) is None
