@@ -110,6 +110,7 @@ nav:
       - Continuous queries:
           - sql/continuous.md
           - sql/tables.md
+          - sql/expressions.md
           - sql/aggregates.md
           - sql/joins.md
           - sql/ranking.md

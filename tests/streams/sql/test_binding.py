@@ -11,6 +11,7 @@ NAMES = [
     "SELECT * EXCLUDE (tags) REPLACE (price * 2 AS price) RENAME (item AS thing) FROM bids WHERE price > 2",
     "SELECT s.*, s.a + 1 AS c, t.s.b AS d FROM (SELECT {a: price, b: item} AS s FROM bids) t",
     "SELECT [x || item FOR x IN tags IF x <> 'y'] AS a, list_transform(tags, lambda X: x.upper()) AS b FROM bids",
+    "SELECT struct_insert(struct_pack(w), n) AS s FROM (SELECT item AS w, seq AS n FROM bids)",
     "SELECT seq, 10 // price AS n FROM bids WHERE price <> 0 AND n > 1",
     "SELECT item, sum(price) AS price, count(*) FROM bids GROUP BY 1 HAVING price > 5 AND max(price) > 0",
     "SELECT price % 2 AS price, count(*) AS n FROM bids GROUP BY price HAVING price > 1",

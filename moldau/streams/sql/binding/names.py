@@ -12,7 +12,7 @@ from moldau.streams.sql.binding.scopes import Scope, unknown
 from moldau.streams.sql.binding.subqueries import EXISTS, VALUE, Subqueries
 from moldau.streams.sql.binding.trees import operand, placed, unsupported
 from moldau.streams.sql.nodes import field
-from moldau.streams.sql.syntax.dialect import dotted
+from moldau.streams.sql.syntax.dialect import dotted, needs_parentheses, sql_of
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.window_calls import function_name
 
@@ -45,6 +45,8 @@ class Names:
             if grouped is not None and is_aggregate(node, self._binder.translation):
                 return self.resolved(node)
             match node:
+                case exp.Column() if _names_a_member(node):
+                    return exp.PropertyEQ(this=node.this.copy(), expression=self._column(node, grouped))
                 case exp.Column():
                     return self._column(node, grouped)
                 case exp.Dot(expression=exp.Anonymous() as call):  # a.f(b) is f(a, b)
@@ -123,6 +125,12 @@ def _find(scope: Scope, parts: Sequence[exp.Expr]) -> exp.Expr | None:
     return dotted([exp.Paren(this=found), *members]) if members else found
 
 
+def _names_a_member(column: exp.Column) -> bool:
+    """`struct_pack(a)` means `struct_pack(a := a)`, whatever the field of `a` is called."""
+    function = function_name(column.parent)
+    return function == "struct_pack" or (function in ("struct_insert", "struct_update") and bool(column.index))
+
+
 def _reject_capture(node: exp.Expr, replacement: exp.Expr) -> None:
     """A field has no table's name before it, so a parameter with its name would hide it."""
     fields = {each.name for each in replacement.find_all(exp.Column)}
@@ -136,6 +144,8 @@ def _reject_capture(node: exp.Expr, replacement: exp.Expr) -> None:
 
 
 def _reject_unsupported(node: exp.Expr) -> None:
+    if needs_parentheses(node):
+        raise SqlError(f"the order of these operators is unclear: write ({sql_of(node)})", node)
     if isinstance(node, exp.Collate):
         raise unsupported("COLLATE", node, "use lower() or strip_accents()")
     if isinstance(node, exp.Placeholder | exp.Parameter | exp.PositionalColumn):

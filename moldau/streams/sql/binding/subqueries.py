@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any
 
 from sqlglot import exp
 
@@ -28,7 +27,7 @@ _HAS_MATCH = {"<": "x < high", "<=": "x <= high", ">": "x > low", ">=": "x >= lo
 class SubqueryUse(exp.Expression):
     """Stands for subquery number `this`. `kind` is EXISTS, VALUE, or the operator of `expressions = ANY (...)`."""
 
-    arg_types: Any = {"this": True, "kind": True, "expressions": False}
+    arg_types = {"this": True, "kind": True, "expressions": False}
 
 
 def correlation_keys(

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from functools import reduce
-from typing import Any, NoReturn, TypeVar
+from typing import Any, ClassVar, NoReturn, TypeVar
 
 from sqlglot import ErrorLevel, exp
 from sqlglot.dialects.duckdb import DuckDB
@@ -17,13 +17,13 @@ from sqlglot.errors import ParseError, TokenError, UnsupportedError
 from sqlglot.generator import Generator
 from sqlglot.generators.duckdb import DuckDBGenerator
 from sqlglot.parsers.duckdb import DuckDBParser
-from sqlglot.tokens import Token, TokenType
+from sqlglot.tokenizer_core import Token, TokenType
 
 from moldau.streams.sql.syntax.errors import SqlError
 
 T = TypeVar("T")
 
-_WITH_KEYWORDS = ("CAST", "TRY_CAST", "EXTRACT", "POSITION", "SUBSTRING", "TRIM")
+_WITH_KEYWORDS = ("CAST", "TRY_CAST", "EXTRACT", "POSITION", "SUBSTRING", "TRIM", "OVERLAY")
 
 
 class _ParseErrorAt(ParseError):
@@ -33,17 +33,18 @@ class _ParseErrorAt(ParseError):
 
 
 class VerbatimParser(DuckDBParser):
-    FUNCTIONS: Any = {}
+    FUNCTIONS: ClassVar[Any] = {}
     SUPPORTS_MULTI_PART_INTERVAL_ADD = False
-    LAMBDAS: Any = {TokenType.FARROW: DuckDBParser.LAMBDAS[TokenType.FARROW]}  # `->` extracts JSON
-    FUNCTION_PARSERS: Any = {name: DuckDBParser.FUNCTION_PARSERS[name] for name in _WITH_KEYWORDS}
-    FUNC_TOKENS: Any = DuckDBParser.FUNC_TOKENS | {TokenType.SESSION}
+    LAMBDAS: ClassVar[Any] = {TokenType.FARROW: DuckDBParser.LAMBDAS[TokenType.FARROW]}  # `->` extracts JSON
+    FUNCTION_PARSERS: ClassVar[Any] = {name: DuckDBParser.FUNCTION_PARSERS[name] for name in _WITH_KEYWORDS}
+    FUNC_TOKENS: ClassVar[Any] = DuckDBParser.FUNC_TOKENS | {TokenType.SESSION, TokenType.APPLY}
 
     def raise_error(self, message: str, token: Any = None) -> NoReturn:
         token = token or self._curr
         hint = "" if re.search(r"<class|<Token|Unexpected token", message) else f": {message[0].lower()}{message[1:]}"
         error = _ParseErrorAt(f"syntax error at {repr(token.text) if token else 'the end of the statement'}{hint}")
         error.index = token.start if token else self._prev.end + 1
+        error.errors = [{}]  # sqlglot adds its context there
         raise error
 
     def _warn_unsupported(self) -> None:
@@ -147,6 +148,17 @@ class VerbatimDuckDB(DuckDB):
 
 
 DIALECT = VerbatimDuckDB()
+
+
+def needs_parentheses(node: exp.Expr) -> bool:
+    """Whether DuckDB groups this operator and the one around it differently than sqlglot."""
+    parent, extractions = node.parent, (exp.JSONExtract, exp.JSONExtractScalar)
+    if node.arg_key == "this" and isinstance(node, exp.JSONExtract):
+        return isinstance(parent, exp.Binary | exp.Predicate) and not isinstance(parent, extractions)
+    if node.arg_key == "this" and isinstance(node, exp.BitwiseNot):
+        return isinstance(parent, exp.Add | exp.Sub | exp.Mul | exp.Div | exp.IntDiv | exp.Mod | exp.Pow)
+    is_bitwise = isinstance(node, exp.BitwiseAnd | exp.BitwiseOr | exp.BitwiseLeftShift | exp.BitwiseRightShift)
+    return is_bitwise and node.arg_key == "expression" and isinstance(parent, (exp.DPipe, *extractions))
 
 
 def tokens_of(text: str) -> list[Token]:

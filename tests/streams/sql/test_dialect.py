@@ -1,0 +1,55 @@
+"""sqlglot groups operators as DuckDB does. Otherwise a condition would be divided at the wrong place."""
+
+from itertools import product
+
+import duckdb
+import pytest
+from sqlglot import exp
+
+from moldau.streams import SqlError
+from moldau.streams.sql.syntax.dialect import needs_parentheses, parse, sql_of
+
+INFIX = "OR, AND, =, <>, <, IS DISTINCT FROM, LIKE, BETWEEN x AND, +, -, *, /, //, %, **, &, |, <<, ||, ->, ->>"
+SUFFIXES = [f"{each} y" for each in INFIX.split(", ")] + ["IS NULL", "IS NOT NULL", "IN (y)", "AT TIME ZONE y", "::INT"]
+
+
+def duckdb_tree(db, text):
+    try:
+        return db.execute("SELECT json_deserialize_sql(json_serialize_sql(?))", [f"SELECT {text} AS v"]).fetchone()
+    except duckdb.Error:
+        return None
+
+
+def sqlglot_tree(text):
+    tree = exp.Paren(this=parse(text))
+    for node in list(tree.find_all(exp.Paren))[1:]:
+        node.replace(node.this)
+    return tree.this
+
+
+@pytest.mark.slow
+def test_each_pair_of_operators_has_the_precedence_of_duckdb():
+    pairs = [*product((f"a {each}" for each in SUFFIXES), SUFFIXES), *product(["- a", "NOT a", "~ a"], SUFFIXES)]
+    wrong, compared = [], 0
+    with duckdb.connect(config={"threads": 1}) as db:
+        for first, second in pairs:
+            plain, grouped = f"{first} {second}", f"({first}) {second}"
+            if (theirs := duckdb_tree(db, plain)) is None:
+                continue
+            try:
+                ours = sqlglot_tree(plain)
+            except SqlError:
+                continue
+            is_number_as_time = second.startswith("AT") and first in ("~ a", "a ** y")  # a type error either way
+            if is_number_as_time or any(map(needs_parentheses, ours.walk())):
+                continue
+            compared += 1
+            if (ours == sqlglot_tree(grouped)) != (theirs == duckdb_tree(db, grouped)):
+                wrong.append(plain)
+    assert not wrong, " ; ".join(wrong)
+    assert compared > len(pairs) * 0.8
+
+
+@pytest.mark.parametrize("text", ["j ->> 'a.b'", "INTERVAL '1 m'", "log(a)", "f(DISTINCT a, b)", "l[a - 1]"])
+def test_text_is_not_translated(text):
+    assert sql_of(parse(text)) == text
