@@ -29,6 +29,7 @@ from bench.projections import projection_rows
 from bench.rows import Row, Scale, all_rows
 from bench.side_by_side import side_by_side_rows
 from bench.sides import ClientFailed, Side
+from bench.sql_scan import SqlScan
 from bench.stream_index import stream_index_rows
 from bench.stream_peers import PeerRow, stream_peer_rows
 from bench.streams import streams_rows
@@ -59,6 +60,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         *stream_index_rows(),
         *streams_rows(),
         *stream_peer_rows(),
+        SqlScan(),
         *connect_rows(),
         *transform_rows(),
         *syslog_rows(),
