@@ -60,6 +60,7 @@ class Execution:
         with ExitStack() as stack:
             for name, table in self._tables.items():
                 stack.enter_context(registered(self._run.engine, name, table))
+            stack.enter_context(self._run.stopped_by_interrupt())
             relation: duckdb.DuckDBPyRelation | None = self._run.engine.sql(self._text, params=self._parameters)
             return no_rows() if relation is None else result_of(relation, self._run.limits.rows_max)
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Hashable, Iterable
+from collections.abc import Hashable, Iterable, Iterator
+from contextlib import contextmanager
 from typing import NamedTuple
 
 from moldau.sql.errors import QueryCancelled
@@ -41,6 +42,15 @@ class ScanReport:
         """Raise QueryCancelled if the query has to stop."""
         if self.stop_reason:
             raise QueryCancelled(self.stop_reason)
+
+    @contextmanager
+    def stopped_by_interrupt(self) -> Iterator[None]:
+        """After Ctrl-C, the scans on other threads must not keep waiting for a broker."""
+        try:
+            yield
+        except KeyboardInterrupt:
+            self.stop_reason = "the query was interrupted"
+            raise
 
     def expect(self, records: int) -> None:
         with self._lock:

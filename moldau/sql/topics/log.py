@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections import deque
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from typing import TypeVar
 
 import numpy as np
@@ -25,7 +28,9 @@ _POLL_S = 0.1
 _STALL_TIMEOUTS = 3  # of the connection: an election may take longer than one
 _SAMPLE_PARTITIONS, _SAMPLE_RECORDS = 16, 100
 # A scan starts with small fetches and without the kernels, which take a second to load: a LIMIT may end it at once.
-_START_RECORDS, _START_FETCH_BYTES = 20_000, 128 << 10
+_START_RECORDS, _START_FETCH_BYTES = 4000, 128 << 10
+_LONG_SCAN_RECORDS = 50_000
+_CHUNKS_AHEAD = 2
 _FETCH_BYTES = 4 << 20
 _CHUNK_RECORDS = 65_536  # bounds the memory for batches that compress well
 _TIMESTAMP_MAX_MS = 2**63 // 1000 - 86_400_000
@@ -89,20 +94,27 @@ class TopicLog:
 
     def _fetch(self, ranges: Mapping[int, range], progress: ScanReport) -> Chunks:
         left = {partition: offsets for partition, offsets in ranges.items() if offsets}
-        progress.expect(sum(map(len, left.values())))
+        total = sum(map(len, left.values()))
+        progress.expect(total)
         count = 0
         try:
-            for fetch_bytes, decode in ((_START_FETCH_BYTES, columns_without_kernels), (_FETCH_BYTES, columns)):
-                for part in self._parts(left, fetch_bytes, progress):
-                    for piece in _pieces(part):
-                        records = decode(piece)
-                        count += len(records)
-                        if stop := int(np.searchsorted(records.offsets, ranges[part.partition].stop)):
-                            yield part.partition, records if stop == len(records) else records.slice(0, stop)
-                    if fetch_bytes < _FETCH_BYTES and count >= _START_RECORDS:
-                        break
+            for part in self._parts(left, _START_FETCH_BYTES, progress):
+                yield from _chunks([part], ranges, columns_without_kernels)
+                count += sum(batch.count for batch in part.batches)
+                if count >= _START_RECORDS and total >= _LONG_SCAN_RECORDS:
+                    break
+            if any(left.values()):
+                yield from self._read_ahead(_chunks(self._parts(left, _FETCH_BYTES, progress), ranges, columns))
         finally:
             progress.expect(-sum(map(len, left.values())))
+
+    def _read_ahead(self, chunks: Generator[T]) -> Iterator[T]:
+        """Fetch and split records on another core, while the caller parses their values."""
+        with closing(chunks), ThreadPoolExecutor(1, "sql-fetch") as thread, self._report.stopped_by_interrupt():
+            ahead = deque(thread.submit(lambda: next(chunks, None)) for _ in range(_CHUNKS_AHEAD))
+            while (chunk := ahead.popleft().result()) is not None:
+                ahead.append(thread.submit(lambda: next(chunks, None)))
+                yield chunk
 
     def _parts(self, left: dict[int, range], fetch_bytes: int, progress: ScanReport) -> Iterator[FetchedPartition]:
         """Removes the offsets that it yields from `left`."""
@@ -179,6 +191,15 @@ def positions(partition: int, records: RecordColumns) -> dict[str, Numbers]:
 
 def selected(records: RecordColumns, mask: Mask) -> RecordColumns:
     return records if mask.all() else records.only(np.flatnonzero(mask).tolist())
+
+
+def _chunks(
+    parts: Iterable[FetchedPartition], ranges: Mapping[int, range], decode: Callable[[FetchedPartition], RecordColumns]
+) -> Generator[tuple[int, RecordColumns]]:
+    for part in parts:
+        for records in map(decode, _pieces(part)):
+            if stop := int(np.searchsorted(records.offsets, ranges[part.partition].stop)):
+                yield part.partition, records if stop == len(records) else records.slice(0, stop)
 
 
 def _pieces(part: FetchedPartition) -> Iterator[FetchedPartition]:

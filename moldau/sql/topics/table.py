@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
@@ -126,7 +127,7 @@ class TopicBatch:
     def _header_maps(self) -> pa.Array:
         kind = RECORD_COLUMNS.field(HEADERS).type
         if self.records.headers is None:
-            return pa.repeat(pa.scalar([], kind), len(self))
+            return pa.array([[]], kind).take(np.zeros(len(self), np.int32))
         cells = self.records.headers.to_arrow().dictionary_encode(null_encoding="encode")
         masked = (self.reader.decoder.headers(unpack_headers(cell)) for cell in cells.dictionary.to_pylist())
         maps = [[(name, _text(value)) for name, value in dict(headers).items()] for headers in masked]
