@@ -157,8 +157,8 @@ def needs_parentheses(node: exp.Expr) -> bool:
         return isinstance(parent, exp.Binary | exp.Predicate) and not isinstance(parent, extractions)
     if node.arg_key == "this" and isinstance(node, exp.BitwiseNot):
         return isinstance(parent, exp.Add | exp.Sub | exp.Mul | exp.Div | exp.IntDiv | exp.Mod | exp.Pow)
-    is_bitwise = isinstance(node, exp.BitwiseAnd | exp.BitwiseOr | exp.BitwiseLeftShift | exp.BitwiseRightShift)
-    return is_bitwise and node.arg_key == "expression" and isinstance(parent, (exp.DPipe, *extractions))
+    is_bitwise = isinstance(parent, exp.BitwiseAnd | exp.BitwiseOr | exp.BitwiseLeftShift | exp.BitwiseRightShift)
+    return is_bitwise and node.arg_key == "this" and isinstance(node, (exp.DPipe, *extractions))
 
 
 def tokens_of(text: str) -> list[Token]:
