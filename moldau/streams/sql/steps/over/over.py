@@ -92,14 +92,12 @@ def _follows_time(node: Over, functions: Collection[WindowFunction], source: Rel
 def _growth(node: Over, functions: Collection[WindowFunction], *, keeps_few: bool, is_ordered_by_time: bool) -> str:
     """Return the advice for a step without windows whose input grows, or "" if its state does not."""
     by_window = "add the window_start of tumble(...) to PARTITION BY"
-    if keeps_few:
-        return f"it keeps the first rows of every partition. To limit that, {by_window}" if node.partition else ""
-    if not is_ordered_by_time:
+    if not keeps_few and not is_ordered_by_time:
         by_time = "" if node.limit else "order by the table's timestamp and read only earlier rows, or "
-        return f"OVER keeps every row. To limit that, {by_time}{by_window}"
-    if any(map(reads_all_earlier_rows, functions)):
-        return "this aggregate keeps every value. To limit that, give its frame a start, as in ROWS 100 PRECEDING"
-    return ""
+        return f"OVER keeps every row; to limit that, {by_time}{by_window}"
+    if not keeps_few and any(map(reads_all_earlier_rows, functions)):
+        return "this aggregate keeps every value; to limit that, give its frame a start, as in ROWS 100 PRECEDING"
+    return f"it keeps a few rows for each partition; to limit that, {by_window}" if node.partition else ""
 
 
 def _key(node: Over, partition: Sequence[str], needed: set[str], relation: Relation) -> tuple[str, ...] | None:
