@@ -58,12 +58,14 @@ def add_materialized(source: Step, node: MaterializedNode, register: Callable[[s
 
 
 def add_recent_results(source: Step, node: RecentResultsNode, register: Callable[[str], None]) -> None:
-    """All results go to one partition, so that all rows of a window expire together."""
+    """A partition expires results by its own newest one. Queries can hide that only for whole windows."""
     fields = _all_columns(source.value, "keep_recent")
     if unknown := [name for name in node.key_fields if name not in fields]:
         raise ValueError(f"there is no field {unknown[0]!r}; the fields are {', '.join(fields)}")
     register(checked_name(node.name, "a table"))
-    add_operator(node, source.value, [OperatorInput(source, [lit("")], fields, is_timed=False)], is_updating=False)
+    by = [lit("")] if node.window_ms is None else [FieldExpr(name) for name in node.key_fields or fields]
+    results = OperatorInput(source, by, fields, is_timed=False, groups_nulls=True)
+    add_operator(node, source.value, [results], is_updating=False)
 
 
 def _all_columns(value: ValueType, call: str) -> Sequence[str]:

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from datetime import timedelta
 from typing import Any
 
 from moldau.streams.dsl.key_formats import check_key_format
@@ -31,6 +32,7 @@ from moldau.streams.dsl.topology import (
     checked_name,
 )
 from moldau.streams.dsl.values.schema import FieldType, value_type
+from moldau.streams.dsl.windows import milliseconds
 
 TOPIC_END = b"\0"
 
@@ -81,6 +83,7 @@ def add_sink(
     tombstones: bool,
     create: bool = False,
     partitions: int | None = None,
+    retention: timedelta | None = None,
 ) -> None:
     """See `Stream.to`."""
     if checked_format(form) in REGISTRY_FORMATS and step.value.schema.is_open:
@@ -93,7 +96,11 @@ def add_sink(
     if partitions is not None and not (create and isinstance(partitions, int) and partitions > 0):
         raise ValueError(f"partitions={partitions!r} must be a positive number, and needs create=True")
     is_table = step.is_table or is_encoded
-    new_topic = NewTopic(partitions, is_table, is_table or _has_chosen_keys(step) or tombstones) if create else None
+    if retention is not None and (is_table or not create):
+        raise ValueError("retention needs create=True, and does not apply to a table, whose topic keeps all rows")
+    retention_ms = -1 if retention is None else milliseconds(retention, "retention")
+    has_row_keys = is_table or _has_chosen_keys(step) or tombstones
+    new_topic = NewTopic(partitions, is_table, has_row_keys, retention_ms) if create else None
     options = SinkNode("", form, tombstones, key_format, key_type, is_encoded, new_topic)
     output: SinkNode | RouteNode
     if isinstance(topic, str):

@@ -435,8 +435,8 @@ class Stream:
     ) -> None:
         """Keep the recent records for queries, such as the results of windows after a filter or a join.
 
-        They are stored in batches, in one partition. A query reads all records of its window, or else all that are
-        kept. It does not show those that were retracted.
+        With `window`, they are partitioned by `key` or by their content, and a query reads all records of its window.
+        Without it, they are stored in one partition, and a query reads them all. Retracted records are not shown.
 
         Args:
             name: The name under which they are stored and queried.
@@ -530,7 +530,7 @@ class Stream:
         history_rows: int | None = None,
         where: Expr | None = None,
         timestamp: str = "later",
-        valid_if: Expr | None = None,
+        as_of: str | Expr | None = None,
     ) -> Stream:
         """Join the records with the rows of a table, or with the records of another stream.
 
@@ -572,8 +572,9 @@ class Stream:
             where: For two streams, a further condition on the fields of a pair. Unlike a later `filter`, it also
                 decides which records count as having no match.
             timestamp: For two streams, whose timestamp a pair has: "left", "right", or "later" for the later one.
-            valid_if: For a stream and a table, a condition on the fields of both, such as `col("at") > col("since")`.
-                If the row does not meet it, the row as of one millisecond earlier is tried, and then there is no match.
+            as_of: For a stream and a topic's table, the time to look up: a field or an expression with a datetime or
+                epoch milliseconds. A key then has no row before its first, and a row that arrives after a lookup that
+                needed it is counted as late. `grace` is how long records wait for such rows, by default zero.
 
         Returns:
             A stream, or for two tables a `Table`, whose values have the fields of both sides. The key is the join key,
@@ -629,7 +630,7 @@ class Stream:
             history=(history, history_rows),
             where=where,
             timestamp=timestamp,
-            valid_if=valid_if,
+            as_of=as_of,
         )
         if isinstance(table, GlobalTable):
             step = join_topic(self._step, table.source, table.read, options, self._register)
@@ -878,6 +879,7 @@ class Stream:
         key_type: Any = str,
         create: bool = False,
         partitions: int | None = None,
+        retention: timedelta | None = None,
     ) -> None:
         """Write the records to a topic.
 
@@ -900,8 +902,11 @@ class Stream:
             key_type: With a value format as `key_format`, the type of the keys: `str`, `int` and so on, or a class with
                 a field for each part of the key.
             create: Whether to create the topic at the start if it is missing. A table's topic is compacted. The program
-                then does not start if an existing topic's `cleanup.policy` would lose results.
+                then does not start if an existing topic's `cleanup.policy` would lose results. If you add such an
+                output after the input was read, the program stops until a rebuild has filled it.
             partitions: The number of partitions of a created topic. The default is that of the largest input.
+            retention: How long the created topic of a stream keeps a record, from its event time. The default is no
+                limit, because results with old event times would otherwise be deleted at once.
 
         Raises:
             ValueError: A topic name or the format is not valid, or the arguments cannot be combined.
@@ -928,6 +933,7 @@ class Stream:
             tombstones=tombstones,
             create=create,
             partitions=partitions,
+            retention=retention,
         )
 
     def _async(self, kind: StepKind, function: Callable[[Any], Any], value: ValueType, options: AsyncOptions) -> Stream:

@@ -261,6 +261,7 @@ class NewTopic(NamedTuple):
     partitions: int | None
     is_compacted: bool
     has_row_keys: bool
+    retention_ms: int = -1
 
 
 @dataclass(frozen=True, eq=False)

@@ -9,6 +9,8 @@
 | a table's type; an input topic | stops | continues |
 | a recreated input topic; expired offsets | stops | reads the input from its beginning |
 | a new output for a table | stops | writes only later changes |
+| a new SQL view without state, or a stream's new output with `create=True` | stops | writes only later results |
+| the query or the steps of such an output | warns | warns |
 | a new or renamed stateful step on a stream that was already read | stops | starts the step empty |
 | a new stateful step after a table | stops | stops |
 | other aggregates, groups, windows or join keys; `emit="record"` | stops | stops |
@@ -54,6 +56,10 @@ class Difference(NamedTuple):
 _REMOVED = "removed"  # in place of a fingerprint
 MIXED = Difference(Severity.FORWARD, "it holds results of an earlier version of the program")
 RECREATED = Difference(Severity.FORWARD, "it was deleted, with the rows that it had")
+EDITED_STREAM = (
+    "its query or its steps have changed, but the rows that were written stay. For only the new version's rows, delete "
+    "the topic or write to another one, and rebuild"
+)
 _UNKNOWN = Difference(Severity.UNKNOWN, "it has no fingerprint yet")
 _UNFINISHED = Difference(Severity.UNUSABLE, "its rebuild has not finished")
 
@@ -77,7 +83,7 @@ class Comparison:
             self._recreated = set()
         self._consumed |= self._recreated.intersection(graph.plan.sources)  # their offsets were deleted with them
         tables = [topic for topic in graph.sinks if topic != ANY_TOPIC and graph.table_sinks(topic)]
-        self._output_ids = {topic: storage.topic_id(topic) for topic in tables}
+        self._output_ids = {topic: storage.topic_id(topic) for topic in (*tables, *graph.created_streams)}
         self.stages = {step: found for step, stage in graph.stages.items() if (found := self._of_stage(stage))}
         self.outputs = {topic: found for topic in graph.sinks if (found := self._of_output(topic))}
 
@@ -143,6 +149,20 @@ class Comparison:
         known = self.stored.output_ids if self._consumed else {}
         return [topic for topic, current in self._output_ids.items() if known.get(topic, "") not in ("", current)]
 
+    @property
+    def unfilled_streams(self) -> set[str]:
+        """Those of `ProgramGraph.created_streams` that are new, or were deleted."""
+        return set(self.graph.created_streams) - (self.stored.outputs.keys() - self.recreated_outputs)
+
+    @property
+    def edited_streams(self) -> list[str]:
+        """Those of `ProgramGraph.created_streams` that keep the results of an earlier version, even in a rebuild."""
+        return [
+            topic
+            for topic in sorted(set(self.graph.created_streams) - self.unfilled_streams)
+            if self.stored.outputs[topic].logic not in ("", self.current.outputs[topic].logic) and self._consumed
+        ]
+
     def has_unread_records(self, repartition_topics: Iterable[str]) -> bool:
         """Records that only pass the time on do not count."""
         unread = {
@@ -182,6 +202,9 @@ class Comparison:
             if self._existing.issuperset(topics_of(stage)) or _may_start_empty(step)
         }
         outputs = {topic: StoredOutput("", each.writers) for topic, each in self.current.outputs.items()}
+        for topic in self.graph.created_streams:
+            if not any(offsets.stop for offsets in self._storage.extent(topic).partitions):
+                del outputs[topic]
         return replace(found or Manifest(), stages=stages, outputs=outputs)
 
     def _of_stage(self, stage: Stage) -> Difference | None:
@@ -258,6 +281,9 @@ class Comparison:
         for name in self.stored.outputs.get(topic, StoredOutput()).stages if new is None else ():
             if name not in self.current.stages and self._may_hold_records(name):
                 return Difference(Severity.MEANING, f"it would miss the records that wait in the removed step {name}")
+        is_new_stream = topic not in self.stored.outputs and self.current.outputs[topic].logic
+        if is_new_stream and self._has_read(self.graph.sinks[topic]):
+            return Difference(Severity.MEANING, "it is new, and would miss the records that were read")
         if old == new and topic in self.recreated_outputs:
             return RECREATED
         if old == new or not self._has_read(self.graph.table_sinks(topic)):

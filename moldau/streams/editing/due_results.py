@@ -23,6 +23,8 @@ def is_settled(comparison: Comparison) -> bool:
 def due_since(topic: str, comparison: Comparison, storage: ProgramStorage, *, settled: bool) -> int | None:
     """The stream time from which an output may lack results; None if it lacks none."""
     stored, graph = comparison.stored, comparison.graph
+    if topic in comparison.unfilled_streams:
+        return UNKNOWN
     if stored.unfinished is not None and topic in stored.unfinished.since:
         return stored.unfinished.since[topic]
     if topic not in stored.outputs:

@@ -15,7 +15,7 @@ from enum import Enum
 from msgspec.structs import replace
 
 from moldau.streams.dsl.plan import ExecutionPlan
-from moldau.streams.editing.differences import MIXED, RECREATED, Comparison, Severity
+from moldau.streams.editing.differences import EDITED_STREAM, MIXED, RECREATED, Comparison, Severity
 from moldau.streams.editing.errors import HistoryMissing, OffsetsLost, ProgramChanged
 from moldau.streams.editing.fingerprints import program_manifest
 from moldau.streams.editing.manifest import Manifest, StoredStage
@@ -70,11 +70,14 @@ class ProgramEditor:
             reasons = {name: each.reason for name, each in stopping.items()}
             raise ProgramChanged(self.graph.plan.app, reasons, may_keep=not comparison.at_least(Severity.UNUSABLE))
         manifest = comparison.accepted(self.graph.stages, self.graph.sinks) if keeps else comparison.accepted()
-        if manifest != comparison.found and (comparison.found is not None or self.graph.stages):
+        needs_manifest = comparison.found is not None or self.graph.stages or self.graph.plan.created_outputs
+        if needs_manifest and manifest != comparison.found:
             storage.replace_topics(())  # first, because a step of the manifest must have its topics
             storage.save(manifest)
             _log_changes(comparison, keeps=keeps)
         _log_removals(first)
+        for topic in first.edited_streams:
+            logger.warning("output %r: %s", topic, EDITED_STREAM)
         for topic in () if keeps else comparison.recreated_outputs:
             logger.warning("output %r: %s. --rebuild writes them again", topic, RECREATED.reason)
         for topic in self.graph.sinks.keys() - {ANY_TOPIC}:

@@ -49,6 +49,8 @@ def program_manifest(graph: ProgramGraph) -> Manifest:
         writers = sorted({flow_name(graph.task_root(sink)) for sink in graph.stream_sinks(topic)})
         passed = sorted(step.label for step in graph.before(graph.stream_sinks(topic)).intersection(graph.stages))
         manifest.outputs[topic] = StoredOutput(_digest(tables) if tables else None, writers, passed)
+    for topic in graph.created_streams:
+        manifest.outputs[topic].logic = _digest(sorted(map(prints.logic, graph.sinks[topic])))
     return manifest
 
 

@@ -35,11 +35,13 @@ class StoredOutput(msgspec.Struct, omit_defaults=True):
         meaning: The fingerprint of the tables that are written to it; None without one.
         writers: The steps whose tasks write streams to it. "" stands for a source.
         stages: All steps with internal topics that lead to those streams.
+        logic: For a topic that the program creates, the fingerprint of those streams.
     """
 
     meaning: str | None = None
     writers: list[str] = []
     stages: list[str] = []
+    logic: str = ""
 
 
 class StoredInput(msgspec.Struct):
@@ -67,7 +69,7 @@ class Manifest(msgspec.Struct):
     retired: list[str] = []
     rebuilds: int = 0
     unfinished: UnfinishedRebuild | None = None
-    output_ids: dict[str, str] = {}  # of the topics that hold all rows of their tables
+    output_ids: dict[str, str] = {}  # of the topics that hold all rows of their tables or streams
     version: int = FINGERPRINT_VERSION
 
     @property

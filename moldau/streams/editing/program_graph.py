@@ -37,6 +37,11 @@ class ProgramGraph:
     def input_topics(self) -> list[str]:
         return list(dict.fromkeys(topic for step in self.inputs if (topic := topic_read_by(step))))
 
+    @property
+    def created_streams(self) -> list[str]:
+        """The outputs without tables that the program creates, such as SQL views. They should hold all results."""
+        return [topic for topic in self.plan.created_outputs if not self.table_sinks(topic)]
+
     def remembered_inputs(self, step: Step) -> list[Step]:
         """The inputs of a stage whose earlier records leave a trace in its state. Those of others only wait there."""
         if isinstance(step.what, MergeNode | AsyncNode | JoinNode) and not step.is_table:

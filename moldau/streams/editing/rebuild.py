@@ -66,7 +66,8 @@ class Rebuild:
         storage.require_rights((scope.table_outputs | scope.stream_outputs) - {ANY_TOPIC}, scope.topics)
         since = {each: due_since(each, comparison, storage, settled=self._is_settled) for each in scope.stream_outputs}
         names = [step.label for step in scope.graph.stages if step in scope.replaced]
-        logger.info("rebuilding %s", ", ".join([*names, *(f"output {each}" for each in sorted(scope.table_outputs))]))
+        filled = scope.table_outputs | (scope.stream_outputs & comparison.unfilled_streams)
+        logger.info("rebuilding %s", ", ".join([*names, *(f"output {each}" for each in sorted(filled))]))
         if not scope.has_versions:
             logger.warning("a table's topic has lost its history, so older records look up the rows that it has now")
         with closing(Replay(scope, storage, resources, since)) as replay:
@@ -84,9 +85,7 @@ class Rebuild:
             storage.replace_topics(scope.topics)
             self._write(results.state())
             self._write_outputs(results)
-            storage.finish(
-                replace(comparison.accepted(scope.replaced, scope.table_outputs), rebuilds=self._next_number), progress
-            )
+            storage.finish(replace(comparison.accepted(scope.replaced, filled), rebuilds=self._next_number), progress)
             if drops := describe_drops(+replay.engine.dropped):
                 logger.warning("the rebuild dropped records, and wrote no dead letters for them: %s", drops)
                 for text in {each.message for each in replay.engine.recent_drops.errors() if each.reason == BROKEN}:
@@ -130,7 +129,8 @@ class Rebuild:
                     "cleanup.policy=compact, rebuild, and copy that topic into an empty table",
                     topic,
                 )
-        for topic in sorted(self.scope.stream_outputs.intersection(self._comparison.stored.outputs)):
+        continued = self._comparison.stored.outputs.keys() - self._comparison.unfilled_streams
+        for topic in sorted(self.scope.stream_outputs & continued):
             if problem := inexact_results(topic, self._comparison):
                 logger.warning("check the consumers of %s: %s", topic, problem)
         for topic in sorted(results.streams):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from moldau.streams.editing.differences import Comparison, Severity
+from moldau.streams.editing.differences import EDITED_STREAM, Comparison, Severity
 from moldau.streams.editing.errors import KEEP_STATE, REBUILD, HistoryMissing
 from moldau.streams.editing.history import find_history
 from moldau.streams.editing.rebuild import Rebuild
@@ -43,8 +43,9 @@ def edit_report(comparison: Comparison, storage: ProgramStorage) -> EditReport:
         (name, "unused", "it was removed") for name in comparison.stored.stages if name not in comparison.current.stages
     ]
     rows += [(f"output {topic}", "correct", "it gets the rows that differ") for topic in sorted(scope.table_outputs)]
-    for topic in sorted(scope.stream_outputs):
-        is_known = topic in comparison.stored.outputs
+    rows += [(f"output {topic}", "keep", EDITED_STREAM) for topic in comparison.edited_streams]
+    for topic in sorted(scope.stream_outputs.difference(comparison.edited_streams)):
+        is_known = topic in comparison.stored.outputs and topic not in comparison.unfilled_streams
         rows.append((f"output {topic}", *(("keep", "its results stay") if is_known else ("fill", "it is new"))))
     rows += [(f"output {topic}", "unused", "it keeps its rows") for topic in comparison.removed_outputs]
     if not comparison.at_least(Severity.UNKNOWN):

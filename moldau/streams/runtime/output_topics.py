@@ -24,8 +24,9 @@ def prepare_outputs(cluster: Admin, plan: ExecutionPlan) -> None:
             check_cleanup(topic, wanted, _configs(cluster, topic))
             continue
         partitions = wanted.partitions or (max(cluster.partition_counts(inputs).values(), default=1) if inputs else 1)
-        policy = "compact" if wanted.is_compacted else "delete"
-        cluster.create_unless_exists(topic, partitions, -1, {"cleanup.policy": policy})
+        appended = {"cleanup.policy": "delete", "retention.ms": str(wanted.retention_ms)}
+        configs = {"cleanup.policy": "compact"} if wanted.is_compacted else appended
+        cluster.create_unless_exists(topic, partitions, -1, configs)
         cluster.new_topics([topic])
 
 
@@ -35,14 +36,26 @@ def check_cleanup(topic: str, wanted: NewTopic, configs: Mapping[str, str]) -> N
     has_limit = any(int(configs.get(name) or -1) >= 0 for name in ("retention.ms", "retention.bytes"))
     if wanted.is_compacted and "delete" in policy and has_limit:
         loss, needed = "retention would delete rows that are still current", "compact"
+    elif wanted.is_compacted and policy == "delete":
+        loss, needed = "rows that were replaced or deleted would stay in it", "compact"
     elif not wanted.has_row_keys and "compact" in policy:
         loss, needed = "compaction would delete results that share a key", "delete"
     else:
+        if not wanted.is_compacted and "delete" in policy:
+            _warn_of_retention(topic, wanted.retention_ms, int(configs.get("retention.ms") or -1))
         return
     raise ConfigError(
         f"topic {topic} has cleanup.policy={policy}, so {loss}. Write to another topic, or run "
         f"`moldau topic alter {topic} --set cleanup.policy={needed}`"
     )
+
+
+def _warn_of_retention(topic: str, wanted_ms: int, actual_ms: int) -> None:
+    if actual_ms != wanted_ms:
+        effect = "keeps all results" if actual_ms < 0 else "deletes results whose event time is older than that"
+        command = f"moldau topic alter {topic} --set retention.ms={wanted_ms}"
+        text = "topic %s has retention.ms=%d, so it %s. Run `%s`, or give the output the same `retention`"
+        logger.warning(text, topic, actual_ms, effect, command)
 
 
 def _configs(cluster: Admin, topic: str) -> dict[str, str]:

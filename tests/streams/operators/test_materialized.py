@@ -54,3 +54,15 @@ def test_only_recent_records_stay_in_the_state():
     assert frame_from_bytes(entries.pop(b"f" + seven + zero)).rows() == [(7, "ann", 7)]
     assert entries == {b"n": seven, b"t" + seven: one}
     assert app.view("recent").get(7) == {"number": 7, "guest": "ann"}
+
+
+def test_a_window_is_spread_over_the_partitions_and_expires_as_a_whole():
+    app, size = App("hall"), timedelta(milliseconds=1)
+    app.stream("bookings", value=Seat).keep_recent("recent", size, key=["number"], window=size)
+    driver, view = TestDriver(app, partitions=2), app.view("recent")
+    for number in None, 1, 2, 3:
+        driver.send("bookings", Seat(number, "ann"), at=1)
+    assert [row["number"] for row in view.rows(1)] == [None, 1, 2, 3]
+    driver.send("bookings", Seat(1, "bob"), at=5)
+    assert sorted(task.operator.windows() for task in app._engine().operators.values()) == [[1], [5]]
+    assert (view.windows(), view.rows(1), view.rows(since=0)) == ([5], [], [{"number": 1, "guest": "bob"}])

@@ -21,8 +21,8 @@ def app_of(script):
     return app
 
 
-def started():
-    driver = TestDriver(app_of(SCRIPT))
+def started(script=SCRIPT):
+    driver = TestDriver(app_of(script))
     for price in 1, 10:
         driver.send("bids", {"item": "lamp", "price": price})
     return driver
@@ -42,14 +42,24 @@ def test_another_query_needs_a_rebuild(old, new, total):
     assert totals(driver) == [total]
 
 
-@pytest.mark.parametrize(
-    ("old", "new"),
-    [
-        ("sum(price * 2)", "\n  SUM( Bids.PRICE*2 ) -- doubled\n"),
-        ("TEXT);", "TEXT); CREATE MATERIALIZED VIEW notes AS SELECT note, _key FROM bids;"),
-    ],
-)
-def test_the_same_query_keeps_its_state(old, new):
+def test_the_same_query_keeps_its_state():
     driver = started()
-    driver.restart(app_of(SCRIPT.replace(old, new)))
+    driver.restart(app_of(SCRIPT.replace("sum(price * 2)", "\n  SUM( Bids.PRICE*2 ) -- doubled\n")))
     assert totals(driver) == [222]
+
+
+@pytest.mark.parametrize(
+    "script", [SCRIPT, SCRIPT.replace("sum", "").replace("GROUP BY item", "")], ids=["sum", "rows"]
+)
+def test_a_new_view_without_state_is_filled_and_an_edited_one_warns(script, caplog):
+    driver = started(script)
+    driver.read("totals")
+    script = script.replace("TEXT);", "TEXT); CREATE MATERIALIZED VIEW prices AS SELECT price AS p, _key FROM bids;")
+    with pytest.raises(StateMismatch, match="program: output 'prices': it is new"):
+        driver.restart(app_of(script))
+    driver.restart(app_of(script), rebuild=True)
+    assert (driver.read("totals"), "rows that were written stay" in caplog.text) == ([], False)
+    driver.restart(app_of(script.replace("price AS p", "-price AS p")))
+    assert "output 'prices': its query or its steps have changed" in caplog.text
+    driver.send("bids", {"price": 100})
+    assert [record.json()["p"] for record in driver.read("prices")] == [1, 10, -100]

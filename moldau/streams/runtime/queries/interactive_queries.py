@@ -107,7 +107,7 @@ class TableQuery:
             query = self._view.resolved(self._table, parse_query(self._with_time(given), self._table))
             shares = self._view.shares(query)
             rows = named_floats(self._table.returned(query, self._view.merged(query, shares)))
-        windows = sorted({each for share in shares for each in share.windows})
+        windows = self._table.kept_windows(each for share in shares for each in share.windows)
         start = (query.window or 0) if windows and not query.has_times else None
         return {"window_start": start, "windows": windows, "rows": rows}
 

@@ -19,7 +19,7 @@ The tables that can be queried, and how one partition of each kind is read, as o
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass
@@ -114,6 +114,11 @@ class QueriedTable(NamedTuple):
     windowing: Windowing = Windowing.NONE
     has_nulls: bool = False  # null is a group
     hides_key: bool = False  # KEY_COLUMN is returned only if the query has a `start`
+    keep_ms: int | None = None  # a window that is further before the newest may be gone from some partitions
+
+    def kept_windows(self, starts: Iterable[int]) -> list[int]:
+        windows = sorted(set(starts))
+        return windows if self.keep_ms is None else [start for start in windows if start >= windows[-1] - self.keep_ms]
 
     def returned(self, query: RowQuery, rows: list[Row]) -> list[Row]:
         if not self.hides_key or query.start:
@@ -191,7 +196,7 @@ def _results_table(
     plan: OperatorPlan, what: MaterializedNode | RecentResultsNode, columns: Mapping[str, FieldType], key: list[str]
 ) -> QueriedTable:
     is_by_key = isinstance(what, MaterializedNode) and what.is_keyed
-    has_windows = isinstance(what, RecentResultsNode) and what.window_ms is not None
+    keep_ms = what.keep_ms if isinstance(what, RecentResultsNode) and what.window_ms is not None else None
     return QueriedTable(
         what.name,
         plan.changelog,
@@ -200,9 +205,10 @@ def _results_table(
         [columns[name] for name in key] or [FieldType.STR],
         key,
         columns,
-        Windowing.FIXED if has_windows else Windowing.NONE,
+        Windowing.NONE if keep_ms is None else Windowing.FIXED,
         has_nulls=bool(key),
         hides_key=not key and KEY_COLUMN not in columns,
+        keep_ms=keep_ms,
     )
 
 

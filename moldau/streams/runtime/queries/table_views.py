@@ -51,7 +51,8 @@ class TableView:
 
         Sessions and sliding windows differ by key, and are not listed.
         """
-        return sorted({window for each in self._partitions() for window in each.windows()})
+        starts, table = (window for each in self._partitions() for window in each.windows()), self._table()
+        return [] if table is None else table.kept_windows(starts)
 
     def closed(self) -> int | None:
         """Return the start of the last closed window that can be queried, or None if there is none."""
@@ -182,6 +183,10 @@ class TableView:
             raise ValueError(f"a bound has more fields than a key of {table.name}")
         if table.windowing is Windowing.FIXED and query.window is None and not query.has_times:
             return replace(query, window=max(self.windows(), default=0))
+        if table.keep_ms is not None and query.first and (windows := self.windows()):
+            if query.window is None:
+                return replace(query, since=windows[0] if query.since is None else max(query.since, windows[0]))
+            return query if query.window in windows else replace(query, first=0)
         return query
 
     def _returned(self, query: RowQuery) -> list[Row]:
@@ -218,7 +223,8 @@ class WholeTableView(TableView):
         self._peers = peers
 
     def windows(self) -> list[int]:
-        return sorted({window for share in self.shares(RowQuery(window=0, first=0)) for window in share.windows})
+        shares = self.shares(RowQuery(window=0, first=0))
+        return self._running()[1].kept_windows(window for share in shares for window in share.windows)
 
     def closed_before(self) -> int:
         return min(share.closed_before for share in self.shares(RowQuery(window=0, first=0)))

@@ -66,15 +66,21 @@ _TOPIC_OPTIONS: Parsers = {"topic": _topic, "format": _one_of(*FORMATS), "key_fo
 _SOURCE_OPTIONS: Parsers = {
     **_TOPIC_OPTIONS,
     "timestamp": str,
+    "grace": _duration,
     "changes": _one_of(DEBEZIUM),
     "renames": _renames,
     "errors": _one_of(*ERRORS),
     "dead_letters": _topic,
 }
-STREAM_OPTIONS: Parsers = {"idle": _optional_duration, "ahead": _duration, "grace": _duration, "repeated_rows": _flag}
+STREAM_OPTIONS: Parsers = {"idle": _optional_duration, "ahead": _duration, "repeated_rows": _flag}
 KEYED_OPTIONS: Parsers = {"history": _duration, "history_rows": _count, "snapshot_wait": _duration}
 TABLE_OPTIONS: Parsers = {**_SOURCE_OPTIONS, **STREAM_OPTIONS, **KEYED_OPTIONS}
-VIEW_OPTIONS: Parsers = {**_TOPIC_OPTIONS, "partitions": lambda text: _count(text, 1), "keep": _optional_duration}
+VIEW_OPTIONS: Parsers = {
+    **_TOPIC_OPTIONS,
+    "partitions": lambda text: _count(text, 1),
+    "keep": _optional_duration,
+    "retention": _optional_duration,
+}
 
 
 def parsed_options(statement: CreateTable | CreateView, parsers: Parsers) -> dict[str, Any]:

@@ -27,8 +27,9 @@ KEEP = timedelta(minutes=10)
 def write_view(statement: CreateView, relation: Relation, columns: Mapping[str, str], translation: Translation) -> None:
     """`columns` has the field of each of the view's columns. Raises SqlError."""
     options = parsed_options(statement, VIEW_OPTIONS)
-    if "keep" in options and relation.changes is Changes.UPDATES:
-        raise SqlError("an updating view keeps all its rows: remove the option keep", statement.options["keep"].start)
+    for name, option in statement.options.items():
+        if name in ("keep", "retention") and relation.changes is Changes.UPDATES:
+            raise SqlError(f"an updating view keeps all its rows: remove the option {name}", option.start)
     keep = options.pop("keep", KEEP if relation.changes is Changes.CORRECTIONS else None)
     result = QueryResult(relation, columns, translation)
     if "format" in options:
@@ -45,7 +46,7 @@ def _keep_for_queries(name: str, relation: Relation, result: QueryResult, keep: 
     start_offset_ms = max(relation.times.values(), default=0) if relation.changes is Changes.CORRECTIONS else 0
     window = timedelta(milliseconds=start_offset_ms + 1) if start_offset_ms > 0 else None
     key = [field for field in relation.key or () if window is None or field not in relation.times]
-    result.stream.keep_recent(name, keep, key=result.attributes(key), window=window)
+    result.stream.keep_recent(name, keep, key=result.attributes(key or relation.key or ()), window=window)
 
 
 def _check_format(rows: SqlRows, form: str, start: int) -> None:
