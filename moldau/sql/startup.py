@@ -7,16 +7,22 @@ import sys
 from importlib import import_module
 
 
+class _WithoutPandas:
+    def find_spec(self, name: str, *_: object, **_named: object) -> None:
+        if name == "pandas":
+            raise ModuleNotFoundError(name)
+
+
 def import_quickly() -> None:
     """Import what queries need, but not pandas, which pyarrow imports only to test whether a list is a Series."""
     if "pyarrow" in sys.modules or "pandas" in sys.modules:
         return
     gc.disable()  # the imports create no garbage
-    sys.modules["pandas"] = None  # type: ignore[assignment]
+    sys.meta_path.insert(0, finder := _WithoutPandas())
     try:
         import_module("pyarrow").array([0])  # it tries again only when a conversion needs pandas
     finally:
-        del sys.modules["pandas"]
+        sys.meta_path.remove(finder)
     import_module("moldau.sql.database")
     gc.freeze()
     gc.enable()

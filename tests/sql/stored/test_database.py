@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from datetime import timedelta
 
 import pyarrow as pa
@@ -110,3 +112,16 @@ def test_masks_apply_before_any_table_sees_a_record(topics, database) -> None:
             rows = masked.query(f"FROM {function}('{topic}')").rows()
             assert len(rows) == 2
             assert "secret" not in repr(rows)
+
+
+def test_a_quick_start_imports_pandas_only_when_it_is_needed(topics) -> None:
+    program = f"""
+import sys
+from moldau.sql.startup import import_quickly
+import_quickly()
+from moldau import sql
+result = sql.query("SELECT n FROM {topics.new([{"n": 1}])}", bootstrap_servers="{topics.bootstrap}")
+assert "pandas" not in sys.modules
+assert result.to_arrow().to_pandas()["n"].tolist() == [1]
+"""
+    subprocess.run([sys.executable, "-c", program], check=True)

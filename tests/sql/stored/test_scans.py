@@ -52,7 +52,7 @@ def long_topic(topics) -> str:
         ("WHERE _timestamp >= current_date", 0, 0),
         ("WHERE _partition = 1 AND _offset BETWEEN 5 AND 7", 3, 3),
         ("LIMIT 5", 5, 20_000),
-        ("WHERE n % 10 = 3 LIMIT 5", 5, 20_000),
+        ("WHERE n % 7 = 3 LIMIT 5", 5, 20_000),
     ],
 )
 def test_conditions_and_limits_reduce_what_is_fetched(database, long_topic, clause, rows, read_max) -> None:
