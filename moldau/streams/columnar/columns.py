@@ -15,7 +15,7 @@ import polars as pl
 
 from moldau.serialization.schemas.values import EPOCH
 from moldau.streams.dsl.values.expression_types import EXACT_FLOAT_MAX
-from moldau.streams.dsl.values.field_types import DECIMAL_DIGITS, PRESENCE, FieldType
+from moldau.streams.dsl.values.field_types import DECIMAL_DIGITS, PRESENCE, WIDE_INTEGER_HINT, FieldType
 from moldau.streams.dsl.values.schema import ValueType
 
 _EXACT = Context(prec=DECIMAL_DIGITS, traps=[Inexact, InvalidOperation])
@@ -80,7 +80,7 @@ def to_column(
     except (TypeError, OverflowError):
         if kind.is_exact and (wrong := [each for each in cells if not isinstance(each, kind.python | None)]):
             raise TypeError(f"{field} holds a {type(wrong[0]).__name__}, not {kind.value}") from None
-        raise OverflowError(f"{field} holds an integer beyond 64 bits") from None
+        raise OverflowError(f"{field} holds an integer beyond 64 bits{WIDE_INTEGER_HINT}") from None
 
 
 def _validated(field: str, kind: FieldType, values: Sequence[Any]) -> list[Any]:

@@ -85,7 +85,9 @@ def test_a_record_that_overflows_a_stored_sum_fails_alone(repartitioned: bool, s
     driver.run()
     (headers,) = (dict(each.headers) for each in driver.read("dead"))
     assert headers["__streams.errors.offset"] == "2"
-    assert headers["__streams.errors.message"] == "a sum of table t overflows 64 bits"
+    assert headers["__streams.errors.message"] == (
+        "a sum of table t overflows 64 bits; a decimal holds up to 38 digits, as in SQL's sum(x::DECIMAL(38, 0))"
+    )
     assert (driver.read("out")[-1].json()["total"], driver.dropped) == (sign * 103, {"broken": 1})
 
 

@@ -4,6 +4,7 @@ import msgspec
 import pytest
 
 from moldau.streams import TestDriver
+from moldau.streams.errors import TaskFailed
 from moldau.streams.sql.steps.grouping.comoments import Comoment
 from moldau.streams.sql.syntax.errors import SqlError
 from tests.support.sql_views import check_query, current_rows, view_app
@@ -69,3 +70,25 @@ def test_a_retracted_outlier_leaves_no_error_in_the_stored_sums():
 def test_an_unsupported_function_is_rejected_at_its_place():
     with pytest.raises(SqlError, match=r"column 3: .* approx_top_k"):
         view_app("SELECT\n  approx_top_k(item, 3) AS top FROM bids")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("total", ["sum({})", "sum(DISTINCT {})", "sum({}) OVER ()"])
+def test_a_sum_beyond_64_bits_fails_with_advice_that_works(total):
+    def result(value):
+        driver = TestDriver(view_app(f"SELECT {total.format(value)} AS s FROM bids"))
+        for price in 1 << 62, (1 << 62) + 1:
+            driver.send("bids", {"price": price, "placed": driver.now_ms})
+        return [record.json()["s"] for record in driver.read("v") if record.value][-1]
+
+    with pytest.raises(TaskFailed, match=r"64 bits.*DECIMAL\(38, 0\)"):
+        result("price")
+    assert result("price::DECIMAL(38, 0)") == (1 << 63) + 1
+
+
+@pytest.mark.slow
+def test_a_correlated_aggregate_without_rows_has_its_empty_value():
+    assert check_query(
+        "SELECT (SELECT regr_count(price, seq) + entropy(price) FROM bids WHERE item = id AND price > 99) n FROM items",
+        commit_every=30,
+    )

@@ -48,6 +48,7 @@ from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.final_results import feeds_final_results
 from moldau.streams.dsl.topology import REDUCED, WINDOW_END, WINDOW_START
 from moldau.streams.dsl.values.expressions import fields_of
+from moldau.streams.dsl.values.field_types import WIDE_INTEGER_HINT
 from moldau.streams.dsl.values.schema import FieldType
 from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.dsl.windows import DynamicWindow
@@ -388,7 +389,7 @@ class DynamicWindows(ABC):
         if isinstance(error, Broken):
             raise StateMismatch(self._what.name, f"a stored value has another type: {error}") from None
         if not self._what.calls_functions and isinstance(error, pl.exceptions.InvalidOperationError):
-            return OverflowError(f"an aggregate of table {self._what.name} overflows 64 bits")
+            return OverflowError(f"an aggregate of table {self._what.name} overflows 64 bits{WIDE_INTEGER_HINT}")
         return error
 
     def _finished(self, results: Sequence[WindowResult]) -> pl.DataFrame:

@@ -19,6 +19,7 @@ from moldau.streams.aggregation.partial.partial_aggregates import (
 from moldau.streams.columnar.batch import CHANGE, ChangeKind
 from moldau.streams.columnar.serde import key_of
 from moldau.streams.dsl.topology import WINDOW_START
+from moldau.streams.dsl.values.field_types import WIDE_INTEGER_HINT
 from moldau.streams.engine.error_handling import (
     BROKEN,
     EXPIRED,
@@ -127,7 +128,7 @@ class TableRows:
 
     def _explained(self, error: Exception) -> Exception:
         if not self.aggregator.what.reduces and isinstance(error, pl.exceptions.InvalidOperationError):
-            return OverflowError(f"a sum of table {self.aggregator.what.name} overflows 64 bits")
+            return OverflowError(f"a sum of table {self.aggregator.what.name} overflows 64 bits{WIDE_INTEGER_HINT}")
         return error
 
 

@@ -47,6 +47,7 @@ import msgspec
 
 from moldau.streams.dsl.values.value_classes import constructor, fields_of_class
 
+WIDE_INTEGER_HINT = "; a decimal holds up to 38 digits, as in SQL's sum(x::DECIMAL(38, 0))"
 DECIMAL_DIGITS = 38
 DECIMAL_PLACES = 9  # unless a field declares its scale, as for Avro
 TYPE_MARK = "::"  # the column of col("n", int) is "n::int"

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from moldau.streams.sql.binding.queries import Binder
 
 _CLAUSES = ("with_", "expressions", "from_", "joins", "where", "group", "having", "windows", "qualify", "distinct")
-_COUNTS = ("count", "approx_count_distinct")
+_ZERO_IF_EMPTY = ("count", "approx_count_distinct", "regr_count", "entropy")
 
 
 class SelectBinder:
@@ -167,7 +167,7 @@ class SelectBinder:
         def empty(node: exp.Expr) -> exp.Expr:
             if not isinstance(node, exp.Column):
                 return node
-            result = exp.Literal.number(0) if calls.calls[node.name].name in _COUNTS else exp.null()
+            result = exp.Literal.number(0) if calls.calls[node.name].name in _ZERO_IF_EMPTY else exp.null()
             return cast(result, self._translation.types[node.name])
 
         return value.transform(empty)

@@ -14,12 +14,14 @@ import pyarrow as pa
 from duckdb.sqltypes import DuckDBPyType
 from sqlglot import exp
 
+from moldau.streams.dsl.values.field_types import WIDE_INTEGER_HINT
 from moldau.streams.sql.syntax.dialect import sql_of
 from moldau.streams.sql.values.catalog import reason_of
 from moldau.streams.sql.values.conversions import arrow_type, carried, carried_column, quoted, restored, to_arrow
 from moldau.streams.sql.values.types import field_type
 
 _EXPLAINED_FAILURES = 16  # of one batch; DuckDB's reason costs a query for each row
+_NOT_CARRIED = "INT64 when casting from source column _result"
 _NEVER_FAIL = (
     *(exp.Column, exp.Identifier, exp.Literal, exp.Null, exp.Boolean, exp.Paren),
     *(exp.Not, exp.And, exp.Or, exp.Is, exp.In, exp.Between, exp.EQ, exp.NEQ, exp.LT, exp.LTE, exp.GT, exp.GTE),
@@ -104,16 +106,19 @@ class DuckDbFunction:
         """Return the reason for each row that fails. Raises ValueError for what SQL's TRY cannot catch."""
         reasons: list[str | None] = [None] * len(columns[0])
         positions = [0] if len(reasons) == 1 else pl.Series(self._run(self._failures_query, columns)).arg_true()
-        example = ""
-        for number, position in enumerate(positions):
-            if number >= _EXPLAINED_FAILURES and example:
-                reasons[position] = example
+        explained = 0
+        for position in positions:
+            row = [column.slice(position, 1) for column in columns]
+            if explained == _EXPLAINED_FAILURES:
+                cells = zip(self._input.schema.names, row, strict=True)
+                values = ", ".join(f"{name} = {cell.to_list()[0]!r:.200}" for name, cell in cells)
+                reasons[position] = f"{self.text:.200}: it fails for {values}"
                 continue
             try:
-                self(*(column.slice(position, 1) for column in columns))
+                self(*row)
             except ValueError as error:
                 reasons[position] = str(error)
-                example = f"this record fails in the same expression as an earlier one, whose error was: {error}"
+                explained += 1
         return reasons
 
     @cached_property
@@ -132,6 +137,9 @@ class DuckDbFunction:
                 return self._relations[query].to_arrow_table().column(0)
             except (duckdb.Error, OSError) as error:  # Arrow's reader raises OSError
                 self._relations.pop(query, None)
-                raise ValueError(f"{self.text:.200}: {reason_of(error):.1000}") from None
+                reason = reason_of(error)
+                if reason.endswith(_NOT_CARRIED):
+                    reason = f"the result is an integer beyond 64 bits{WIDE_INTEGER_HINT}"
+                raise ValueError(f"{self.text:.200}: {reason:.1000}") from None
             finally:
                 self._input.table = None

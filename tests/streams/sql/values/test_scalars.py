@@ -94,7 +94,7 @@ def test_many_failing_records_need_few_queries(value: str, monkeypatch: pytest.M
     values, failures = results(program(f"SELECT {value} AS r, upper(word) AS u FROM t"), *rows)
     assert values == [None if n % 3 else n for n in range(3000) if n % 3 != 1]
     assert len(failures) == 1000
-    assert "x4" in failures[1]
+    assert all(f"x{3 * number + 1}" in failure for number, failure in enumerate(failures))
     assert len(queries) < 100
 
 
