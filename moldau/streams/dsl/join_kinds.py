@@ -45,7 +45,7 @@ class JoinOptions:
     history: HistoryLimits
     where: Expr | None = None
     timestamp: str = "later"
-    valid_if: Expr | None = None
+    as_of: str | Expr | None = None
 
     @property
     def is_bounded(self) -> bool:
@@ -53,24 +53,24 @@ class JoinOptions:
 
     def for_table(self) -> tuple[JoinKey, str, str, str]:
         """Return the arguments that every join with a table takes. Raises ValueError for those of two streams."""
-        if self.is_bounded or self.right_on is not None or self.grace is not None:
+        if self.is_bounded or self.right_on is not None or (self.grace is not None and self.as_of is None):
             raise ValueError("a table is joined by its key: right_on, within, window, ttl and grace need a stream")
         if self.where is not None or self.timestamp != "later":
             raise ValueError("where and timestamp need two streams; join_current takes a condition for tables")
         return self.on, self.how, self.prefix, self.name
 
-    def reject_valid_if(self) -> None:
-        if self.valid_if is not None:
-            raise ValueError("valid_if is for a stream that looks up a table")
+    def reject_as_of(self) -> None:
+        if self.as_of is not None:
+            raise ValueError("as_of is for a stream that looks up a table")
 
 
 def join_topic(
     left: Step, source: TableSource, read: Callable[[], Step] | None, options: JoinOptions, register: Register
 ) -> Step:
     """Join with a topic's table. `read` adds it as a stored table, which a lookup does not need."""
-    if options.valid_if is not None and read is not None:
+    if options.as_of is not None and read is not None:
         return join_steps(left, read(), options, register)
-    options.reject_valid_if()
+    options.reject_as_of()
     arguments = options.for_table()
     reject_history(*options.history)
     if _has_table_rows(left):
@@ -86,9 +86,11 @@ def join_steps(left: Step, right: Step, options: JoinOptions, register: Register
     arguments = options.for_table()
     if _has_table_rows(left):
         reject_history(*options.history)
-        options.reject_valid_if()
+        options.reject_as_of()
         return join_tables(_by_key(left, register), _by_key(right, register), *arguments, register)
-    return join_computed_table(left, _by_key(right, register), *arguments, register, options.history, options.valid_if)
+    return join_computed_table(
+        left, _by_key(right, register), *arguments, register, options.history, options.as_of, options.grace
+    )
 
 
 def _is_table_for(left: Step, right: Step) -> bool:
@@ -101,7 +103,7 @@ def _is_table_for(left: Step, right: Step) -> bool:
 
 def _join_streams(left: Step, right: Step, options: JoinOptions, register: Register) -> Step:
     reject_history(*options.history)
-    options.reject_valid_if()
+    options.reject_as_of()
     return join_streams(
         (left, right),
         (options.on, options.right_on),

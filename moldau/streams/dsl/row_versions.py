@@ -54,6 +54,8 @@ from moldau.streams.dsl.topology import (
 from moldau.streams.dsl.values.timestamps import TimestampSource
 from moldau.streams.dsl.windows import milliseconds
 
+MICROS_PER_MS = 1000
+
 _TOPICS = (LatestRowsNode, CapturedRowsNode)
 _AGGREGATIONS = (AggregationNode, StoredAggregationNode)
 _OTHERS = (FilterNode, MapNode, StatelessNode, AsyncNode, MergeNode, KeyedRowsNode, TableJoinNode)
@@ -91,12 +93,16 @@ class RowVersionsNode(OperatorNode):
 
 @dataclass(frozen=True, eq=False, kw_only=True)
 class VersionsNode(OperatorNode):
-    """Base class of the steps that emit spans. `timed_inputs`: those that are aggregated from a stream."""
+    """Base class of the steps that emit spans. `timed_inputs`: those that are aggregated from a stream.
+
+    `is_exact`: for a lookup with `as_of`. The spans are in microseconds, and no row counts before its own time.
+    """
 
     backdating: Backdating
     timed_inputs: Sequence[int]
     history_ms: int
     history_rows: int
+    is_exact: bool = False
 
     def __str__(self) -> str:
         return f"versions {self.name}: {self.shape}"
@@ -112,7 +118,7 @@ class TopicVersionsNode(VersionsNode):
 
     @property
     def shape(self) -> str:
-        return f"the history of {self.topic}"
+        return f"the {'exact ' if self.is_exact else ''}history of {self.topic}"
 
 
 @dataclass(frozen=True, eq=False)
@@ -156,6 +162,16 @@ def row_versions(step: Step, name: str, register: Callable[[str], None], history
     return _Builder(name, register, history).versions(step, Backdating.PLAIN) if _has_versions(step) else None
 
 
+def exact_versions(step: Step, name: str, register: Callable[[str], None], history: tuple[int, int]) -> Versions:
+    """Like `row_versions`, for a lookup with `as_of`. Raises ValueError."""
+    origin = step
+    while isinstance(origin.what, FilterNode | MapNode | StatelessNode) and origin.previous:
+        origin = origin.previous
+    if not isinstance(origin.what, _TOPICS):
+        raise ValueError("as_of needs a topic's table, which may be filtered or mapped: write this one to a topic")
+    return _Builder(name, register, history, is_exact=True).versions(step, Backdating.NONE)
+
+
 def source_tables(step: Step) -> Iterator[TableSource | CapturedRowsNode]:
     """The options of the topics' tables that a table is derived from."""
     if isinstance(step.what, CapturedRowsNode):
@@ -190,7 +206,10 @@ def _has_versions(step: Step) -> bool:
 
 
 class _Builder:
-    def __init__(self, name: str, register: Callable[[str], None], history: tuple[int, int]) -> None:
+    def __init__(
+        self, name: str, register: Callable[[str], None], history: tuple[int, int], *, is_exact: bool = False
+    ) -> None:
+        self._is_exact = is_exact
         self._name = name
         self._register = register
         # These steps need history for versions that are out of order, however little the lookup keeps.
@@ -266,6 +285,7 @@ class _Builder:
             "timed_inputs": [index for index, rows in enumerate(inputs) if rows.is_timed],
             "history_ms": self._history_ms,
             "history_rows": self._history_rows,
+            "is_exact": self._is_exact,
         }
 
 

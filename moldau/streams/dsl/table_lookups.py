@@ -26,10 +26,9 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any
 
-from moldau.streams.dsl.join_results import PairCondition, pair_condition
 from moldau.streams.dsl.key_types import check_key_types, key_types
 from moldau.streams.dsl.merging import registered_name
-from moldau.streams.dsl.row_versions import row_versions, source_tables
+from moldau.streams.dsl.row_versions import exact_versions, row_versions, source_tables
 from moldau.streams.dsl.stream_joins import JoinKey, join_key
 from moldau.streams.dsl.topology import (
     HISTORY,
@@ -47,8 +46,9 @@ from moldau.streams.dsl.topology import (
     checked_name,
     needs_retractions,
 )
-from moldau.streams.dsl.values.expressions import Expr
-from moldau.streams.dsl.values.schema import CombinedType, ValueType, combined_type
+from moldau.streams.dsl.values.expression_types import inferred
+from moldau.streams.dsl.values.expressions import Expr, as_expr
+from moldau.streams.dsl.values.schema import CombinedType, FieldType, ValueType, combined_type, type_of
 from moldau.streams.dsl.values.timestamps import TimestampSource, check_timestamp
 from moldau.streams.dsl.windows import milliseconds
 
@@ -81,7 +81,6 @@ class TableLookupNode(OperatorNode):
     history_rows: int
     combine: Callable[[Any, Any], Any]
     has_spans: bool = False
-    valid_if: PairCondition | None = None
 
     shape = "the versions of a table's rows"
 
@@ -91,6 +90,17 @@ class TableLookupNode(OperatorNode):
     def __str__(self) -> str:
         kind = "left join" if self.keeps_unmatched else "join"
         return f"{kind} {self.name}: on {', '.join(map(repr, self.on)) or 'key'}, as of the record's time"
+
+
+@dataclass(frozen=True, eq=False, kw_only=True)
+class ExactLookupNode(TableLookupNode):
+    as_of: Expr
+    grace_ms: int
+
+    shape = "the exact versions of a table's rows"
+
+    def __str__(self) -> str:
+        return super().__str__().removesuffix("the record's time") + repr(self.as_of)
 
 
 @dataclass(frozen=True, eq=False)
@@ -163,7 +173,8 @@ def join_computed_table(
     name: str,
     register: Callable[[str], None],
     history: HistoryLimits,
-    valid_if: Expr | None,
+    as_of: str | Expr | None,
+    grace: timedelta | None,
 ) -> Step:
     history_ms, history_rows = _history_limits(*history)
     if history[0] is None:
@@ -173,14 +184,14 @@ def join_computed_table(
     limits, kinds = (history_ms, history_rows), key_types(table)
     by, (value, combine) = _checked(stream, table.value, on, how, prefix, kinds)
     check_key_types(stream, join_key(on, stream.value, kinds)[1], table)
-    validity = pair_condition(valid_if, stream.value, table.value, prefix)
     name = registered_name(name, f"{stream.label}-{table.label}-join"[-140:], register)
-    versions = row_versions(table, f"{name}-versions", register, limits)
+    versions = (row_versions if as_of is None else exact_versions)(table, f"{name}-versions", register, limits)
     has_spans = versions is not None and versions.has_spans
     has_event_time = table.has_event_time and not table.is_table
-    node = TableLookupNode(
-        name, by, how == "left", has_event_time, versions is not None, *limits, combine, has_spans, validity
-    )
+    node = TableLookupNode(name, by, how == "left", has_event_time, versions is not None, *limits, combine, has_spans)
+    if as_of is not None:
+        grace_ms = 0 if grace is None else milliseconds(grace, "grace")
+        node = ExactLookupNode(**vars(node), as_of=_lookup_time(as_of, stream.value), grace_ms=grace_ms)
     inputs = [
         OperatorInput(stream, by, keeps_null_keys=how == "left", is_timed=False),
         OperatorInput(versions.step if versions else table, is_timed=False),
@@ -188,6 +199,13 @@ def join_computed_table(
     step = add_operator(node, value, inputs, is_updating=stream.is_updating)
     step.has_event_time, step.becomes_final = stream.has_event_time, stream.becomes_final
     return _with_memory(step, stream, node.history_ms, register)
+
+
+def _lookup_time(as_of: str | Expr, value: ValueType) -> Expr:
+    time = inferred(as_expr(as_of), value.schema, "int")
+    if (kind := type_of(time, value.schema)) not in (FieldType.INT, FieldType.DATETIME):
+        raise TypeError(f"as_of must be a datetime or an int of milliseconds, not {kind.value}")
+    return time
 
 
 def _with_memory(join: Step, stream: Step, history_ms: int, register: Callable[[str], None]) -> Step:

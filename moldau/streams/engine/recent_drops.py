@@ -37,8 +37,8 @@ _EXPLANATIONS = {
     "duplicate": "it repeats an earlier record",
     "duplicate-key": "several rows of a re-keyed table have this key, and only one is visible",
     "repeated": "capture has read the row again; a stream takes it with repeated_rows=True",
-    "late": "its window had closed",
-    "expired": "its window can no longer be corrected",
+    "late": "its grace had passed",
+    "expired": "the window or the history that it needs was deleted",
     "future": "its timestamp is too far ahead of the clock",
     "broken": "it cannot be decoded, processed or written",
 }

@@ -28,13 +28,14 @@ from moldau.streams.dsl.row_versions import (
 )
 from moldau.streams.dsl.sinks import OutputKeysNode
 from moldau.streams.dsl.stream_joins import SemiJoinNode, StreamJoinNode
-from moldau.streams.dsl.table_lookups import JoinedRowsNode, TableLookupNode
+from moldau.streams.dsl.table_lookups import ExactLookupNode, JoinedRowsNode, TableLookupNode
 from moldau.streams.dsl.tables import ForeignKeyJoinNode, LatestRowsNode, MatchNode, TableJoinNode
 from moldau.streams.dsl.topology import OperatorNode
 from moldau.streams.dsl.windowing import SessionNode, SlidingNode
 from moldau.streams.operators.async_calls import AsyncOperator
 from moldau.streams.operators.captured_table import CapturedTable
 from moldau.streams.operators.deduplication import DeduplicationOperator
+from moldau.streams.operators.exact_lookup import ExactLookup
 from moldau.streams.operators.final_results import FinalResults
 from moldau.streams.operators.joined_rows import JoinedRows
 from moldau.streams.operators.joins.asof import AsofJoin
@@ -84,6 +85,7 @@ OPERATORS: dict[type[OperatorNode], Callable[[Any, OperatorContext], Operator]] 
     SlidingNode: SlidingWindows,
     StoredAggregationNode: StoredAggregation,
     StreamJoinNode: StreamJoinOperator,
+    ExactLookupNode: ExactLookup,
     TableLookupNode: TableLookupOperator,
     TableJoinNode: TableJoin,
     TopicVersionsNode: TopicVersions,

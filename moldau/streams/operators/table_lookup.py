@@ -47,7 +47,6 @@ from moldau.streams.engine.error_handling import UNMATCHED, reported_row
 from moldau.streams.engine.source_offsets import Offsets, has_reached
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.operators.joined_rows import RetractionMarker
-from moldau.streams.operators.joins.pairs import PairTest
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.versions.spans import PRUNED_AT_ONCE, UNTIL, HistoryWarning, spans_of
 from moldau.streams.state.row_history import RowHistory
@@ -59,10 +58,11 @@ _TIMES_KEY = b"t"
 
 
 class TableLookupOperator:
+    _ticks_per_ms = 1  # the unit of the versions' times
+
     def __init__(self, node: TableLookupNode, context: OperatorContext) -> None:
         self._node = node
         self._context = context
-        self._validity = None if node.valid_if is None else PairTest(node.valid_if)
         self._marker = RetractionMarker(context.plan.step)
         self._timelines = RowTimelines(context.store) if node.has_spans else None
         plain = RowHistory(context.store, is_backdated=not (node.has_event_time or node.has_versions))
@@ -113,8 +113,9 @@ class TableLookupOperator:
         self._context.in_pieces(partial(self._release, progress.inputs[_TABLE], offsets))
         self._waiting.save()
         time = self._waiting.limited(progress.inputs[_STREAM])
-        self._rows.prune(time.shown - self._node.history_ms, self._node.history_rows, added + PRUNED_AT_ONCE)
-        self._warning.check(self._rows.pruned_until, time.shown)
+        horizon = (time.shown - self._node.history_ms) * self._ticks_per_ms
+        self._rows.prune(horizon, self._node.history_rows, added + PRUNED_AT_ONCE)
+        self._warning.check(self._rows.pruned_until, max(time.shown * self._ticks_per_ms, UNKNOWN))
         return time
 
     def _assign(self, timelines: RowTimelines, frame: pl.DataFrame) -> None:
@@ -201,30 +202,12 @@ class TableLookupOperator:
             return list(self._rows.get_many(keys, times))
         return [None if value is None else value[1:] for value in self._timelines.get_many(keys, times)]
 
-    def _valid_rows(self, frame: pl.DataFrame) -> list[bytes | None]:
-        """The row for each record. If `valid_if` rejects it, the row of the millisecond before may be valid."""
-        keys, times = frame[GROUP_KEY].to_list(), frame[TIME].to_list()
-        if self._validity is None:
-            return self._look_up(keys, times)
-        rows: list[bytes | None] = [None] * frame.height
-        values, pending = self._context.values(_STREAM, frame), list(range(frame.height))
-        for earlier_ms in 0, 1:
-            versions = self._look_up([keys[at] for at in pending], [times[at] - earlier_ms for at in pending])
-            candidates = {at: row for at, row in zip(pending, versions, strict=True) if row is not None}
-            decoded = self._context.values(_TABLE, pl.Series(VALUE, list(candidates.values()), pl.Binary).to_frame())
-            outcomes, pending = self._validity.of_values([values[at] for at in candidates], decoded), []
-            for (at, row), outcome in zip(candidates.items(), outcomes, strict=True):
-                if isinstance(outcome, BaseException):
-                    self._context.fail(_STREAM, reported_row(frame, at), outcome)  # type: ignore[arg-type]
-                elif outcome:
-                    rows[at] = row
-                else:
-                    pending.append(at)
-        return rows
-
     def _join(self, frame: pl.DataFrame) -> None:
-        context = self._context
-        found = pl.Series(VALUE, self._valid_rows(frame), pl.Binary)
+        partners = self._look_up(frame[GROUP_KEY].to_list(), frame[TIME].to_list())
+        self._emit(frame, partners)
+
+    def _emit(self, frame: pl.DataFrame, partners: list[bytes | None]) -> None:
+        context, found = self._context, pl.Series(VALUE, partners, pl.Binary)
         if found.null_count() and not self._node.keeps_unmatched:
             is_kept = found.is_not_null() | pl.Series(self._marker.retractions(frame))
             context.drop(UNMATCHED, frame.filter(~is_kept))

@@ -242,8 +242,9 @@ class StreamWorker:
         if count and self._warns_of_late:
             self._warns_of_late = False
             logger.warning(
-                "%s drops late records (%d so far), because their windows had closed. Raise grace=, or group by the "
-                "time instead of using a window, as for several log files. This is logged only once",
+                "%s drops late records (%d so far), because their windows had closed or a join had stopped waiting for "
+                "them. Raise grace=, or group by the time instead of using a window, as for several log files. This is "
+                "logged only once",
                 *(self._plan.app, count),
             )
 

@@ -234,9 +234,21 @@ def test_a_pair_whose_condition_fails_is_reported_once_and_does_not_match(bound:
         stopping.run()
 
 
-def test_a_lookup_takes_the_earlier_version_if_the_row_is_not_valid_yet() -> None:
+def test_the_stored_format_of_an_exact_lookup_is_unchanged() -> None:
+    app = App("joins")
+    rows = app.table("r", value=Row, timestamp="at")
+    app.stream("l", value=Row, timestamp="at").join(rows, "k", prefix="r_", name="l-r-join", as_of="at").to("out")
+    driver = TestDriver(app)
+    for topic in "rl":
+        driver.send(topic, Row(1, 2), key="1")
+    entries = {record.key: record.value or b"" for record in driver.read("joins-l-r-join-changelog")}
+    assert entries[b"ku1"].hex() == "80060a24181e43e7"
+    assert entries[b"kvl1"] == b'\x80\x06\n$\x18\x1e@\x00\x01\x81\xc4\x00\xc4!\x01{"k":1,"n":2,"at":1700000000000}'
+
+
+def test_a_lookup_as_of_a_time_finds_no_row_before_the_first() -> None:
     def join(left: Stream, right: Stream) -> Stream:
-        return left.join(right, "k", how="left", prefix="r_", valid_if=col("at") > col("r_at")).select("n", "r_n")
+        return left.join(right, "k", how="left", prefix="r_", as_of=col("at") - 1).select("n", "r_n")
 
     app = App("joins")
     join(app.stream("l", value=Row, timestamp="at"), app.table("r", value=Row, timestamp="at")).to("out")
@@ -289,7 +301,7 @@ def test_the_stored_format_is_unchanged(join: Callable[[Stream, Stream], Stream]
         (lambda left, right: left.join_current(right, how="full"), "how must be"),
         (lambda left, right: left.join_current(right, where=lit(1), prefix="r_"), "not boolean"),
         (lambda left, right: left.join(right, ttl=None, timestamp="first"), "timestamp must be"),
-        (lambda left, right: left.join(right, ttl=None, valid_if=SMALLER), "looks up a table"),
+        (lambda left, right: left.join(right, ttl=None, as_of="at"), "looks up a table"),
         (lambda left, right: left.join_asof(right, comparison="<", grace=SECOND), "remove grace"),
         (lambda left, right: left.join_asof(right, by="n", right_by=col("n") / 2), "same scalar type"),
     ],

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from asyncio import CancelledError
 from collections.abc import Callable, Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any
 
-from moldau.serialization.structs.shapes import epoch_milliseconds
+from moldau.serialization.structs.shapes import EPOCH, epoch_milliseconds
 from moldau.streams.dsl.values.schema import FieldType, ValueType
 from moldau.worker.user_code import error_text, require_sync
 
@@ -43,6 +43,16 @@ def event_times(source: TimestampSource, value: ValueType) -> Callable[[Sequence
         return [each if type(each) is int else to_milliseconds(each) for each in found]
 
     return times
+
+
+def event_microseconds(source: TimestampSource, value: ValueType, row: Any) -> int | None:
+    """Return the time of one value in microseconds, or None if it cannot be read."""
+    try:
+        time = value.field_values(source, [row])[0] if isinstance(source, str) else source(row)
+        time = datetime.fromisoformat(time) if isinstance(time, str) else time
+        return time * 1000 if type(time) is int else int((time - EPOCH) // timedelta(microseconds=1))
+    except (Exception, CancelledError):  # noqa: BLE001 - a user's function may raise anything
+        return None
 
 
 def to_milliseconds(time: object) -> int | None:

@@ -24,7 +24,7 @@ from moldau.streams.columnar.batch import CHANGE, KEY, TIME, ChangeKind
 from moldau.streams.dsl.row_metadata import (
     stored_metadata,
 )
-from moldau.streams.dsl.row_versions import Backdating, VersionsNode
+from moldau.streams.dsl.row_versions import MICROS_PER_MS, Backdating, VersionsNode
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress, combined_progress
 from moldau.streams.operators.operator import VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.state.formats.metadata_format import metadata_columns, plain_value, with_metadata
@@ -150,7 +150,7 @@ class VersionsOperator(ABC):
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
         history, known = self._rows.history, self._rows.history.prunable
-        if self._options.backdating is Backdating.NONE:
+        if self._options.backdating is Backdating.NONE and not self._options.is_exact:
             # An aggregation must get only deletions of what it was given, and that is unknown for pruned times.
             self._results.earliest = max(BEGINNING, history.pruned_until)
         self._context.in_pieces(self._take_piece)
@@ -158,8 +158,9 @@ class VersionsOperator(ABC):
         timed = [progress.inputs[input] for input in self._options.timed_inputs]
         time = self._finish(self._queue.limited(combined_progress(timed or [TimeProgress(idle=True, ended=True)])))
         self._move_horizon(now_ms, now_ms if time.idle else min(now_ms, time.closing))
-        history.prune(self._horizon.time, self._options.history_rows, max(history.prunable - known, 0) + PRUNED_AT_ONCE)
-        self._warning.check(history.pruned_until, self._horizon.time)
+        horizon = max(self._horizon.time * MICROS_PER_MS, UNKNOWN) if self._options.is_exact else self._horizon.time
+        history.prune(horizon, self._options.history_rows, max(history.prunable - known, 0) + PRUNED_AT_ONCE)
+        self._warning.check(history.pruned_until, horizon)
         return time
 
     def _take_piece(self, most: int) -> int:

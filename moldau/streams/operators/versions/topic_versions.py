@@ -10,8 +10,8 @@ from typing import Any
 import polars as pl
 
 from moldau.streams.columnar.batch import CHANGE, TIME, ChangeKind
-from moldau.streams.dsl.row_versions import Backdating, TopicVersionsNode
-from moldau.streams.dsl.values.timestamps import event_times
+from moldau.streams.dsl.row_versions import MICROS_PER_MS, Backdating, TopicVersionsNode
+from moldau.streams.dsl.values.timestamps import event_microseconds, event_times
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, OperatorContext
 from moldau.streams.operators.versions.spans import ACTUAL, BACKDATED, VersionsOperator, cells, decoded
 from moldau.streams.state.row_history import Version
@@ -21,7 +21,7 @@ from moldau.streams.state.row_timelines import BEGINNING, FOREVER, RowTimelines,
 SNAPSHOT = "\0snapshot"  # it was read from a database's table
 STORED = "\0stored"  # it was in the table before this operator was added; skipped if the key is known
 
-_LAST_MS = 1 << 61
+_LAST_TIME = 1 << 61
 
 
 class TopicVersions(VersionsOperator):
@@ -30,6 +30,7 @@ class TopicVersions(VersionsOperator):
         self._rows = RowTimelines(context.store, is_backdated=node.backdating is not Backdating.NONE)
         self._history = self._rows.history
         self._backdating = node.backdating
+        self._timestamp = node.timestamp
         self._times = None if node.timestamp is None else event_times(node.timestamp, context.plan.step.value)
         put = self._history.put if node.is_relayed else self._history.put_as_newest
         self._put = put if node.timestamp is None else self._history.put_in_log_order
@@ -40,13 +41,18 @@ class TopicVersions(VersionsOperator):
             frame = frame.with_columns(pl.when(pl.col(CHANGE) > 0).then(pl.col(VALUE)))
         values = [None if value is None else ACTUAL + value for value in frame[VALUE].to_list()]
         times = frame[TIME].to_list()
-        if self._times is not None:
+        has_own_times = self._options.is_exact or self._times is not None
+        if self._options.is_exact:
+            times = list(map(self._exact_time, decoded(self._context, 0, values), times))
+        elif has_own_times:
             times = list(map(self._row_time, decoded(self._context, 0, values), times))
         by_key: dict[bytes, list[Version]] = {}
         origins = zip(cells(frame, STORED, False), cells(frame, SNAPSHOT, False), strict=True)
         for key, time, value, (is_stored, is_snapshot) in zip(frame[GROUP_KEY], times, values, origins, strict=True):
+            if time is None:
+                continue
             if (is_stored or is_snapshot) and key not in by_key and self._history.latest_time(key) is None:
-                by_key[key] = [(BEGINNING if self._times is None else time, value)]
+                by_key[key] = [(time if has_own_times else BEGINNING, value)]
             elif not is_stored:
                 by_key.setdefault(key, []).append((time, value))
         for key, versions in by_key.items():
@@ -58,7 +64,13 @@ class TopicVersions(VersionsOperator):
             (time,) = (None,) if row is None else self._times([row])
         except ValueError:
             return timestamp
-        return time if type(time) is int and 0 <= time <= _LAST_MS else timestamp
+        return time if type(time) is int and 0 <= time <= _LAST_TIME else timestamp
+
+    def _exact_time(self, row: Any, timestamp: int) -> int | None:
+        time: int | None = timestamp * MICROS_PER_MS
+        if row is not None and self._timestamp is not None:
+            time = event_microseconds(self._timestamp, self._context.plan.step.value, row)
+        return None if time is None else min(max(time, BEGINNING), _LAST_TIME)
 
     def _update(self, key: bytes, versions: list[Version]) -> None:
         before = min(time for time, _ in versions) - 1

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
+from datetime import timedelta
 from typing import NamedTuple
 
 from sqlglot import exp
@@ -180,9 +181,20 @@ def _look_up(
         match.guarded(_record_key([values[column] for column in table.primary_key], translation)),
         how=node.kind,
         name=translation.step_name("join"),
-        valid_if=translation.compiled(order.condition),
+        as_of=_lookup_time(order, scan, translation),
+        grace=table.grace,
     )
     return replace(left, stream=stream)
+
+
+def _lookup_time(order: Comparison, scan: _KeyedScan, translation: Translation) -> Expr:
+    """Return the latest time of a version that meets the inequality."""
+    left = uncast(order.left)
+    time, is_epoch = translation.compiled(left), field_type(translation.type_of(left)) is FieldType.INT
+    if order.operator == ">":
+        time -= 1 if is_epoch else timedelta(microseconds=1)
+    has_whole_ms = scan.column(uncast(order.right)) in scan.table.hidden_columns  # `_timestamp`
+    return time.cast(int) if has_whole_ms else time
 
 
 def _record_key(values: list[exp.Expr], translation: Translation) -> list[Expr]:

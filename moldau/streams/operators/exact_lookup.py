@@ -1,0 +1,129 @@
+"""With `as_of=`, a lookup in a topic's table gets exactly the row of that time, or counts a drop.
+
+- Times are compared in microseconds. An int stands for the end of its millisecond.
+- A key has no row before its first one. A row whose `timestamp=` is null is never found.
+- With `grace`, a record waits until its stream has passed its time plus `grace`, or has ended with `--once`.
+- A row or a tombstone is counted as `late` if its key was already looked up as of its time or later. Earlier results
+  are not corrected, but further records find it.
+- A record is dropped as `expired` if its row may have left the `history`.
+
+Implementation:
+
+The times of its `RowTimelines` are microseconds. Besides the keys of `TableLookupOperator`:
+
+    "u" + key    the latest time as of which the key was looked up; it expires with the history
+    "U"          the latest of those times that has expired
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+import polars as pl
+
+from moldau.streams.columnar.batch import ROW, STREAM_TIME, TIME, ColumnBatch, evaluated, row_numbers
+from moldau.streams.columnar.polars_expressions import to_polars
+from moldau.streams.dsl.join_results import LEFT, RIGHT
+from moldau.streams.dsl.row_versions import MICROS_PER_MS
+from moldau.streams.dsl.table_lookups import ExactLookupNode
+from moldau.streams.dsl.values.expressions import fields_of
+from moldau.streams.engine.error_handling import EXPIRED, LATE, reported_row
+from moldau.streams.engine.source_offsets import Offsets, has_reached
+from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
+from moldau.streams.operators.joins.pairs import outcomes
+from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext
+from moldau.streams.operators.table_lookup import TableLookupOperator
+from moldau.streams.state.keyed_store import key_time, time_key
+from moldau.streams.state.row_timelines import BEGINNING, FOREVER, RowTimelines
+
+_USED, _FORGOTTEN = b"u", b"U"
+_LAST_MS = FOREVER // MICROS_PER_MS - 1
+
+
+class ExactLookup(TableLookupOperator):
+    _ticks_per_ms = MICROS_PER_MS
+
+    def __init__(self, node: ExactLookupNode, context: OperatorContext) -> None:
+        super().__init__(node, context)
+        self._store = context.store
+        self._grace_ms = node.grace_ms
+        self._left = context.plan.inputs[LEFT].step.value
+        self._as_of = to_polars(node.as_of, self._left.schema)
+        self._fields = dict.fromkeys(fields_of(node.as_of))
+        self._forgotten = self._store.get(_FORGOTTEN) or time_key(UNKNOWN)
+        # The stream's progress counts once the table has the rows that were in its topic at that moment.
+        self._reported: deque[tuple[Offsets, TimeProgress]] = deque()
+        self._reached = TimeProgress()
+
+    def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
+        if self._grace_ms and (ends := self._context.source_ends):
+            self._reported.append((dict(ends), progress.inputs[LEFT]))
+            offsets = self._context.input_offsets.of_input(RIGHT)
+            while self._reported and has_reached(offsets, self._reported[0][0], self._table.table_topics):
+                _, self._reached = self._reported.popleft()
+        time = super().advance(progress, now_ms)
+        if expired := self._store.expire(max(time.closing - self._node.history_ms, UNKNOWN)):
+            self._forgotten = max(self._forgotten, *(used for _, used in expired))
+            self._store.put(_FORGOTTEN, self._forgotten)
+        return time
+
+    def _has_passed(self, table: TimeProgress, offsets: Offsets, frame: pl.DataFrame) -> npt.NDArray[np.bool_]:
+        has_passed = super()._has_passed(table, offsets, frame)
+        if self._grace_ms and not self._reached.ended:
+            times = np.minimum(frame[TIME].to_numpy(), frame[STREAM_TIME].to_numpy())
+            has_passed &= times + self._grace_ms < self._reached.closing
+        return has_passed
+
+    def _assign(self, timelines: RowTimelines, frame: pl.DataFrame) -> None:
+        super()._assign(timelines, frame)
+        versions = frame.unique([GROUP_KEY, TIME], maintain_order=True)
+        used = self._store.get_many([_USED + key for key in versions[GROUP_KEY]])
+        is_late = [time <= key_time(last or self._forgotten) for time, last in zip(versions[TIME], used, strict=True)]
+        if any(is_late):
+            self._context.drop(LATE, versions.filter(pl.Series(is_late)))
+
+    def _join(self, frame: pl.DataFrame) -> None:
+        values = self._context.values(LEFT, frame)
+        times = outcomes(lambda part: self._microseconds(frame[part], values[part]), frame.height)
+        keys, expired = frame[GROUP_KEY].to_list(), []
+        kept: dict[int, int] = {}
+        for index, (key, time) in enumerate(zip(keys, times, strict=True)):
+            if isinstance(time, BaseException):
+                self._context.fail(LEFT, reported_row(frame, index), time)  # type: ignore[arg-type]
+            elif key is None or time is None or time < BEGINNING:
+                keys[index], kept[index] = None, BEGINNING
+            elif time < self._rows.pruned_until and not self._outlasts_pruning(key, time):
+                expired.append(index)
+            else:
+                kept[index] = time
+        if expired:
+            self._context.drop(EXPIRED, frame[expired])
+        if kept:
+            keys, kept_times = [keys[index] for index in kept], list(kept.values())
+            self._note_lookups(keys, kept_times)
+            self._emit(frame[list(kept)], self._look_up(keys, kept_times))
+
+    def _microseconds(self, frame: pl.DataFrame, values: list[Any]) -> list[int | None]:
+        batch = ColumnBatch(frame.with_columns(row_numbers(ROW, frame.height)), self._left, values)
+        times = evaluated(batch.with_fields(self._fields), [self._as_of]).to_series()
+        if times.dtype.is_integer():
+            return ((times.clip(-1, _LAST_MS) + 1) * MICROS_PER_MS - 1).to_list()
+        return times.dt.epoch("us").to_list()
+
+    def _outlasts_pruning(self, key: bytes, time: int) -> bool:
+        """Whether the version of `time` is stored, and still holds where the history is complete."""
+        oldest_time, _ = next(self._rows.versions(key), (FOREVER, None))
+        then, later = self._look_up([key, key], [time, self._rows.pruned_until])
+        return oldest_time <= time and then == later
+
+    def _note_lookups(self, keys: list[bytes | None], times: list[int]) -> None:
+        latest: dict[bytes, int] = {}
+        for key, time in zip(keys, times, strict=True):
+            if key is not None:
+                latest[_USED + key] = max(time, latest.get(_USED + key, time))
+        for (entry, time), last in zip(latest.items(), self._store.get_many(latest), strict=True):
+            if time > key_time(last or self._forgotten):
+                self._store.put(entry, time_key(time), time // MICROS_PER_MS)

@@ -1,0 +1,100 @@
+"""An ASOF JOIN with a keyed table gets the exact version, or counts what it has missed."""
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from moldau.streams import App, TestDriver
+
+pytestmark = pytest.mark.slow
+
+START = datetime(2025, 1, 1, tzinfo=UTC)
+SECOND = 1_000_000
+
+
+def shop(options="", condition="placed >= since"):
+    app = App("shop")
+    app.sql(f"""
+        CREATE TABLE orders (item TEXT, placed TIMESTAMPTZ) WITH (timestamp = 'placed');
+        CREATE TABLE prices (id TEXT PRIMARY KEY, cents BIGINT, since TIMESTAMPTZ) WITH (timestamp = 'since' {options});
+        CREATE MATERIALIZED VIEW v AS SELECT cents FROM orders ASOF LEFT JOIN prices p ON item = id AND {condition};
+    """)
+    return TestDriver(app, now_ms=int(START.timestamp() + 100) * 1000)
+
+
+def price(driver, micros, cents, item="lamp"):
+    since = None if micros is None else START + timedelta(microseconds=micros)
+    driver.send("prices", {"cents": cents, "since": since}, key=item)
+
+
+def order(driver, micros, item="lamp"):
+    driver.send("orders", {"item": item, "placed": START + timedelta(microseconds=micros)})
+
+
+def billed(driver):
+    return [record.json()["cents"] for record in driver.read("v")]
+
+
+@pytest.mark.parametrize(
+    ("condition", "expected"),
+    [
+        ("placed >= since", [1, 2, 3, 4]),
+        ("placed > since", [1, 1, 3, 4]),
+        ("placed > p._timestamp", [1, 4, 4, 4]),
+    ],
+)
+def test_versions_in_one_millisecond_keep_their_order(condition, expected):
+    driver = shop(condition=condition)
+    for micros, cents in (-(10**16), 1), (100, 2), (900, 4), (500, 3), (None, 5):
+        price(driver, micros, cents)
+    for micros in 0, 100, 600, 100 * SECOND:
+        order(driver, micros)
+    assert (billed(driver), driver.dropped) == (expected, {})
+
+
+@pytest.mark.parametrize(("grace", "expected", "dropped"), [("0", [1, 3], {"late": 1}), ("10 seconds", [2, 3], {})])
+def test_a_version_after_its_order_is_late_unless_the_join_waits(grace, expected, dropped):
+    driver = shop(f", grace = '{grace}'")
+    price(driver, 0, 1)
+    order(driver, 2 * SECOND)
+    driver.restart()
+    price(driver, SECOND, 2)
+    price(driver, SECOND, 9, "desk")
+    price(driver, 3 * SECOND, 3)
+    order(driver, 4 * SECOND)
+    driver.advance(timedelta(minutes=1))
+    assert (billed(driver), driver.dropped) == (expected, dropped)
+
+
+def test_what_is_older_than_the_history_is_counted():
+    driver = shop(", history = '10 seconds'")
+    price(driver, 0, 9, "desk")
+    price(driver, 0, 1)
+    price(driver, 5 * SECOND, 2)
+    order(driver, SECOND, "chair")
+    order(driver, 60 * SECOND)
+    order(driver, SECOND)
+    order(driver, SECOND, "desk")
+    price(driver, 0, 7, "chair")
+    assert (billed(driver), driver.dropped) == ([None, 2, 9], {"expired": 1, "late": 1})
+
+
+def test_a_join_that_is_added_later_sees_earlier_versions():
+    script = """
+        CREATE TABLE orders (item TEXT);
+        CREATE TABLE prices (id TEXT PRIMARY KEY, cents BIGINT) WITH (grace = '1 second');
+        CREATE MATERIALIZED VIEW newest AS FROM prices;
+        CREATE MATERIALIZED VIEW ordered AS FROM orders;
+    """
+    first, second = App("shop"), App("shop")
+    first.sql(script)
+    second.sql(f"""{script} CREATE MATERIALIZED VIEW v AS SELECT sum(cents) AS cents
+        FROM orders o ASOF JOIN prices p ON item = id AND o._timestamp >= p._timestamp""")
+    driver = TestDriver(first, partitions=2)
+    for cents in 1, 10:
+        driver.send("prices", {"cents": cents}, key="lamp")
+        driver.send("orders", {"item": "lamp"})
+        driver.advance(timedelta(minutes=1))
+    driver.restart(second, rebuild=True)
+    driver.advance(timedelta(minutes=1))
+    assert (billed(driver)[-1], driver.dropped) == (11, {})
