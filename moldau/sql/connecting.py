@@ -74,6 +74,14 @@ def query(
 
     Raises:
         QueryError: The query is not valid, or has failed.
+
+    Example:
+        >>> from moldau import sql
+        >>> from moldau.testing import ThreadedBroker
+        >>> with ThreadedBroker() as broker:
+        ...     topic = broker.create_topic("logs")
+        ...     sql.query("SELECT count(*) FROM logs", bootstrap_servers=broker.bootstrap_servers).rows()
+        [(0,)]
     """
     with connect(bootstrap_servers, settings=settings, limits=limits, programs=programs) as database:
         return database.query(text, parameters)

@@ -141,12 +141,12 @@ class Database:
             return result.columns
 
     def add_table(self, name: str, open_table: Callable[[QueryRun], ScannedTable]) -> None:
-        """For internal use. The table hides a topic of the same name."""
+        """Add a table, which hides a topic of the same name. For internal use."""
         others = {other: table for other, table in self._catalog.tables.items() if other.lower() != name.lower()}
         self._catalog.tables = {**others, name: open_table}
 
     def add_table_function(self, name: str, open_table: OpenTable) -> None:
-        """For internal use. `open_table` takes the QueryRun and one to three texts."""
+        """Add a function whose `open_table` takes the QueryRun and one to three texts. For internal use."""
         self._catalog.functions[name] = open_table
         self.duckdb.execute(macro_of(name, open_table))
 
