@@ -56,11 +56,24 @@ class TopologyStep(msgspec.Struct, frozen=True):
     watermark: int | None = None
 
 
+class ColumnOrigin(msgspec.Struct, omit_defaults=True):
+    """The parts of input records that a column is computed from: `fields` of the values, and perhaps the key.
+
+    `is_nested`: one of the fields may contain others. `is_unknown`: it may be any part, including the headers.
+    """
+
+    fields: list[str] = []
+    is_nested: bool = False
+    has_key: bool = False
+    is_unknown: bool = False
+
+
 class TableReport(msgspec.Struct, frozen=True):
     """`columns`: the type of each, without the value of a reduce. `keys` identify a row; `times` are in epoch ms.
 
     With sessions and sliding windows, `times` has the window's start and end, and `window_ms` is None.
     `fields`: the input fields that each column is computed from. A count has none.
+    `origins`: for the tables of SQL queries and stored results, the same through all earlier steps.
     """
 
     name: str = ""
@@ -70,6 +83,7 @@ class TableReport(msgspec.Struct, frozen=True):
     times: list[str] = []
     window_ms: int | None = None
     fields: dict[str, list[str]] = {}
+    origins: dict[str, ColumnOrigin] = {}
 
 
 class RestoreProgress(msgspec.Struct, frozen=True):

@@ -4,6 +4,9 @@ A column is masked if a rule matches its name, a field that it is computed from,
 its own rule if an earlier step renames it, or takes it from the key or a header. A masked column can be neither sorted
 nor looked up, because either would reveal its values.
 
+The tables of SQL queries, `materialize` and `keep_recent` need no further rules: their columns are traced back to the
+input topics, with names in any case. A column from a header, a `map` or a processor is masked if any rule applies.
+
 With masking rules, reading a table needs DESCRIBE on all topics that the program reads and writes.
 
 Implementation:
@@ -22,7 +25,7 @@ import msgspec
 
 from moldau.client.net.http_client import parse_base_url
 from moldau.client.pipeline.parts import PartClient, PartRejected, PartUnreachable
-from moldau.client.pipeline.reports import ProgramReport, TableReport
+from moldau.client.pipeline.reports import ColumnOrigin, ProgramReport, TableReport
 from moldau.console.errors import PageError
 from moldau.console.monitoring.pipeline import pipeline_view
 from moldau.console.page import PageContext
@@ -32,6 +35,7 @@ from moldau.console.services import TIMEOUT_S
 from moldau.console.site import ConsoleOptions
 from moldau.console.sql.messages import ReadableTable
 
+_ENVELOPES = ("payload", "before", "after")  # of Kafka Connect and Debezium, which a declared table removes
 LIMITS = ("100", "1000", "10000")  # rows; the last is the most that a program returns
 CELL_MAX = 500  # characters
 
@@ -165,6 +169,9 @@ def _key_text(typed: str, table: TableReport) -> str:
 
 def masked_row(row: dict[str, Any], table: TableReport, masks: Sequence[TopicMask]) -> dict[str, Any]:
     for mask in masks:
+        for column in row.keys() & table.origins.keys() if mask else ():
+            if texts := _replacements(mask, table.origins[column]):
+                row = {**row, column: texts[0]}
         for rule in mask.key:  # a key column does not say which field of the record's key it is
             row = {name: rule.text if name in table.keys else value for name, value in row.items()}
         for rule in mask.value:
@@ -175,6 +182,23 @@ def masked_row(row: dict[str, Any], table: TableReport, masks: Sequence[TopicMas
             for column in row.keys() & {"value", "state"}:  # of a reduce and of a processor: whole values
                 row[column] = mask_fields(row[column], rule.fields, rule.text)
     return row
+
+
+def _replacements(mask: TopicMask, origin: ColumnOrigin) -> list[str]:
+    """Return the texts of the rules that hide something that a column is computed from."""
+    if origin.is_unknown:
+        return [*(rule.text for rule in (*mask.value, *mask.key)), *dict(mask.headers).values()]
+    rules = [rule for rule in mask.value if any(_reaches(path, origin) for path in rule.fields)]
+    return [rule.text for rule in (*rules, *(mask.key if origin.has_key else ()))]
+
+
+def _reaches(path: Sequence[str], origin: ColumnOrigin) -> bool:
+    if not path:
+        return bool(origin.fields)
+    name, is_wildcard = path[0].lower(), path[0] in ("*", "**")
+    if (is_wildcard and origin.is_nested) or any(name in field.lower().split(".") for field in origin.fields):
+        return True
+    return (is_wildcard or name in _ENVELOPES) and _reaches(path[1:], origin)
 
 
 def _touches(rule: FieldMask, field: str) -> bool:

@@ -41,7 +41,6 @@ from moldau.streams.dsl.materialized import MaterializedNode, RecentResultsNode
 from moldau.streams.dsl.plan import ExecutionPlan, TablePlan
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.regrouping import StoredAggregationNode
-from moldau.streams.dsl.stateless import SelectNode
 from moldau.streams.dsl.topology import (
     REDUCED,
     WINDOW_END,
@@ -61,7 +60,14 @@ from moldau.streams.dsl.values.field_types import TYPE_MARK
 from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.editing.program_graph import ProgramGraph
 from moldau.streams.runtime.process_pool import ProcessPool
-from moldau.streams.runtime.queries.queried_tables import KEY_COLUMN, QueriedTable, Windowing, queried_tables
+from moldau.streams.runtime.queries.column_origins import RECORD_KEY, column_origin
+from moldau.streams.runtime.queries.queried_tables import (
+    KEY_COLUMN,
+    QueriedTable,
+    Windowing,
+    column_names,
+    queried_tables,
+)
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.access import any_user, require_group
 from moldau.worker.failures import LastFailure, readable_errors
@@ -157,11 +163,14 @@ def described(plan: ExecutionPlan) -> ProgramReport:
         structs.replace(_step(plan, step), parent=inputs[0] if len(inputs) == 1 else None, inputs=inputs)
         for step, inputs in graph(plan)
     ]
+    program = ProgramGraph(plan)
     return ProgramReport(
         plan.app,
         steps=found,
         tables=[
-            _table(plan, plan.tables[name]) if name in plan.tables else _operator_table(plan, table)
+            _with_origins(
+                program, _table(plan, plan.tables[name]) if name in plan.tables else _operator_table(plan, table)
+            )
             for name, table in queried_tables(plan).items()
         ],
         inputs=plan.inputs,
@@ -218,10 +227,8 @@ def _operator_table(plan: ExecutionPlan, table: QueriedTable) -> TableReport:
     report = TableReport(table.name, table.changelog, columns, table.key_columns or [KEY_COLUMN])
     if isinstance(what, ProcessNode):
         return structs.replace(report, fields={KEY_COLUMN: sorted(set(re.findall(r"\w[\w.]*", what.by)))})
-    if isinstance(what, MaterializedNode | RecentResultsNode):
-        fields = dict(zip(columns, _earlier_fields(plan, plan.operators[table.name].step), strict=True))
-        window_ms = what.window_ms if isinstance(what, RecentResultsNode) else None
-        return structs.replace(report, window_ms=window_ms, fields=fields)
+    if isinstance(what, RecentResultsNode):
+        return structs.replace(report, window_ms=what.window_ms)
     if not isinstance(what, StoredAggregationNode | DynamicWindowNode):
         return report
     return structs.replace(
@@ -232,22 +239,15 @@ def _operator_table(plan: ExecutionPlan, table: QueriedTable) -> TableReport:
     )
 
 
-def _earlier_fields(plan: ExecutionPlan, table: Step) -> list[list[str]]:
-    """For each field of a table, the fields from which earlier selects and aggregations may have computed it."""
-    origins = [{name} for name in table.value.schema]
-    for step in sorted(ProgramGraph(plan).before([table]), key=lambda step: -step.number):
-        what = getattr(step.what, "aggregation", step.what)
-        if isinstance(what, SelectNode):
-            inputs = {name: [field] for name, field in what.passed.items()}
-            inputs |= {
-                name: [each.rsplit(TYPE_MARK, 1)[0] for each in fields_of(expr)] for name, expr in what.computed.items()
-            }
-        elif isinstance(what, AggregationNode):
-            inputs = _input_fields(what)
-        else:
-            continue
-        origins = [names.union(*(inputs.get(name, ()) for name in names)) for names in origins]
-    return [sorted(names) for names in origins]
+def _with_origins(program: ProgramGraph, report: TableReport) -> TableReport:
+    plan = program.plan
+    step = (plan.tables.get(report.name) or plan.operators[report.name]).step
+    is_result = isinstance(step.what, MaterializedNode | RecentResultsNode)
+    if not is_result and report.name not in plan.sql_stages:
+        return report
+    fields = {KEY_COLUMN: RECORD_KEY} | {column: name for name, column in column_names(step.value).items()}
+    origins = {column: column_origin(program, step, name) for column, name in fields.items()}
+    return structs.replace(report, origins=origins)
 
 
 def _input_fields(what: AggregationNode) -> dict[str, list[str]]:

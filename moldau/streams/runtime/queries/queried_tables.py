@@ -164,7 +164,7 @@ def queried_tables(plan: ExecutionPlan) -> dict[str, QueriedTable]:
 
 
 def _operator_table(plan: OperatorPlan) -> QueriedTable | None:
-    what, names = plan.what, _column_names(plan.step.value)
+    what, names = plan.what, column_names(plan.step.value)
     columns = {names[name]: kind for name, kind in plan.step.value.schema.items()}
     if isinstance(what, MaterializedNode | RecentResultsNode):
         return _results_table(plan, what, columns, [names[name] for name in what.key_fields])
@@ -186,7 +186,7 @@ def _operator_table(plan: OperatorPlan) -> QueriedTable | None:
     return QueriedTable(*place, list(what.kinds), [], {}) if isinstance(what, ProcessNode) else None
 
 
-def _column_names(value: ValueType) -> dict[str, str]:
+def column_names(value: ValueType) -> dict[str, str]:
     """Return the name that each field has in queries."""
     form = row_format(value.type)
     return dict(zip(value.schema, value.schema if form is None else form.attributes, strict=True))

@@ -57,6 +57,7 @@ class _ItemRows:
     row: type
 
     __name__ = "unnest"
+    keeps_fields = True  # see `column_origin`
 
     def __call__(self, value: Any) -> list[Any]:
         *others, items = msgspec.structs.astuple(value)

@@ -21,15 +21,19 @@ from moldau.serialization.changes.payloads import Payload, PayloadReader, json_p
 from moldau.streams.columnar.keys import plain_key
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import ValueDecoder
+from moldau.streams.dsl.topology import JSON
 from moldau.streams.dsl.values.row_formats import ROW_FORMAT
 from moldau.streams.sql.topics.json_batches import ColumnProjection, RowDecoder, is_plain
 from moldau.streams.sql.topics.value_readers import folded, is_json, read_fields, value_reader
 from moldau.streams.sql.topics.value_writers import Target, ValueWriter, row_type, value_writer
-from moldau.streams.sql.values.types import LISTS, field_type, members
+from moldau.streams.sql.values.types import INTEGERS, LISTS, field_type, members
 
 
 class SqlRows:
-    """A `RowFormat`, whose class is `value`. `required` are the NOT NULL columns."""
+    """A `RowFormat`, whose class is `value`. `required` are the NOT NULL columns.
+
+    `form` and `key_form` are the formats that are read. All but JSON have a JSON column as text.
+    """
 
     def __init__(
         self,
@@ -39,6 +43,8 @@ class SqlRows:
         key_columns: Sequence[str] = (),
         required: Sequence[str] = (),
         time_zone: str = "UTC",
+        form: str = JSON,
+        key_form: str = JSON,
     ) -> None:
         self.columns = columns
         self.key_columns = key_columns
@@ -48,8 +54,14 @@ class SqlRows:
         self.has_plain_names = list(columns) == [field.encode_name for field in self.value.fields]
         self.is_plain = self.has_plain_names and all(map(is_plain, columns.values()))
         zone = UTC if time_zone == "UTC" else ZoneInfo(time_zone)
-        self._readers = {column: value_reader(kind, zone) for column, kind in columns.items()}
-        self._key_readers = {column: self._readers[column] for column in key_columns}
+        self._readers = {
+            column: value_reader(kind, zone, has_json_text=form != JSON) for column, kind in columns.items()
+        }
+        self._key_readers = {
+            column: value_reader(columns[column], zone, has_json_text=key_form != JSON) for column in key_columns
+        }
+        self._has_text_key = [str(columns[column]) for column in key_columns] == ["VARCHAR"]
+        self._has_integer_key = len(key_columns) == 1 and columns[key_columns[0]].id in INTEGERS
         self._text = repr(([f"{column} {kind}" for column, kind in columns.items()], key_columns, required, time_zone))
         setattr(self.value.type, ROW_FORMAT, self)
 
@@ -57,13 +69,20 @@ class SqlRows:
         return self._text
 
     def key(self, payload: Payload) -> list[Any]:
-        key, types = self._unformatted_key(payload) if isinstance(payload[0], msgspec.Raw) else payload
+        key, types = payload
+        if isinstance(key, msgspec.Raw):
+            data = bytes(key)
+            if types is UNKNOWN_TYPE and self._has_text_key and not data.startswith((b"{", b"\\")):
+                return [data.decode()]
+            key, types = (
+                (int(data), types) if self._has_integer_key and data.isdigit() else self._unformatted_key(payload)
+            )
         columns = self.key_columns
         if self._names_key_columns(key):
             return _canonical((read_fields(self._key_readers, key, types) or {}).values())
         if len(columns) == 1 and (not isinstance(key, dict) or self._has_document_key):
-            parts = [(key, types)]
-        elif isinstance(key, dict):  # a captured column may have been renamed
+            return _canonical([self._key_readers[columns[0]](key, types)])
+        if isinstance(key, dict):  # a captured column may have been renamed
             parts = [(part, types.of(name)) for name, part in key.items()]
             places = {folded(column): place for place, column in enumerate(columns)}
             if any(places.get(folded(name), place) != place for place, name in enumerate(key)):

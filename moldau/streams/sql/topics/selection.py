@@ -70,6 +70,8 @@ class _Conversion:
     columns: str
     convert: InitVar[Callable[[Any], Any]]
 
+    keeps_fields = True  # see `column_origin`
+
     def __post_init__(self, convert: Callable[[Any], Any]) -> None:
         self._convert = convert
         self.__name__ = "column types"

@@ -10,6 +10,7 @@ import duckdb
 from duckdb.sqltypes import DuckDBPyType
 
 from moldau.streams.dsl.stream import Stream
+from moldau.streams.dsl.topology import JSON
 from moldau.streams.dsl.values.expressions import Expr, col
 from moldau.streams.dsl.values.field_types import FieldType
 from moldau.streams.sql.relations import Changes, Relation
@@ -59,7 +60,13 @@ class DeclaredTable:
             self.time_column = self._time_column(*statement.options["timestamp"])
         required = [declaration.name for declaration in declarations if declaration.is_required]
         self.rows = SqlRows(
-            "Row", self.columns, key_columns=self.primary_key, required=required, time_zone=scalars.time_zone
+            "Row",
+            self.columns,
+            key_columns=self.primary_key,
+            required=required,
+            time_zone=scalars.time_zone,
+            form=JSON if "changes" in self.options else self.options.get("format", JSON),  # events are converted first
+            key_form=self.options.get("key_format", JSON),
         )
 
     def read(self, columns: Mapping[str, str], needed: set[str], translation: Translation) -> Relation:

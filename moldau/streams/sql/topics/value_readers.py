@@ -1,6 +1,7 @@
 """Converts a decoded value of any format to the form in which the DSL carries its SQL type.
 
-Only FLOAT and DOUBLE round. A reader raises ValueError for any other value that its type cannot hold.
+FLOAT and DOUBLE round, and TIMESTAMP and TIMESTAMPTZ drop nanoseconds, as in DuckDB. A reader raises ValueError for any
+other value that its type cannot hold.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ import struct
 from collections.abc import Callable, Mapping
 from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from decimal import Context, Decimal, DecimalException, Inexact, InvalidOperation
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any, cast
 from uuid import UUID
 
@@ -41,6 +42,7 @@ INT64 = range(-(1 << 63), 1 << 63)
 
 _BITS = {"tinyint": 8, "smallint": 16, "integer": 32}
 _ENCODED = {*TIME_UNITS, "Decimal", "VariableScaleDecimal", "bytes"}
+_UNCONVERTED = {"varchar": str, "boolean": bool, "double": float}
 _UNIT_MICROS = {"timestamp_s": 10**6, "timestamp_ms": 1000}
 _NANOSECONDS = re.compile(r"[.,]\d{6}0*[1-9]")
 _EPOCH_TEXT = re.compile(r"-?\d+")
@@ -63,16 +65,30 @@ def integer_range(kind: DuckDBPyType) -> range:
     return range(1 << min(bits, 63)) if kind.id.startswith("u") else range(-(1 << bits - 1), 1 << bits - 1)
 
 
-def value_reader(kind: DuckDBPyType, zone: tzinfo) -> ValueReader:
-    """`zone` applies to a TIMESTAMPTZ that is written without one."""
-    inner = {name: value_reader(member, zone) for name, member in members(kind).items()}
+def value_reader(kind: DuckDBPyType, zone: tzinfo, *, has_json_text: bool = False) -> ValueReader:
+    """`zone` applies to a TIMESTAMPTZ that is written without one. `has_json_text`: JSON is inside a string."""
+    inner = {name: value_reader(member, zone, has_json_text=has_json_text) for name, member in members(kind).items()}
     if kind.id in LISTS:
         return partial(_list, inner["child"], cast("int | None", dict(kind.children).get("size")))
     if kind.id in STRUCTS:
         return partial(read_fields, inner)
     if kind.id == "map":
         return partial(_map, inner)
-    return _json if is_json(kind) else partial(_scalar, _conversion(kind, zone), str(kind))
+    return partial(_json, has_json_text) if is_json(kind) else _scalar_reader(kind, zone)
+
+
+def _scalar_reader(kind: DuckDBPyType, zone: tzinfo) -> ValueReader:
+    """Most values need no conversion."""
+    read = partial(_scalar, _conversion(kind, zone), str(kind))
+    if kind.id in INTEGERS:
+        bounds = integer_range(kind)
+        low, high = bounds.start, bounds.stop
+        return lambda value, types: (
+            value if type(value) is int and low <= value < high and types.name not in _ENCODED else read(value, types)
+        )
+    if (own := _UNCONVERTED.get(kind.id)) is None:
+        return read
+    return lambda value, types: value if type(value) is own and types.name not in _ENCODED else read(value, types)
 
 
 def read_fields(readers: Mapping[str, ValueReader], value: Any, types: ColumnType) -> dict[str, Any] | None:
@@ -81,15 +97,21 @@ def read_fields(readers: Mapping[str, ValueReader], value: Any, types: ColumnTyp
         return None
     if not isinstance(value, dict):
         raise ValueError(f"{_shown(value)} is not an object")
-    spellings = {} if readers.keys() <= value.keys() else {folded(str(name)): name for name in value}
-    fields = {}
+    fields, spellings, field_types = {}, None, types.fields
     for name, read in readers.items():
-        spelled = name if name in value else spellings.get(folded(name), name)
+        if (spelled := name) not in value:
+            spellings = spellings or _spellings(tuple(value))
+            spelled = spellings.get(folded(name), name)
         try:
-            fields[name] = read(value.get(spelled), types.fields.get(spelled, UNKNOWN_TYPE))
+            fields[name] = read(value.get(spelled), field_types.get(spelled, UNKNOWN_TYPE))
         except ValueError as error:
             raise ValueError(f"{name}: {error}") from None
     return fields
+
+
+@lru_cache(64)
+def _spellings(names: tuple[Any, ...]) -> dict[str, Any]:
+    return {folded(str(name)): name for name in names}
 
 
 def _list(read: ValueReader, size: int | None, value: Any, types: ColumnType) -> list[Any] | None:
@@ -110,10 +132,10 @@ def _map(readers: Mapping[str, ValueReader], value: Any, types: ColumnType) -> l
     return entries
 
 
-def _json(value: Any, types: ColumnType) -> str | None:
+def _json(has_json_text: bool, value: Any, types: ColumnType) -> str | None:
     if value is None:
         return None
-    is_text = types.name in ("Json", "string") and isinstance(value, str)
+    is_text = (has_json_text or types.name in ("Json", "string")) and isinstance(value, str)
     try:
         return dump_json(load_json(value) if is_text else named_floats(value)).decode()
     except msgspec.DecodeError:
@@ -141,6 +163,8 @@ def _conversion(kind: DuckDBPyType, zone: tzinfo) -> Callable[[Any], Any]:
         precision, scale = precision_and_scale(kind)
         return partial(_decimal, Context(prec=precision, traps=[Inexact, InvalidOperation]), Decimal(1).scaleb(-scale))
     if kind.id in (*LOCAL_TIMESTAMPS, TIMESTAMPTZ):
+        if kind.id == "timestamp_ns":
+            return _exact_timestamp
         return partial(_timestamp, zone if kind.id == TIMESTAMPTZ else UTC, _UNIT_MICROS.get(kind.id, 1))
     if kind.id == "enum":
         labels = cast("list[str]", kind.children[0][1])
@@ -172,10 +196,10 @@ def _decimal(exact: Context, unit: Decimal, value: Any) -> Decimal:
 def _double(value: Any) -> float:
     if type(value) is float:
         return value
-    number = Decimal(str(value))
-    if math.isinf(number) and number.is_finite():
+    exact = value if type(value) is Decimal else Decimal(str(value))
+    if math.isinf(number := float(exact)) and exact.is_finite():
         raise ValueError("it is out of range")
-    return float(number)
+    return number
 
 
 def _text(value: Any) -> str:
@@ -186,11 +210,12 @@ def _text(value: Any) -> str:
 
 
 def _timestamp(zone: tzinfo, unit_micros: int, value: Any) -> datetime:
-    _check_nanoseconds(value)
+    if unit_micros != 1:
+        _check_nanoseconds(value)
     if isinstance(value, str) and not _EPOCH_TEXT.fullmatch(value):
         moment = datetime.fromisoformat(value.upper().replace(" UTC", "Z"))
     elif isinstance(value, date):
-        moment = value if isinstance(value, datetime) else datetime.combine(value, time())
+        moment = datetime.combine(value, value.timetz() if isinstance(value, datetime) else time())
     else:
         moment = EPOCH + timedelta(milliseconds=_integer(INT64, value))
     if moment.microsecond % unit_micros:
@@ -200,13 +225,18 @@ def _timestamp(zone: tzinfo, unit_micros: int, value: Any) -> datetime:
     return moment.astimezone(UTC)
 
 
+def _exact_timestamp(value: Any) -> datetime:
+    _check_nanoseconds(value)
+    return _timestamp(UTC, 1, value)
+
+
 def _check_nanoseconds(value: Any) -> None:
     if _NANOSECONDS.search(value) if isinstance(value, str) else getattr(value, "nanosecond", 0):
         raise ValueError("it has a fraction of a microsecond; declare the column as TEXT, and cast it in the query")
 
 
 def _date(value: Any) -> date:
-    moment = _timestamp(UTC, 1, value)
+    moment = _exact_timestamp(value)
     if moment.time() != time():
         raise ValueError("it has a time of day" if isinstance(value, str | date) else "write it as YYYY-MM-DD")
     return moment.date()

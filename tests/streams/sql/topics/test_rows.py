@@ -50,6 +50,7 @@ def read(kind, text):
         ("TIMESTAMPTZ", '"2024-01-01 10:00:00+02"', '"2024-01-01T08:00:00Z"'),
         ("TIMESTAMPTZ", '"2024-10-27 02:30:00"', '"2024-10-27T01:30:00Z"'),
         ("TIMESTAMPTZ", '"2024-03-31 02:30:00"', '"2024-03-31T01:30:00Z"'),
+        ("TIMESTAMPTZ", '"1969-01-01T10:00:00.123456789Z"', '"1969-01-01T10:00:00.123456Z"'),
         ("DATE", '"2024-02-29"', '"2024-02-29"'),
         ("TIME", '"10:00:00.500"', '"10:00:00.5"'),
         ("INTERVAL", '"-13 months -1 day 90 minutes"', '"-1 year -1 month -1 day 01:30:00"'),
@@ -72,7 +73,8 @@ def test_a_value_is_read_as_duckdb_reads_it_and_survives_being_written(kind, giv
     [
         *(("TINYINT", given) for given in ("128", "1.5", '"x"', "true", "[]", "1e999999999", '"NaN"')),
         *(("DECIMAL(4, 2)", given) for given in ("1.005", "100", '"NaN"')),
-        *(("TIMESTAMP", given) for given in ('"2024-01-01T00:00:00.0000001Z"', "1.5", "1e18", '"soon"')),
+        *(("TIMESTAMP", given) for given in ("1.5", "1e18", '"soon"')),
+        ("TIMESTAMP_NS", '"2024-01-01T00:00:00.0000001Z"'),
         ("UBIGINT", "-1"),
         ("DOUBLE", "1e400"),
         ("FLOAT", "1e40"),

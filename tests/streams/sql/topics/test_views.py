@@ -9,8 +9,6 @@ import pytest
 
 from moldau.streams import App, Table, TestDriver, col, count, tumbling
 from moldau.streams.runtime.queries.interactive_queries import TableQuery
-from moldau.streams.runtime.queries.queried_tables import queried_tables
-from moldau.streams.runtime.status import _operator_table
 from moldau.streams.sql.syntax.errors import SqlError
 from tests.support.sql_views import check_query
 
@@ -50,10 +48,11 @@ def test_the_newest_record_of_each_key_is_the_answer(query):
 @pytest.mark.parametrize("form", ["json", "msgpack", "avro", "protobuf", "json-schema"])
 def test_a_declared_table_reads_what_a_view_writes(form):
     columns = """(k TEXT, seen TIMESTAMP, cost DECIMAL(9, 2), day DATE, clock TIME, span INTERVAL, raw BLOB, id UUID,
-        rate FLOAT, tags INT[], place STRUCT(x DECIMAL(4, 1)), days MAP(TEXT, DATE), PRIMARY KEY (k, seen))"""
+        rate FLOAT, tags INT[], place STRUCT(x DECIMAL(4, 1)), days MAP(TEXT, DATE), doc JSON, docs JSON[],
+        PRIMARY KEY (k, seen))"""
     row = {"k": None, "seen": "2024-01-01T10:00:00", "cost": 12.5, "day": "2024-01-02", "clock": "10:00:00.5"}
     row |= {"span": "1 month", "raw": "AP8=", "id": "00000000-0000-0000-0000-000000000001", "rate": 0.1}
-    row |= {"tags": [1, 2], "place": {"x": 1.5}, "days": {"a": "2024-01-03"}}
+    row |= {"tags": [1, 2], "place": {"x": 1.5}, "days": {"a": "2024-01-03"}, "doc": {"a": 1}, "docs": ["1", 1]}
     options = f"format = '{form}', key_format = '{form}'"
     app = App("shop")
     app.sql(f"""CREATE TABLE t {columns}; CREATE MATERIALIZED VIEW v WITH ({options}) AS FROM t;
@@ -68,12 +67,6 @@ def test_a_null_key_is_null_in_a_key_format():
     driver = TestDriver(program("SELECT k, count(*) AS n FROM t GROUP BY k", "WITH (key_format = 'json')"))
     send(driver, (None, 0), (r"\N", 0))
     assert [record.key for record in driver.read("v")] == [b'{"k":null}', rb'{"k":"\\N"}']
-
-
-def test_the_status_names_the_inputs_of_each_column_for_masking():
-    plan = program("SELECT upper(max(k)) AS last, count(*) AS n FROM t").plan()
-    fields = _operator_table(plan, queried_tables(plan)["v"]).fields
-    assert ("k" in fields["last"], "k" in fields["n"]) == (True, False)
 
 
 def test_queries_show_only_the_columns_of_an_updating_view():
