@@ -14,7 +14,7 @@ from contextlib import closing, contextmanager, suppress
 from tempfile import TemporaryDirectory
 from threading import Lock, Timer
 
-COMMAND = (sys.executable, "-P", "-m", "moldau.console.sql.query_child")
+COMMAND = (sys.executable, "-P", "-m", "moldau.console.sql")
 SPARE_S = 300.0
 
 

@@ -93,7 +93,3 @@ def _lower_limit(kind: int, most: int) -> None:
     current, _ = resource.getrlimit(kind)
     if current == resource.RLIM_INFINITY or most < current:
         resource.setrlimit(kind, (most, most))
-
-
-if __name__ == "__main__":
-    main()

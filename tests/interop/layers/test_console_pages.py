@@ -80,6 +80,7 @@ EVENT_PAGES = {"/event-stores"} | {
     f"/topics/{{topic}}/{page}" for page in ("streams", "timeline", "correlation", "subscriptions", "parked")
 }
 TENANT_PAGES = {"/tenants", "/tenants/{tenant}", "/limits"}
+SQL_PAGES = {"/sql"}  # test_sql.py in that folder checks it with a result
 
 
 class World:
@@ -112,7 +113,7 @@ def window(world: World) -> Iterator[Tab]:
 
 def test_every_page_route_has_a_view_in_this_test() -> None:
     routes = {route.path for page in PAGES for route in page.routes if route.method == "GET"}
-    assert routes - NO_PAGES - PROGRAM_PAGES - EVENT_PAGES - TENANT_PAGES == VIEWS.keys()
+    assert routes - NO_PAGES - PROGRAM_PAGES - EVENT_PAGES - TENANT_PAGES - SQL_PAGES == VIEWS.keys()
 
 
 @pytest.mark.parametrize("looks", LOOK_PAIRS)
