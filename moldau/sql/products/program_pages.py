@@ -44,6 +44,10 @@ class TablePages:
         for window in self._get({"first": 0}).windows if self._table.window_ms else [""]:
             yield from self._pages({"window": window, "first": PAGE_ROWS})
 
+    def sample(self) -> list[Row]:
+        """Return one row of the latest window, unless that is empty."""
+        return self._get({"first": 1}).rows
+
     def _pages(self, query: dict[str, Any]) -> Iterator[list[Row]]:
         rows = self._get(query).rows
         # A SQL view that does not select its key shows one only in queries with a start.

@@ -88,8 +88,8 @@ def open_program_table(
     if table is None:
         known = ", ".join(sorted({repr((table.program, table.report.name)) for table in tables})) or "none"
         raise QueryError(f"program_table{names!r} was not found: {hint}. Known tables: {known}")
-    types = _column_types(table)
     pages = TablePages(_client(run, table.url), table.report, run.check, run.connection.timeout_s)
+    types = _column_types(table, _window_bounds(pages.sample()) if table.report.window_ms else [])
 
     def read(_: Scan) -> Iterator[pa.Table]:
         for rows in pages:
@@ -104,10 +104,14 @@ def _client(run: QueryRun, url: str) -> PartClient:
     return PartClient(url, run.connection.settings, run.connection.timeout_s)
 
 
-def _column_types(table: ProgramTable) -> dict[str, _ColumnType]:
+def _window_bounds(sample: list[Row]) -> list[str]:
+    """An aggregation has both bounds without reporting them. A SQL view has only those that it selects."""
+    return [name for name in (WINDOW_START, WINDOW_END) if all(name in row for row in sample)]
+
+
+def _column_types(table: ProgramTable, bounds: list[str]) -> dict[str, _ColumnType]:
     """Return the columns whose types the program reports. Those of the others are inferred from their JSON."""
     report, types = table.report, {}
-    bounds = [WINDOW_START, WINDOW_END] if report.window_ms else []
     for name in (*report.keys, *bounds, *report.columns):
         family, _, scale = report.columns.get(name, "").removesuffix("]").partition("[")
         if table.mask and table.mask({name: None})[name] is not None:

@@ -27,6 +27,7 @@ from tests.support.brokers.in_process import InProcessBroker
 from tests.support.console.asgi_client import Answer, Web
 from tests.support.console.browser import DESKTOP, LOOKS, Chromium, Console
 from tests.support.console.browser_user import Visitor
+from tests.support.console.sql_queries import run_query
 from tests.support.security.limited_user import Team, team_in
 
 ODD = "../a/Ž@1 <img src=x>&name=b#\r\n\u202e'\""
@@ -248,6 +249,7 @@ def test_event_store_pages_work_on_apache_kafka(tmp_path: Path) -> None:
         with_store(connection, "notes", fill)
         with Web({"here": connection}) as web:
             check_browsing(web)
+            assert run_query(web, "SELECT min(_version) FROM events('notes')")["rows"] == [["1"]]
             assert "This is an event topic" in web.post("/topics/notes/trim", {}).text
             replay = {"subscription": "mailer", "action": "replay", "event": "all"}
             assert "will replay 2 events" in web.post("/topics/notes/parked", replay).text

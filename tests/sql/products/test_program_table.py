@@ -30,6 +30,9 @@ CREATE TABLE sales (town TEXT, size BIGINT);
 CREATE MATERIALIZED VIEW by_town AS SELECT town, count(*) AS n FROM sales GROUP BY ALL;
 CREATE MATERIALIZED VIEW by_both AS SELECT town, size, count(*) AS n FROM sales GROUP BY ALL;
 CREATE MATERIALIZED VIEW keyless AS SELECT count(*) AS n FROM sales GROUP BY town;
+CREATE TABLE timed (town TEXT, ms BIGINT) WITH (timestamp = 'ms');
+CREATE MATERIALIZED VIEW windowed AS
+SELECT town, window_start AS began, count(*) AS n FROM tumble(timed, ms, INTERVAL '30 seconds') GROUP BY ALL;
 """
 
 
@@ -58,6 +61,8 @@ def database(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Database]:
         for topic in ("boats", "trips"):
             driver.send(topic, Trip(town, n, Decimal("0.1")), key=f"boat-{n}", at=n * 5000)
         driver.send("sales", {"town": None if n == 0 else town, "size": n if n > 5 else None})
+        driver.send("timed", {"town": town, "ms": n * 5000})
+    driver.send("timed", {"town": "later", "ms": 85_000})
     routes = http_routes(lambda: driver._engine, stream_metrics(lambda: driver._engine, "harbour"))
     status = route("GET", "/status", lambda _: msgspec.to_builtins(described(app.plan())), anyone)
     with (
@@ -71,7 +76,7 @@ def database(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Database]:
 
 
 @pytest.mark.parametrize(
-    "table", ["latest", "per-size", "pairs", "fixed", "sessions", "last", "by_town", "by_both", "keyless"]
+    "table", ["latest", "per-size", "pairs", "fixed", "sessions", "last", "by_town", "by_both", "keyless", "windowed"]
 )
 def test_small_pages_give_the_same_rows_as_one(database: Database, table: str, monkeypatch: pytest.MonkeyPatch) -> None:
     text = f"FROM program_table('harbour', '{table}') ORDER BY ALL"
@@ -88,6 +93,7 @@ def test_columns_have_the_programs_types(database: Database) -> None:
         ("Žatec",)
     ]
     assert database.query("FROM program_table('harbour', 'keyless')").columns == ["n"]
+    assert sorted(database.query("FROM program_table('harbour', 'windowed')").columns) == ["began", "n", "town"]
 
 
 def test_an_unknown_table_lists_the_known_ones(database: Database) -> None:
