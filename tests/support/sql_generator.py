@@ -23,7 +23,7 @@ EXPRESSIONS = {
     "int": "$int + $int; $int - $int; $int * $int; -($int); $int // 2; $int % 3; $int // nullif($int, 0); abs($int);"
     "length($text); ($decimal)::BIGINT; TRY_CAST($float AS INT); hour($time); coalesce($int, $int);"
     "greatest($int, $int); CASE WHEN $bool THEN $int END; day($time AT TIME ZONE 'America/St_Johns')",
-    "text": "upper($text); $text || $text; concat($text, $int); ($decimal)::TEXT; substr($text, $int % 3, 2);"
+    "text": "upper($text); $text || $text; concat($text, $int); ($decimal)::TEXT; substr($text, ($int % 3)::INT, 2);"
     "strftime($time, '%H:%M'); nullif($text, 'a'); if($bool, $text, $text); json_object('k', $text) ->> 'k'",
     "float": "$int / 4; $float + $float; $float * $int; round($float); floor($float); ($int % 2) / 0",
     "decimal": "$decimal + $int; $decimal * 0.5; round($decimal, 1); round($decimal); coalesce($decimal, $decimal)",
