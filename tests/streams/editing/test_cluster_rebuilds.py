@@ -185,3 +185,25 @@ def test_a_step_that_moves_across_a_lookup_applies_once_to_records_on_their_way(
         cluster.run(doubled(before=True))
     cluster.run(doubled(before=False), OnEdit.REBUILD)
     assert sorted(cluster.output("n")) == [("a", 20), ("b", 400), ("c", 40), ("d", 600)]
+
+
+def test_a_created_output_is_filled_when_it_is_new_or_was_deleted(cluster, caplog) -> None:
+    def program(least: int | None) -> App:
+        app = App("test")
+        accounts = app.stream("in", value=Account)
+        accounts.to("copy")
+        if least is not None:
+            accounts.filter(col("cents") > least).to("out", create=True)
+        return app
+
+    cluster.run(program(None))
+    with pytest.raises(StateMismatch, match="output 'out': it is new"):
+        cluster.run(program(0))
+    cluster.run(program(0), OnEdit.WATCH)
+    assert len(cluster.output("cents")) == 4
+    cluster.admin.delete_topic("out")
+    cluster.put(e=("x", 1000))
+    cluster.run(program(100))
+    assert "--rebuild writes them again" in caplog.text
+    cluster.run(program(100), OnEdit.REBUILD)
+    assert sorted(cluster.output("cents")) == [("b", 200), ("d", 300), ("e", 1000)]

@@ -28,11 +28,13 @@ from moldau.streams.sql.topics.value_readers import folded, is_json, read_fields
 from moldau.streams.sql.topics.value_writers import Target, ValueWriter, row_type, value_writer
 from moldau.streams.sql.values.types import INTEGERS, LISTS, field_type, members
 
+_UNTYPED_TEXT = ("msgpack", "protobuf")  # a view writes JSON as text, and the reader gets no schema that says so
+
 
 class SqlRows:
     """A `RowFormat`, whose class is `value`. `required` are the NOT NULL columns.
 
-    `form` and `key_form` are the formats that are read. All but JSON have a JSON column as text.
+    `form` and `key_form` are the formats that are read. They decide whether a JSON column is inside a string.
     """
 
     def __init__(
@@ -55,10 +57,11 @@ class SqlRows:
         self.is_plain = self.has_plain_names and all(map(is_plain, columns.values()))
         zone = UTC if time_zone == "UTC" else ZoneInfo(time_zone)
         self._readers = {
-            column: value_reader(kind, zone, has_json_text=form != JSON) for column, kind in columns.items()
+            column: value_reader(kind, zone, has_json_text=form in _UNTYPED_TEXT) for column, kind in columns.items()
         }
         self._key_readers = {
-            column: value_reader(columns[column], zone, has_json_text=key_form != JSON) for column in key_columns
+            column: value_reader(columns[column], zone, has_json_text=key_form in _UNTYPED_TEXT)
+            for column in key_columns
         }
         self._has_text_key = [str(columns[column]) for column in key_columns] == ["VARCHAR"]
         self._has_integer_key = len(key_columns) == 1 and columns[key_columns[0]].id in INTEGERS

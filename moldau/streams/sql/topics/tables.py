@@ -59,13 +59,14 @@ class DeclaredTable:
         if self.options.pop("timestamp", None) is not None:
             self.time_column = self._time_column(*statement.options["timestamp"])
         required = [declaration.name for declaration in declarations if declaration.is_required]
+        has_decoded_json = "changes" in self.options or not statement.columns  # the registry calls a string TEXT
         self.rows = SqlRows(
             "Row",
             self.columns,
             key_columns=self.primary_key,
             required=required,
             time_zone=scalars.time_zone,
-            form=JSON if "changes" in self.options else self.options.get("format", JSON),  # events are converted first
+            form=JSON if has_decoded_json else self.options.get("format", JSON),
             key_form=self.options.get("key_format", JSON),
         )
 
