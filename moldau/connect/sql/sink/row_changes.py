@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
@@ -16,6 +17,8 @@ from moldau.connect.sql.sink.statement_groups import RowChange
 KAFKA_COLUMNS = ("__connect_topic", "__connect_partition", "__connect_offset")
 RETRACTION = "moldau.retraction"  # a stream program takes back the result of a window
 _REGROUPED = "If a program's group_by was edited, the topic mixes old and new keys: use a new topic and table"
+_NULL_GROUP = re.compile(r"\\+N")  # a stream program's key for null, and for a text that looks like that key
+_WITHOUT_NULL = "If a SQL view wrote it, replace the NULL with coalesce(), and write the view to a new topic"
 _NO_FIELDS = "its value has no fields; is value.converter the one that wrote it?"
 
 _decode_json = msgspec.json.Decoder(float_hook=exact_number).decode
@@ -62,13 +65,21 @@ def key_of(options: SinkOptions, record: SinkRecord) -> Mapping[str, Any]:
         if mode == "record_value":
             raise ValueError(_NO_FIELDS)
         if len(names) == 1:
+            if type(part) is str and _NULL_GROUP.fullmatch(part):
+                _check_null_group(part, record.value, names[0])
             return {names[0]: part}
         part = _named_parts(options, part, record.value)
     key = {name: part.get(name) for name in names} if names else part
     if None in key.values():
         missing = next(name for name, value in key.items() if value is None)
-        raise ValueError(f"its {which} has no {missing}, which is in the primary key")
+        advice = f". {_WITHOUT_NULL}" if mode == "record_key" and not isinstance(record.key, dict) else ""
+        raise ValueError(f"its {which} has no {missing}, which is in the primary key{advice}")
     return key
+
+
+def _check_null_group(key: str, value: Any, column: str) -> None:
+    if isinstance(value, dict) and value.get(column, key) in (None, key[1:]):
+        raise ValueError(f"its {column} is NULL or looks like \\N, so it cannot be the primary key. {_WITHOUT_NULL}")
 
 
 def _named_parts(options: SinkOptions, key: Any, value: Any) -> dict[str, Any]:

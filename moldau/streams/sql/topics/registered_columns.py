@@ -38,7 +38,8 @@ _TYPES = {
         "BIGINT": "long integer int64 uint32 uint64 Int64Value UInt32Value UInt64Value",
         "FLOAT": "float float32 FloatValue",
         "DOUBLE": "double number float64 DoubleValue",
-        "VARCHAR": "string enum StringValue VariableScaleDecimal Decimal",  # no DECIMAL holds every scale
+        "VARCHAR": "string enum StringValue",
+        "DECIMAL(38, 9)": "VariableScaleDecimal Decimal",  # a value with more digits fails
         "BLOB": "bytes fixed BytesValue",
         "UUID": "uuid Uuid",
         "DATE": "date Date",
@@ -49,6 +50,7 @@ _TYPES = {
     }.items()
     for name in names.split()
 }
+_LOCAL_TIMESTAMPS = tuple(f"io.debezium.time.{unit}Timestamp" for unit in ("", "Micro", "Nano"))
 _PROTOBUF_SCALARS = ("", "int32", "int64", "uint32", "uint64", "double", "float", "bool", "enum", "string")  # cpp_type
 _PROTOBUF_PACKAGES = ("google.protobuf", "google.type", "confluent.type")
 
@@ -123,15 +125,17 @@ def _of_avro(kind: AvroType, within: tuple[object, ...]) -> DuckDBPyType:
             return duckdb.map_type(VARCHAR, _of_avro(kind.values, inner))
         case AvroRecord() if column.name not in _TYPES:
             return _struct({field.name: _of_avro(field.type, inner) for field in kind.fields})
-    if kind.logical == "uuid" or (kind.logical or "").startswith("local-"):
-        return DuckDBPyType("UUID" if kind.logical == "uuid" else "TIMESTAMP")
-    return _scalar(column, kind.kind)
+    if (kind.logical or "").startswith("local-") or kind.properties.get("connect.name") in _LOCAL_TIMESTAMPS:
+        return DuckDBPyType("TIMESTAMP")
+    return DuckDBPyType("UUID") if kind.logical == "uuid" else _scalar(column, kind.kind)
 
 
 def _of_json_schema(node: Any, within: tuple[object, ...]) -> DuckDBPyType:
     if (node := only_branch(node)) is None or _is_too_deep(node.schema, within):
         return _JSON
     content, column, inner = node.schema, from_json_schema(node, 0), (*within, node.schema)
+    if content.get("title") in _LOCAL_TIMESTAMPS:
+        return DuckDBPyType("TIMESTAMP")
     stated = content.get("type", "object")
     names = [name for name in ([stated] if isinstance(stated, str) else stated) if name != "null"]
     if names == ["array"]:

@@ -190,7 +190,7 @@ def _decimal(exact: Context, unit: Decimal, value: Any) -> Decimal:
     try:
         return (number or Decimal(0)).quantize(unit, context=exact)
     except DecimalException:
-        raise ValueError("it has too many digits") from None
+        raise ValueError("it has too many digits; declare the column as a larger DECIMAL, or as DOUBLE") from None
 
 
 def _double(value: Any) -> float:

@@ -2,6 +2,7 @@
 
 import json
 import struct
+from functools import partial
 
 import pytest
 
@@ -147,3 +148,14 @@ def test_columns_and_format_come_from_the_registry(kind, monkeypatch):
     _, driver = started("", "n + 1, year(seen), tags[1], typeof(parent)")
     driver.send("t", {"n": 1, "seen": 0, "tags": ["a"]})
     assert list(driver.read("v")[0].json().values()) == [2, 1970, "a", "JSON"]
+
+
+@pytest.mark.parametrize(
+    ("name", "kind"), [("time.MicroTimestamp", "TIMESTAMP"), ("data.VariableScaleDecimal", "DECIMAL(38,9)")]
+)
+def test_a_captured_column_has_its_type_in_the_database(name, kind):
+    cache, name = memory_cache(MemoryRegistryClient()), f"io.debezium.{name}"
+    for form, text in ("AVRO", {"type": "long", "connect.name": name}), ("JSON", {"title": name}):
+        schema = wait_for_registry(partial(cache.schema_to_write, form, form, json.dumps(text)))
+        assert str(registered_columns.schema_type(schema)) == kind
+    cache.close()
