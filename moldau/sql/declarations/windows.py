@@ -17,20 +17,20 @@ from moldau.streams.sql.values.catalog import is_aggregate
 # Overloads choose by the time's type, which is not known before the topics are read.
 MACROS = """
 CREATE OR REPLACE MACRO moldau_floor(n, step) AS n - (n % step + step) % step;
-CREATE OR REPLACE MACRO moldau_millis
-    (t BIGINT) AS t,
-    (t HUGEINT) AS t::BIGINT,
-    (t DATE) AS epoch_ms(t),
-    (t TIMESTAMP) AS moldau_floor(epoch_us(t), 1000) // 1000,
-    (t TIMESTAMPTZ) AS moldau_floor(epoch_us(t), 1000) // 1000,
-    (t VARCHAR) AS moldau_floor(epoch_us(t::TIMESTAMPTZ), 1000) // 1000;
+CREATE OR REPLACE MACRO moldau_micros
+    (t BIGINT) AS t * 1000,
+    (t HUGEINT) AS t::BIGINT * 1000,
+    (t DATE) AS epoch_us(t),
+    (t TIMESTAMP) AS epoch_us(t),
+    (t TIMESTAMPTZ) AS epoch_us(t),
+    (t VARCHAR) AS epoch_us(t::TIMESTAMPTZ);
 CREATE OR REPLACE MACRO moldau_time_like
-    (ms, t BIGINT) AS ms,
-    (ms, t HUGEINT) AS ms,
-    (ms, t DATE) AS make_timestamp(ms * 1000)::DATE,
-    (ms, t TIMESTAMP) AS make_timestamp(ms * 1000),
-    (ms, t TIMESTAMPTZ) AS make_timestamptz(ms * 1000),
-    (ms, t VARCHAR) AS make_timestamptz(ms * 1000);
+    (us, t BIGINT) AS us // 1000,
+    (us, t HUGEINT) AS us // 1000,
+    (us, t DATE) AS make_timestamp(us)::DATE,
+    (us, t TIMESTAMP) AS make_timestamp(us),
+    (us, t TIMESTAMPTZ) AS make_timestamptz(us),
+    (us, t VARCHAR) AS make_timestamptz(us);
 """
 _BOUNDS = ("window_start", "window_end")
 _OVERLAP_MAX = 100_000
@@ -38,19 +38,19 @@ _OVERLAP_MAX = 100_000
 _ROWS = """SELECT COLUMNS(*) AS "source:\\0", {added} FROM {source}"""
 _WITH_BOUNDS = """(
     SELECT COLUMNS('(?s)^source:(.*)') AS '\\1',
-        moldau_time_like(start_ms, "moldau:time") AS window_start, moldau_time_like({end}, "moldau:time") AS window_end
+        moldau_time_like(start_us, "moldau:time") AS window_start, moldau_time_like({end}, "moldau:time") AS window_end
     FROM (
-        SELECT COLUMNS(lambda name: lower(name) NOT IN ('source:window_start', 'source:window_end', 'start_ms')),
-            {start} AS start_ms
+        SELECT COLUMNS(lambda name: lower(name) NOT IN ('source:window_start', 'source:window_end', 'start_us')),
+            {start} AS start_us
         FROM ({rows})
     )
 )"""
-_MILLIS = 'moldau_millis("moldau:time")'
+_MICROS = 'moldau_micros("moldau:time")'
 _NUMBERED_SESSIONS = f"""
-    SELECT *, count_if("moldau:is_first") OVER (PARTITION BY "moldau:group" ORDER BY {_MILLIS}) AS "moldau:session"
+    SELECT *, count_if("moldau:is_first") OVER (PARTITION BY "moldau:group" ORDER BY {_MICROS}) AS "moldau:session"
     FROM (
         SELECT *, coalesce(
-            {_MILLIS} - lag({_MILLIS}) OVER (PARTITION BY "moldau:group" ORDER BY {_MILLIS}) >= {{gap}}, true
+            {_MICROS} - lag({_MICROS}) OVER (PARTITION BY "moldau:group" ORDER BY {_MICROS}) >= {{gap}}, true
         ) AS "moldau:is_first"
         FROM ({{rows}})
     )"""
@@ -59,25 +59,25 @@ _IN_SESSION = 'OVER (PARTITION BY "moldau:group", "moldau:session")'
 
 def windowed(call: WindowCall, source: str, table: exp.Table, engine: duckdb.DuckDBPyConnection) -> str:
     """Return the subquery for `table`. `source` is the text of its input in FROM."""
-    size = _milliseconds(call.size, engine)
+    size = _microseconds(call.size, engine)
     time = f'{"now()" if call.time is None else sql_of(call.time)} AS "moldau:time"'
     if call.kind == "session":
         rows = _NUMBERED_SESSIONS.format(gap=size, rows=_grouped_rows(table, source, time))
         return _WITH_BOUNDS.format(
-            rows=rows, start=f"min({_MILLIS}) {_IN_SESSION}", end=f"max({_MILLIS}) {_IN_SESSION} + {size}"
+            rows=rows, start=f"min({_MICROS}) {_IN_SESSION}", end=f"max({_MICROS}) {_IN_SESSION} + {size}"
         )
-    slide = size if call.slide is None else _milliseconds(call.slide, engine)
+    slide = size if call.slide is None else _microseconds(call.slide, engine)
     if slide > size:
         raise SqlError("the slide is longer than the size: write hop(table, time, slide, size)", table)
     if size > slide * _OVERLAP_MAX:
         raise SqlError(f"a row would be in more than {_OVERLAP_MAX:,} windows: use a longer slide", table)
-    start = f"moldau_floor({_MILLIS}, {slide})"
+    start = f"moldau_floor({_MICROS}, {slide})"
     if slide < size:
-        start = f"unnest(range({start}, {_MILLIS} - {size}, -{slide}))"
-    return _WITH_BOUNDS.format(rows=_ROWS.format(added=time, source=source), start=start, end=f"start_ms + {size}")
+        start = f"unnest(range({start}, {_MICROS} - {size}, -{slide}))"
+    return _WITH_BOUNDS.format(rows=_ROWS.format(added=time, source=source), start=start, end=f"start_us + {size}")
 
 
-def _milliseconds(duration: exp.Expr, engine: duckdb.DuckDBPyConnection) -> int:
+def _microseconds(duration: exp.Expr, engine: duckdb.DuckDBPyConnection) -> int:
     query = f"SELECT year(i) <> 0 OR month(i) <> 0, epoch_us(i) FROM (SELECT CAST({sql_of(duration)} AS INTERVAL) AS i)"
     try:
         [(has_months, micros)] = engine.execute(query).fetchall()
@@ -87,7 +87,7 @@ def _milliseconds(duration: exp.Expr, engine: duckdb.DuckDBPyConnection) -> int:
         raise SqlError("months differ in length: use days, or GROUP BY date_trunc('month', TIME)", duration)
     if micros is None or micros <= 0 or micros % 1000:
         raise SqlError("a window's duration must be a positive, whole number of milliseconds", duration)
-    return int(micros) // 1000
+    return int(micros)
 
 
 def _grouped_rows(table: exp.Table, source: str, time: str) -> str:
@@ -95,14 +95,14 @@ def _grouped_rows(table: exp.Table, source: str, time: str) -> str:
     select = table.parent_select
     if select is None or select.args.get("joins") or table.args.get("joins") or table.alias_column_names:
         raise SqlError("session() must be alone in FROM: join and rename in its first argument, (SELECT ...)", table)
-    if not select.args.get("group"):
-        raise SqlError("sessions are formed for each group: add GROUP BY window_start, and the other keys", table)
     later, aliases = set(_BOUNDS), []  # the names that have a value only after sessions are formed
     for item in select.expressions:
         if isinstance(item, exp.Alias) and _columns(item) & later:
             later.add(item.alias.lower())
         elif isinstance(item, exp.Alias) and not _aggregates(item, select):
             aliases.append(sql_of(item))
+    if not select.args.get("group") or not any(_columns(key) & later for key in _group_keys(select)):
+        raise SqlError("sessions are formed for each group: add GROUP BY window_start, and the other keys", table)
     keys = []
     for key in _group_keys(select):
         if not _columns(key) & later:

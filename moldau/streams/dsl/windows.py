@@ -198,11 +198,13 @@ class DynamicWindow(Window):
 class Session(DynamicWindow):
     """Windows that last from a group's first record to its last record plus `gap_ms`, which is excluded.
 
-    Do not create it directly: use `session`.
+    Do not create it directly: use `session`. If times are finer than milliseconds, `exact_times` can name the `min` and
+    the `max` aggregate of those datetimes. They decide about a gap that is `gap_ms` long in whole milliseconds.
     """
 
     gap_ms: int
     at_last_record: bool = False
+    exact_times: tuple[str, str] | None = None
 
     def _call(self) -> str:
         return f"session({_text(self.gap_ms)})"

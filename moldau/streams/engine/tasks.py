@@ -28,6 +28,7 @@ from moldau.streams.aggregation.partial.partial_aggregates import (
     PartialAggregates,
 )
 from moldau.streams.aggregation.partial.table_partition import TablePartition
+from moldau.streams.aggregation.partial.window_assignment import has_partly_late
 from moldau.streams.columnar.batch import (
     CHANGE,
     HEADERS,
@@ -47,9 +48,10 @@ from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.captured_tables import captured_row
 from moldau.streams.dsl.row_metadata import SOURCE_OFFSET, SOURCE_PARTITION, reads_position
-from moldau.streams.dsl.topology import SinkNode, Step, steps
+from moldau.streams.dsl.topology import AggregationNode, SinkNode, Step, steps
 from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.timestamps import event_times
+from moldau.streams.dsl.windows import Hopping
 from moldau.streams.engine.copied_bytes import output_headers
 from moldau.streams.engine.error_handling import (
     BROKEN,
@@ -111,6 +113,7 @@ class Subtopology:
         self._targets: dict[int, Target] = {}  # by the id of their step
         self._places: tuple[Timestamps, Timestamps]
         self._topics: pl.Series | None = None
+        self._has_partly_late = False
 
     def attach(self, step: Step, target: Target) -> None:
         self._targets[id(step)] = target
@@ -139,6 +142,19 @@ class Subtopology:
         for target in self._targets.values():
             target.commit(progress, now_ms)
 
+    def _warn_of_partly_late(self, table: AggregationNode, frame: pl.DataFrame) -> None:
+        """Such a record is not dropped, so no counter shows it."""
+        window = table.group.window
+        if self._has_partly_late or not isinstance(window, Hopping) or window.by_clock:
+            return
+        if has_partly_late(window, table.group.grace_ms, frame[TIME].to_numpy(), frame[STREAM_TIME].to_numpy()):
+            self._has_partly_late = True
+            logger.warning(
+                "table %s: a record came after some of its windows had closed, and counts only in the others. "
+                "Raise grace=. This is logged once for each partition",
+                table.name,
+            )
+
     def _forward(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         self._missing_fields.look_at(step, batch)
         target = self._targets[id(step)]
@@ -152,6 +168,7 @@ class Subtopology:
         if isinstance(target, ShuffleWriter):
             target.add(batch, rejections, self._provenance)
             return
+        self._warn_of_partly_late(target.aggregator.what, batch.frame)
         for parts in rejections.attempt(batch, partial(self._partial, target.aggregator)):
             for reason, origins in ((NULL_KEY, parts.without_key), (LATE, parts.late)):
                 if len(origins):
@@ -331,6 +348,8 @@ def _are_valid(timestamps: Timestamps) -> bool:
 
 
 def _checked(timestamp: int | None) -> int:
+    if timestamp is None:
+        raise ValueError("the timestamp is None: the field that timestamp= names is null or missing")
     if not isinstance(timestamp, int) or not 0 <= timestamp <= _LAST_MS:
         raise ValueError(f"the timestamp is {timestamp}, not a time in milliseconds since 1970")
     return timestamp

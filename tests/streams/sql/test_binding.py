@@ -7,6 +7,7 @@ from tests.support.sql_views import check_query
 pytestmark = pytest.mark.slow
 
 NAMES = [
+    "SELECT s, to_json(s)::TEXT AS text FROM sellers s",
     "SELECT ITEM, Bids.Price, price+1, upper( item ), item, item.lower() AS low, seq * 2 AS d, -d AS e FROM bids",
     "SELECT * EXCLUDE (tags) REPLACE (price * 2 AS price) RENAME (item AS thing) FROM bids WHERE price > 2",
     "SELECT s.*, s.a + 1 AS c, t.s.b AS d FROM (SELECT {a: price, b: item} AS s FROM bids) t",

@@ -27,6 +27,13 @@ QUERIES = {
     "SELECT a FROM ¦tumble(t, a)": "wrong number of arguments",
     "SELECT a FROM t EXCEPT ALL ¦SELECT a FROM t": "EXCEPT ALL",
     "SELECT a FROM t WHERE b = ¦'x": "not closed",
+    "SELECT ¦latest_by_offset(a) FROM t GROUP BY b": "no function latest_by_offset",
+    "SELECT lag(a) OVER (ORDER BY ¦proctime()) FROM t": "_offset",
+    "SELECT ¦tumble(INTERVAL 1 MINUTE) FROM t": "belongs in FROM",
+    "SELECT b FROM t GROUP BY b ¦EMIT ON WINDOW CLOSE": "remove EMIT",
+    "SELECT b FROM t ¦WINDOW TUMBLING (SIZE 1 MINUTE) GROUP BY b": "window in FROM",
+    "SELECT a FROM t FOR SYSTEM_TIME AS OF ¦a": "ASOF JOIN",
+    "SELECT count(*) FROM ¦session(t, _timestamp, '1s') GROUP BY b": "GROUP BY window_start",
     "SELECT (a ¦FROM t": "syntax error at 'FROM'",
 }
 STATEMENTS = {
@@ -37,6 +44,7 @@ STATEMENTS = {
     "CREATE TABLE u (a INT ¦DEFAULT 1)": "expected NOT NULL",
     "CREATE TABLE u (a TIMESTAMP, ¦WATERMARK FOR a AS a)": "grace",
     "CREATE TABLE u (a INT)\n¦CREATE TABLE w (a INT)": "expected ';'",
+    "CREATE TABLE u (a JSON) WITH (¦timestamp = 'a.b')": "write a materialized view",
     "¦SET TimeZone = 'Europe/Prague'": "before the first table",
     "¦CREATE FUNCTION f AS 'math:missing'": "cannot import",
 }

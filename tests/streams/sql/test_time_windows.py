@@ -1,5 +1,6 @@
 """Windows give DuckDB's results, and close whenever their bounds follow from the event time."""
 
+import random
 import re
 from datetime import timedelta
 
@@ -7,7 +8,7 @@ import pytest
 
 from moldau.streams import TestDriver
 from moldau.streams.sql.syntax.errors import SqlError
-from tests.support.sql_views import assert_same_rows, changes, database, view_app, view_rows
+from tests.support.sql_views import START, assert_same_rows, changes, database, view_app, view_rows
 
 pytestmark = pytest.mark.slow
 
@@ -68,6 +69,27 @@ def test_groups_with_a_bound_close_and_equal_duckdb(query):
 )
 def test_bounds_are_ordinary_columns_elsewhere(query):
     checked_app(query)
+
+
+@pytest.mark.parametrize("commit_every", [3, 40])
+def test_sessions_are_exact_in_microseconds(commit_every):
+    rng, events = random.Random(1), []
+    for number in range(80):
+        placed = START + timedelta(seconds=number // 4 * 20, microseconds=rng.randrange(0, 1000, 250))
+        events.append(("bids", None, {"item": rng.choice("ab"), "price": number, "placed": placed.isoformat()}, placed))
+    rows = view_rows(
+        view_app(TOTALS.format("session(bids, placed, INTERVAL 20 SECONDS)")), events, commit_every=commit_every
+    )
+    unused = dict.fromkeys(("seq", "rate", "fee", "tags"))
+    with database([(table, key, row | unused, now) for table, key, row, now in events]) as db:
+        assert 2 < assert_same_rows(db, TOTALS.format(SESSIONS), rows) < 30
+
+
+def test_a_record_that_misses_some_of_its_windows_is_reported_once(caplog):
+    driver = TestDriver(view_app(TOTALS.format("hop(bids, placed, INTERVAL 1 MINUTE, INTERVAL 1 HOUR)")))
+    for second, warnings in (65, 0), (59, 0), (90, 0), (61, 0), (59, 1), (58, 1):
+        driver.send("bids", {"placed": 7_200_000 + second * 1000})
+        assert caplog.text.count("some of its windows") == warnings
 
 
 def test_processing_time_closes_by_the_clock():

@@ -36,6 +36,9 @@ class StoredRows:
     def encode(self, frame: pl.DataFrame) -> list[bytes]:
         return list(map(_encode, zip(*(frame[name].to_list() for name in self._schema), strict=True)))
 
+    def cell(self, row: bytes, name: str) -> Any:
+        return self._decode(b"\x91" + row)[0][list(self._schema).index(name)]
+
     def decode(self, rows: Sequence[bytes]) -> pl.DataFrame:
         """Raises Broken if they were stored with other types."""
         array = b"".join([b"\xdd", len(rows).to_bytes(4, "big"), *rows])
@@ -75,6 +78,10 @@ class NumberedParts:
 
     def merge(self, parts: Sequence[bytes], numbers: Sequence[int]) -> list[bytes]:
         return self._rows.encode(self._merged(self._rows.decode(parts), np.asarray(numbers, np.int64))) if parts else []
+
+    def extreme(self, parts: bytes, name: str) -> Any:
+        """Return the result of a `min` or `max`. For one row, this is much faster than `finish`."""
+        return self._rows.cell(parts, name)
 
     def finish(self, parts: Sequence[bytes]) -> pl.DataFrame:
         """A column for each aggregate."""

@@ -21,6 +21,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Sequence
+from datetime import timedelta
 from functools import partial
 from itertools import chain
 from operator import attrgetter
@@ -63,6 +64,7 @@ class Sessions(DynamicWindows):
         assert isinstance(self._window, Session)
         self._final_delay_ms = self._window.gap_ms
         self._backdated_ms = self._window.gap_ms - 1 if self._window.at_last_record else 0
+        self._exact_times = self._window.exact_times
         self._long = LongSessions(self._what, self._parts, context.store)
         # Long sessions and users' functions need each session's parts before the next record is added.
         self._prepares_singly = self._group.emits_each and not (self._long.is_used or self._what.calls_functions)
@@ -88,17 +90,48 @@ class Sessions(DynamicWindows):
         for at, (key, line) in enumerate(zip(records.keys, self._timelines.load(records.keys), strict=True)):
             new = sessions[bounds[at] : bounds[at + 1]]
             line.group, end = line.group or records.groups[at], new[0].time
+            is_exact = self._exact_times is not None  # then a session that ends at the same time may continue
             if line.pages:
-                self._timelines.unfold(key, line, new[0].start + 1)
-            place = bisect_right(line.entries, new[0].start, key=entry_time)
-            if place < len(line.entries):
-                new = _joined(key, line, sorted([*line.entries[place:], *new], key=_start), joins)
+                self._timelines.unfold(key, line, new[0].start + 1 - is_exact)
+            place = bisect_right(line.entries, new[0].start - is_exact, key=entry_time)
+            if place < len(line.entries) or (is_exact and len(new) > 1):
+                new = self._joined(key, line, sorted([*line.entries[place:], *new], key=_start), joins)
             changes.append((key, line, place, new, end))
         pieces = [member.parts for _, _, _, members in joins for member in members]
         numbers = [number for number, join in enumerate(joins) for _ in join[3]]
         for join, parts in zip(joins, self._parts.merge(pieces, numbers), strict=True):
             join[2].parts = parts
         return partial(self._apply, changes, joins)
+
+    def _joined(self, key: bytes, line: Timeline, sessions: list[Entry], joins: list[_Join]) -> list[Entry]:
+        """Replace each run of overlapping sessions by a new one, and add that to `joins`."""
+        joined = [sessions[0]]
+        members: list[Entry] = []
+        for index, session in enumerate(sessions[1:], 1):
+            last = joined[-1]
+            if session.start > last.time or (
+                # At most two start in one millisecond: a stored session and a new one.
+                session.start == last.time and not self._is_within_gap(members or [last], sessions[index : index + 2])
+            ):
+                joined.append(session)
+                members = []
+                continue
+            if not members:
+                members = [last]
+                last = joined[-1] = Entry(last.time, last.start, b"")
+                joins.append((key, line, last, members))
+            members.append(session)
+            last.time = max(last.time, session.time)
+        return joined
+
+    def _is_within_gap(self, earlier: list[Entry], later: list[Entry]) -> bool:
+        """Whether sessions that only touch in milliseconds overlap in their exact times."""
+        if self._exact_times is None:
+            return False
+        first, last = self._exact_times
+        start = min(self._parts.extreme(session.parts, first) for session in later)
+        end = max(self._parts.extreme(session.parts, last) for session in earlier if session.time == later[0].start)
+        return bool(start - end < timedelta(milliseconds=self._window.reach_ms))
 
     def _prepare_singly(self, records: SortedRecords) -> Callable[[], None]:
         """Find the session after each record. Each is the merge of a prefix of a growing list of parts."""
@@ -222,21 +255,3 @@ class Sessions(DynamicWindows):
 
 def _overlapping(sessions: list[Entry], start: int, end: int) -> slice:
     return slice(bisect_right(sessions, start, key=entry_time), bisect_left(sessions, end, key=_start))
-
-
-def _joined(key: bytes, line: Timeline, sessions: list[Entry], joins: list[_Join]) -> list[Entry]:
-    """Replace each run of overlapping sessions by a new one, and add that to `joins`."""
-    found, members = [sessions[0]], None
-    for session in sessions[1:]:
-        last = found[-1]
-        if session.start >= last.time:
-            found.append(session)
-            members = None
-            continue
-        if members is None:
-            members = [last]
-            last = found[-1] = Entry(last.time, last.start, b"")
-            joins.append((key, line, last, members))
-        members.append(session)
-        last.time = max(last.time, session.time)
-    return found

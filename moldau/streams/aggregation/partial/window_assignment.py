@@ -42,6 +42,16 @@ def late_records(window: Window | None, delay_ms: int, times: Timestamps, now: T
     return found
 
 
+def has_partly_late(window: Hopping, grace_ms: int, times: Timestamps, now: Timestamps) -> bool:
+    """Whether a record is late for some of its windows, but not for all."""
+    is_behind = now - times > grace_ms
+    if not is_behind.any():
+        return False
+    times, now = times[is_behind], now[is_behind]
+    panes, is_open = assign_panes(window, grace_ms, times, now)
+    return bool((is_open & (panes != assign_panes(window, grace_ms, times, times)[0])).any())
+
+
 def window_end(window: FixedWindow, start: pl.Expr, starts: pl.Series) -> pl.Expr:
     """The end of the window that begins at `start`, which is one of `starts`."""
     if not isinstance(window, Calendar) or starts.is_empty():

@@ -14,7 +14,15 @@ from moldau.streams.sql.binding.names import Names
 from moldau.streams.sql.binding.placement import as_fields, filtered, joined
 from moldau.streams.sql.binding.scopes import Column, Scope, renamed, unknown
 from moldau.streams.sql.binding.subqueries import as_condition
-from moldau.streams.sql.binding.trees import bare, conjuncts, filled, placed, reject_other_clauses, unsupported
+from moldau.streams.sql.binding.trees import (
+    ALTERNATIVES,
+    bare,
+    conjuncts,
+    filled,
+    placed,
+    reject_other_clauses,
+    unsupported,
+)
 from moldau.streams.sql.nodes import Join, JoinKind, Node, TimeWindows, Unnest, field
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.statements import WindowCall
@@ -48,7 +56,8 @@ def unnested(node: Node, arguments: Sequence[exp.Expr], like: str, at: exp.Expr,
 
 def _table(binder: Binder, given: exp.Expr) -> Rows:
     if not isinstance(given, exp.Table | exp.Subquery):
-        raise unsupported(f"{given.key.upper()} at this place", given, "read a table, or use CASE or a join")
+        advice = ALTERNATIVES.get(given.key.upper(), "read a table, or use CASE or a join")
+        raise unsupported(f"{given.key.upper()} at this place", given, advice)
     if given.args.get("db"):
         raise SqlError(f'write a name with dots in double quotes: "{given.text("db")}.{given.name}"', given)
     reject_other_clauses(given, ("this", "alias", "joins"))

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from sqlglot import exp
 
 from moldau.streams.sql.binding.calls import is_aggregate
-from moldau.streams.sql.binding.scopes import Scope, unknown
+from moldau.streams.sql.binding.scopes import Column, Scope, unknown
 from moldau.streams.sql.binding.subqueries import EXISTS, VALUE, Subqueries
 from moldau.streams.sql.binding.trees import operand, placed, unsupported
 from moldau.streams.sql.nodes import field
@@ -22,6 +22,10 @@ if TYPE_CHECKING:
 # Each with its opposite.
 _COMPARISONS: dict[type, tuple[str, str]] = {exp.EQ: ("=", "<>"), exp.NEQ: ("<>", "="), exp.LT: ("<", ">=")}
 _COMPARISONS |= {exp.LTE: ("<=", ">"), exp.GT: (">", "<="), exp.GTE: (">=", "<")}
+
+_WINDOW_ADVICE = "a window belongs in FROM: write FROM tumble(table, time, INTERVAL '1 minute') GROUP BY window_start"
+_MISPLACED = dict.fromkeys(("tumble", "hop", "session"), _WINDOW_ADVICE)
+_MISPLACED["proctime"] = "proctime() is allowed only as the time of tumble, hop or session: use _timestamp or _offset"
 
 
 class Names:
@@ -42,6 +46,9 @@ class Names:
 
         def replace(node: exp.Expr) -> exp.Expr:
             _reject_unsupported(node)
+            name = function_name(node)
+            if name in _MISPLACED and not self._binder.translation.scalars.has_function(name):
+                raise SqlError(_MISPLACED[name], node)
             if grouped is not None and is_aggregate(node, self._binder.translation):
                 return self.resolved(node)
             match node:
@@ -82,6 +89,8 @@ class Names:
         scope = self._scope.outer
         while found is None and scope is not None:
             found, scope = _find(scope, parts), scope.outer
+        if found is None and not node.table and (row := self._scope.of_table(node.name)):
+            found = _struct_of(row, node)
         if found is None:
             columns = self._scope.columns
             known = [f"{each.table}.{each.name}" if node.table else each.name for each in columns]
@@ -123,6 +132,16 @@ def _find(scope: Scope, parts: Sequence[exp.Expr]) -> exp.Expr | None:
     found = placed(field(column.field), first)
     found.meta["name"] = column.name
     return dotted([exp.Paren(this=found), *members]) if members else found
+
+
+def _struct_of(columns: Sequence[Column], at: exp.Expr) -> exp.Expr:
+    """A table's name stands for its row."""
+    members = [
+        exp.PropertyEQ(this=exp.to_identifier(column.name, quoted=True), expression=placed(field(column.field), at))
+        for column in columns
+        if not column.is_hidden
+    ]
+    return exp.Anonymous(this="struct_pack", expressions=members)
 
 
 def _names_a_member(column: exp.Column) -> bool:

@@ -12,7 +12,7 @@ from sqlglot import exp
 from moldau.streams.sql.binding.from_clause import Rows
 from moldau.streams.sql.binding.scopes import BoundQuery, Column, Scope, renamed, unknown
 from moldau.streams.sql.binding.selects import SelectBinder
-from moldau.streams.sql.binding.trees import cast, filled, reject_other_clauses, unsupported
+from moldau.streams.sql.binding.trees import ALTERNATIVES, cast, filled, reject_other_clauses, unsupported
 from moldau.streams.sql.nodes import Aggregation, Computation, Join, Node, Scan, Union, field
 from moldau.streams.sql.relations import Source
 from moldau.streams.sql.syntax.errors import SqlError
@@ -39,7 +39,7 @@ class Binder:
 
     def query(self, query: exp.Expr, outer: Scope | None = None) -> BoundQuery:
         if not isinstance(query, exp.Select | exp.Subquery | exp.SetOperation):
-            raise unsupported(query.key.upper(), query, "write a SELECT")
+            raise unsupported(query.key.upper(), query, ALTERNATIVES.get(query.key.upper(), "write a SELECT"))
         if not isinstance(query, exp.Select) and any(map(query.args.get, _ROW_CLAUSES)):
             inner = query.copy()
             clauses = {name: inner.args.pop(name, None) for name in _ROW_CLAUSES}

@@ -11,6 +11,13 @@ from moldau.streams.sql.syntax.dialect import parse, sql_of
 from moldau.streams.sql.syntax.errors import SqlError, start_of
 
 _CLAUSE_NAMES = {"pivots": "PIVOT", "by_name": "BY NAME", "laterals": "LATERAL", "when": "AT", "ilike": "ILIKE"}
+_CLAUSE_NAMES["version"] = "FOR SYSTEM_TIME AS OF"
+_STORED_ADVICE = "`moldau sql` can run it over stored records"
+ALTERNATIVES = {
+    "PIVOT": "write an aggregate with FILTER for each column; instead of UNPIVOT, use UNION ALL",
+    "LATERAL": "use a join, and QUALIFY row_number() for the first rows of each group",
+    "FOR SYSTEM_TIME AS OF": "write ASOF JOIN ... ON orders.item = prices.id AND orders.placed >= prices.since",
+}
 
 
 def bare(node: exp.Expr) -> exp.Expr:
@@ -80,10 +87,10 @@ def reject_other_clauses(node: exp.Expr, known: Iterable[str]) -> None:
         if value and name not in known:
             first = value[0] if isinstance(value, list) else value
             clause = _CLAUSE_NAMES.get(name, name.replace("_", " ").strip().upper())
-            raise unsupported(clause, first if isinstance(first, exp.Expr) else node)
+            raise unsupported(
+                clause, first if isinstance(first, exp.Expr) else node, ALTERNATIVES.get(clause, _STORED_ADVICE)
+            )
 
 
-def unsupported(
-    what: str | None, at: exp.Expr, advice: str = "`moldau sql` can run it over stored records"
-) -> SqlError:
+def unsupported(what: str | None, at: exp.Expr, advice: str = _STORED_ADVICE) -> SqlError:
     return SqlError(f"{what or sql_of(at)[:60]} is not supported in a continuous query: {advice}", at)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from functools import partial
 from itertools import groupby
 from typing import Any
@@ -22,6 +23,10 @@ from moldau.streams.sql.syntax.statements import (
 )
 
 _WATERMARK_ADVICE = "instead of WATERMARK, write WITH (timestamp = 'COLUMN', grace = '5 seconds')"
+_FOREIGN_CLAUSES = {
+    r"\bWINDOW\s+(TUMBLING|HOPPING|SESSION)\s*\(": "write a window in FROM, as in tumble(table, time, size)",
+    r"\bEMIT\s+(CHANGES|FINAL|ON\s+WINDOW\s+CLOSE)\s*$": "remove EMIT: a window's result is written when it closes",
+}
 
 
 def parse_script(text: str) -> list[Statement]:
@@ -33,7 +38,13 @@ def parse_script(text: str) -> list[Statement]:
 
 def parse_query(statement: Statement) -> exp.Expr:
     """The places in the result are those in the script."""
-    return parse(" " * statement.start + statement.text)
+    try:
+        return parse(" " * statement.start + statement.text)
+    except SqlError:
+        for pattern, advice in _FOREIGN_CLAUSES.items():
+            if clause := re.search(pattern, statement.text, re.IGNORECASE):
+                raise SqlError(advice, statement.start + clause.start()) from None
+        raise
 
 
 class _DeclarationParser(VerbatimParser):

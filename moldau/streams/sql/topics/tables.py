@@ -29,6 +29,8 @@ if TYPE_CHECKING:
     from moldau.serialization.schema_cache import SchemaCache
     from moldau.streams.dsl.app import App
 
+_COMPUTED_TIME = "To compute a time, write a materialized view, and declare its topic as another table"
+
 
 class DeclaredTable:
     """A `Source`. The app reads the topic from the first use on, once for all views. Raises SqlError.
@@ -138,11 +140,13 @@ class DeclaredTable:
         """Return None for `_timestamp`."""
         if folded(name) == TIMESTAMP and TIMESTAMP in self.hidden_columns:
             return None
+        if not name.isidentifier() and folded(name) not in map(folded, self.columns):
+            raise SqlError(f"timestamp must name a column. {_COMPUTED_TIME}", start)
         column = self._column(name, start)
         if field_type(self.columns[column]) not in (FieldType.INT, FieldType.DATETIME):
             raise SqlError(
                 f"{column} is {self.columns[column]}, so it cannot be a row's time: declare it as TIMESTAMPTZ, "
-                "TIMESTAMP, or BIGINT for epoch milliseconds",
+                f"TIMESTAMP, or BIGINT for epoch milliseconds. {_COMPUTED_TIME}",
                 start,
             )
         return column

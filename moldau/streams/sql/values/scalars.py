@@ -56,6 +56,13 @@ class Scalars:
         if self._functions.setdefault(name.lower(), function) != function:
             raise SqlError(f"there is already a function {name}: give this one another name")
 
+    def has_function(self, name: str) -> bool:
+        try:
+            self.connection.sql(f"SELECT {name}(NULL)")
+        except duckdb.Error as error:
+            return not isinstance(error, duckdb.CatalogException)
+        return True
+
     def is_aggregate(self, name: str) -> bool:
         return catalog.is_aggregate(name.lower())
 
@@ -145,7 +152,7 @@ class Scalars:
         parts = self._evaluated(value, "[year(_value), month(_value), epoch_us(_value)]")
         years, months, micros = parts[0].as_py()
         if years or months:
-            raise SqlError("months and years have no fixed length: give this interval in days", value)
+            raise SqlError("months have no fixed length: use days, or GROUP BY date_trunc('month', TIME)", value)
         return None if micros is None else timedelta(microseconds=micros)
 
     def _evaluated(self, value: exp.Expr, result: str) -> Any:

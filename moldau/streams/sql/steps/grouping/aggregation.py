@@ -9,7 +9,7 @@ from datetime import timedelta
 from duckdb.sqltypes import BIGINT
 from sqlglot import exp
 
-from moldau.streams.dsl.aggregates import count
+from moldau.streams.dsl import aggregates as dsl
 from moldau.streams.dsl.stream import Stream
 from moldau.streams.dsl.topology import WINDOW_END, WINDOW_START
 from moldau.streams.dsl.values.expressions import Expr, col
@@ -22,6 +22,7 @@ from moldau.streams.sql.steps.grouping.group_windows import GroupWindow, grouped
 from moldau.streams.sql.steps.grouping.time_windows import as_node, slide_ms
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.translation import Translation
+from moldau.streams.sql.values.types import INTEGERS
 
 _FEW_VALUES = ("boolean", "enum", "tinyint", "utinyint", "smallint", "usmallint")
 
@@ -35,6 +36,7 @@ def build_aggregation(node: Aggregation, needed: set[str], translation: Translat
     columns = AggregateColumns(translation, has_event_time=has_event_time)
     by, results = _groups(node.groups if window is None else window.groups, columns)
     results |= {name: translate_call(name, call, columns) for name, call in calls.items()}
+    window = window and _with_exact_times(window, columns)
     table = _aggregated(source, by, columns, window)
     if window is None:
         _warn_of_growth(node, source, columns)
@@ -64,6 +66,19 @@ def _groups(groups: Mapping[str, exp.Expr], columns: AggregateColumns) -> tuple[
     return by, results
 
 
+def _with_exact_times(closing: GroupWindow, columns: AggregateColumns) -> GroupWindow:
+    """A session's bounds follow from its rows' times, which may have microseconds."""
+    if not isinstance(closing.window, Session) or closing.time is None:
+        return closing
+    translation, kind = columns.translation, columns.translation.type_of(closing.time)
+    if kind.id in (*INTEGERS, "date"):
+        return closing
+    time = columns.input(closing.time)
+    first = columns.add(translation.new_field("first_time", kind), dsl.min(time), kind).name
+    last = columns.add(translation.new_field("last_time", kind), dsl.max(time), kind).name
+    return replace(closing, window=replace(closing.window, exact_times=(first, last)))
+
+
 def _aggregated(
     source: Relation, by: Mapping[str, Expr], columns: AggregateColumns, window: GroupWindow | None
 ) -> Stream:
@@ -74,7 +89,7 @@ def _aggregated(
     if window is not None:
         grace, time = (timedelta(0), "processing") if window.by_clock else (source.grace, "event")
         grouped = grouped.window(window.window, grace, time=time)
-    aggregates = columns.aggregates or {translation.new_field("rows", BIGINT): count()}
+    aggregates = columns.aggregates or {translation.new_field("rows", BIGINT): dsl.count()}
     return grouped.aggregate(translation.step_name("groups"), **aggregates)
 
 
@@ -86,6 +101,10 @@ def _with_bounds(
         for bound, offsets in ((col(WINDOW_START), closing.starts), (col(WINDOW_END), closing.ends))
         for name, offset in offsets.items()
     }
+    if isinstance(closing.window, Session) and closing.window.exact_times:
+        first, last = map(col, closing.window.exact_times)
+        end = last + timedelta(milliseconds=closing.window.gap_ms)
+        bounds = dict.fromkeys(closing.starts, first) | dict.fromkeys(closing.ends, end)
     if closing.checked:
         table = table.filter(col(results[closing.checked].name) == bounds[closing.checked])
     relation = translation.selected(Relation(table, Changes.CORRECTIONS), (), {**results, **bounds})

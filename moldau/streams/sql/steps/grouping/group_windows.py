@@ -27,7 +27,7 @@ class GroupWindow:
     """`starts` and `ends`: fields that are this many milliseconds after that bound of the DSL window.
 
     `groups`: those that the DSL needs. `checked`: one of them that must equal its value in `starts`. `deferred`: the
-    steps that read only bounds, and run after the aggregation.
+    steps that read only bounds, and run after the aggregation. `time`: that of the query's own window.
     """
 
     window: Tumbling | Hopping | Session
@@ -37,6 +37,7 @@ class GroupWindow:
     by_clock: bool = False
     checked: str = ""
     deferred: Sequence[RowStep] = ()
+    time: exp.Expr | None = None
 
 
 def with_steps(node: Node, steps: Sequence[RowStep]) -> Node:
@@ -116,7 +117,9 @@ def _windowed_input(
     groups = _direct_groups(node, source, steps, read)
     if groups is not None and delay_ms is not None and (isinstance(window, Session) or not delay_ms % slide_ms(window)):
         starts, ends = {source.start: -delay_ms}, {source.end: -delay_ms}
-        return relation, GroupWindow(window, groups, starts, ends, by_clock=source.time is None, deferred=steps)
+        return relation, GroupWindow(
+            window, groups, starts, ends, by_clock=source.time is None, deferred=steps, time=source.time
+        )
     relation = translation.build(with_steps(replace(source, input=as_node(relation)), steps), needed)
     if (inherited := _inherited_window(node, relation)) is not None or delay_ms is None:
         return relation, inherited

@@ -80,14 +80,14 @@ def timestamp_delay_ms(node: TimeWindows, window: Tumbling | Hopping | Session, 
 
 def build_time_windows(node: TimeWindows, needed: set[str], translation: Translation) -> Relation:
     window, kept = window_of(node, translation), needed - {node.start, node.end}
-    if kept == needed and not isinstance(window, Hopping):
-        return translation.build(node.input, needed)
     if isinstance(window, Session) or node.time is None:
         raise SqlError(
             "sessions and windows of proctime() get their bounds from an aggregation: add GROUP BY window_start, "
             "and do not use the bounds in a join, inside an aggregate, or in one expression with other columns",
             node.at,
         )
+    if kept == needed and not isinstance(window, Hopping):
+        return translation.build(node.input, needed)
     relation = translation.build(node.input, kept | fields_in(node.time))
     is_aligned = timestamp_delay_ms(node, window, relation) == 0
     time = translation.scalars.to_milliseconds(translation.compiled(node.time), translation.type_of(node.time))
