@@ -94,6 +94,9 @@ def sql(
     from moldau.streams.errors import require_sql_extra
 
     require_sql_extra()
+    from moldau.sql.startup import import_quickly
+
+    import_quickly()
     from moldau.cli.sql.runner import ScriptRunner
     from moldau.cli.sql.shell import Shell
 
@@ -126,14 +129,12 @@ def _database(connection: Connection, url: str | None, programs: Sequence[str]) 
     options = click.get_current_context().params
     with ExitStack() as stack:
         registry = None
-        if own:
-            settings = SerializerSettings.parse(own, client, {REGISTRY_VARIABLE: url} if url else os.environ)
+        chosen = url or profile_for(options["bootstrap"], options["profile"]).registry
+        default = chosen or _platform_addresses(connection).get("registry", "")
+        if own or (default and not chosen):
+            settings = SerializerSettings.parse(own, client, {REGISTRY_VARIABLE: default})
             registry = stack.enter_context(closing(settings.clients()[0]))
-        elif (
-            url
-            or "registry" in _platform_addresses(connection)
-            or profile_for(options["bootstrap"], options["profile"]).registry
-        ):
+        elif chosen:
             registry = stack.enter_context(closing(client_of(registry_login(url))))
         yield stack.enter_context(
             Database(replace(connection, settings=client), registry, programs=_programs(programs, connection))

@@ -59,8 +59,24 @@ class Rewriter:
         if not table.alias:
             table.set("alias", exp.TableAlias(this=exp.to_identifier(name, quoted=True)))
         if added:
+            self._reject_whole_rows(table)
             _exclude_from_stars(table, added)
         return True
+
+    def _reject_whole_rows(self, table: exp.Table) -> None:
+        """Unlike `*`, a pattern and a table's name as a value cannot omit the added columns."""
+        select, alias = table.parent_select or table, table.alias.lower()
+        names = {column.lower() for stored in self._tables.values() for column in stored.declared.columns}
+        names |= {item.alias.lower() for item in select.expressions}
+        for node in select.find_all(exp.Column, exp.Anonymous):
+            is_row = isinstance(node, exp.Column) and not node.table and node.name.lower() in {alias} - names
+            is_pattern = function_name(node) == "columns" and not node.find(exp.Star)
+            if (
+                (is_row or is_pattern)
+                and node.parent_select is select
+                and node.find_ancestor(exp.Table, exp.Select) is select
+            ):
+                raise SqlError(f"this would include hidden columns of {table.alias}: use it in an outer query", node)
 
     def _source(self, source: exp.Expr, table: exp.Table) -> tuple[str | None, list[str]]:
         """Return the replacement, if it needs one, and its columns that `*` omits. `source` is or is within `table`."""

@@ -60,7 +60,7 @@ def test_a_check_reports_the_file_to_watch_and_the_topics_not_to_create(tmp_path
 @pytest.mark.interop
 def test_a_program_in_a_platform_waits_for_its_schema(tmp_path, capsys):
     def answer(*arguments):
-        run(["sql", *arguments, "--output", "name"])
+        run(["sql", "-b", project.addresses["bootstrap"], *arguments, "--output", "name"])
         return capsys.readouterr().out.strip()
 
     Path("shop.sql").write_text("CREATE TABLE bids;" + VIEW)

@@ -135,6 +135,8 @@ def test_functions_macros_and_local_tables(database):
     ("text", "reason"),
     [
         ("SELECT 1;\n FROM tumble(bids, placed, INTERVAL 1 MONTH)", "line 2, column 28: months differ"),
+        ("SELECT COLUMNS('e') FROM bids WHERE _key IS NULL", "would include hidden columns"),
+        ("SELECT to_json(b), _key FROM bids b", "would include hidden columns"),
         ("FROM hop(bids, placed, '2s', '1s')", "the slide is longer"),
         ("CREATE TABLE t (a INT) WITH (topik = 'x')", "did you mean topic"),
         ("FROM bids ASOF JOIN items ON item = id AND price >= stock", "an inequality for _timestamp"),
