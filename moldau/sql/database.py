@@ -141,12 +141,22 @@ class Database:
             return result.columns
 
     def add_table(self, name: str, open_table: Callable[[QueryRun], ScannedTable]) -> None:
-        """Add a table, which hides a topic of the same name. For internal use."""
+        """Add a table, which hides a topic of the same name. For internal use.
+
+        Args:
+            name: The name in queries.
+            open_table: Called once in each statement that uses the table.
+        """
         others = {other: table for other, table in self._catalog.tables.items() if other.lower() != name.lower()}
         self._catalog.tables = {**others, name: open_table}
 
     def add_table_function(self, name: str, open_table: OpenTable) -> None:
-        """Add a function whose `open_table` takes the QueryRun and one to three texts. For internal use."""
+        """Add or replace a table function. For internal use.
+
+        Args:
+            name: The name in queries.
+            open_table: Takes the QueryRun, and one to three texts.
+        """
         self._catalog.functions[name] = open_table
         self.duckdb.execute(macro_of(name, open_table))
 
