@@ -39,7 +39,8 @@ class StreamSource:
             raise SqlError("a stream of plain dicts has no columns: read it with value=YourClass, or select() fields")
         self._stream = stream
         self._changes = _changes(step)
-        self.columns = {name: sql_type(kind) for name, kind in step.value.schema.items()}
+        annotations = {field.name: field.type for field in step.value.fields}
+        self.columns = {name: sql_type(kind, annotations.get(name)) for name, kind in step.value.schema.items()}
         hidden = [KEY] if self._changes is Changes.UPDATES else [KEY, TIMESTAMP]
         self.hidden_columns = {name: RECORD_COLUMNS[name][0] for name in hidden if name not in self.columns}
 

@@ -18,7 +18,9 @@ from __future__ import annotations
 
 import typing
 from collections.abc import Iterator
+from datetime import timedelta
 from functools import cache
+from types import UnionType
 from typing import Any
 
 import duckdb
@@ -27,6 +29,7 @@ from duckdb.sqltypes import DuckDBPyType
 
 from moldau.streams.dsl.values import field_types
 from moldau.streams.dsl.values.field_types import DECIMAL_DIGITS, FieldType, decimal_type
+from moldau.streams.dsl.values.value_classes import fields_of_class
 from moldau.streams.sql.syntax.errors import SqlError
 
 SIGNED_INTEGERS = ("tinyint", "smallint", "integer", "bigint", "hugeint")  # by width
@@ -46,6 +49,8 @@ _SQL_TYPES = {
     FieldType.DATE: sqltypes.DATE,
     FieldType.UUID: sqltypes.UUID,
 }
+# As JSON, these would be compared as text.
+_OTHER_TYPES: dict[frozenset[Any], str] = {frozenset({int, float}): "DOUBLE", frozenset({timedelta}): "INTERVAL"}
 _FIELD_TYPES: dict[str, FieldType] = {
     **{kind.id: carrier for carrier, kind in _SQL_TYPES.items()},
     **dict.fromkeys((*INTEGERS, "null"), FieldType.INT),
@@ -76,20 +81,32 @@ def _struct_type(fields: tuple[tuple[str, FieldType], ...]) -> FieldType:
     return field_types.field_type(typing.TypedDict("Struct", annotations))  # type: ignore[operator]
 
 
-def sql_type(kind: FieldType) -> DuckDBPyType:
-    """Return the SQL type for a field of a Python program. It is JSON if expressions cannot use the field."""
+def sql_type(kind: FieldType, annotation: Any = None) -> DuckDBPyType:
+    """Return the SQL type for a field of a Python program. `annotation` decides if expressions cannot use the field."""
     if kind in _SQL_TYPES:
         return _SQL_TYPES[kind]
     if kind.family == "decimal":
         return duckdb.decimal_type(DECIMAL_DIGITS, kind.scale)
     if kind.fields:
-        return duckdb.struct_type({name: sql_type(member) for name, member in kind.fields})
+        hints = {member.name: member.type for member in fields_of_class(kind.python) or ()}
+        return duckdb.struct_type({name: sql_type(member, hints.get(name)) for name, member in kind.fields})
     if kind.item is None:
-        return DuckDBPyType("JSON")
-    item = sql_type(kind.item)
+        return DuckDBPyType(_OTHER_TYPES.get(_classes(annotation), "JSON"))
+    arguments = [argument for argument in typing.get_args(kind.python) if argument is not ...]
+    item = sql_type(kind.item, arguments[-1] if arguments else None)
     if kind.family == "map":
         return duckdb.map_type(sqltypes.VARCHAR, item)
     return item if kind.family == "enum" else duckdb.list_type(item)
+
+
+def _classes(annotation: Any) -> frozenset[Any]:
+    """Return the alternatives of a union, except None."""
+    origin, arguments = typing.get_origin(annotation), typing.get_args(annotation)
+    if origin is typing.Annotated:
+        return _classes(arguments[0])
+    if origin in (typing.Union, UnionType):
+        return frozenset[Any]().union(*map(_classes, arguments)) - {type(None)}
+    return frozenset({origin or annotation})
 
 
 def members(kind: DuckDBPyType) -> dict[str, DuckDBPyType]:

@@ -1,8 +1,11 @@
 """Each SQL type keeps its values, equality and order while the DSL carries it."""
 
+from datetime import timedelta
+
 import msgspec
 import pytest
 
+from moldau.streams import App, TestDriver
 from moldau.streams.columnar.columns import to_column
 from moldau.streams.columnar.serde import ValueSerde, stored_row, to_json
 from moldau.streams.dsl.values.schema import value_type
@@ -74,3 +77,18 @@ def test_a_value_that_cannot_be_carried_fails(sql: str) -> None:
     compiled = rows.compiled(sql)
     with pytest.raises((ValueError, OverflowError)):
         rows.computed(compiled)
+
+
+@pytest.mark.slow
+def test_numbers_and_durations_of_a_python_stream_are_not_compared_as_text() -> None:
+    class Bid(msgspec.Struct):
+        price: int | float | None
+        waits: list[timedelta]
+
+    app = App("shop")
+    query = "SELECT max(price) AS price, epoch(max(waits[1])) AS wait FROM bids"
+    app.sql(f"CREATE MATERIALIZED VIEW v AS {query}", tables={"bids": app.stream("bids", value=Bid)})
+    driver = TestDriver(app)
+    for number in 9, 10.5, -1:
+        driver.send("bids", Bid(number, [timedelta(seconds=number)]))
+    assert driver.read("v")[-1].json() == {"price": 10.5, "wait": 10.5}
