@@ -11,7 +11,7 @@ import msgspec
 
 from moldau.serialization.changes import column_types
 from moldau.serialization.changes.column_types import MSGPACK_TYPE, UNKNOWN_TYPE, ColumnType
-from moldau.serialization.changes.column_values import load_json
+from moldau.serialization.changes.column_values import TIME_UNITS, load_json
 from moldau.serialization.schemas.values import ReadOptions, TypedReader
 from moldau.serialization.wire_format import prefix_size
 
@@ -48,9 +48,13 @@ def msgpack_payload(data: bytes) -> Payload:
     return msgspec.msgpack.decode(data), MSGPACK_TYPE
 
 
-def registry_payload(registry: StructRegistry, data: bytes) -> Payload:
-    """Read data whose schema was fetched, whichever format that has."""
-    read, types = _registry_reader(registry.schema_of(data))
+def registry_payload(registry: StructRegistry, data: bytes, reader: CachedSchema | None = None) -> Payload:
+    """Read data whose schema was fetched, whichever format that has.
+
+    If `reader` is compatible with that schema, the result has its field names and defaults.
+    """
+    writer = registry.schema_of(data)
+    read, types = _registry_reader(writer) if reader is None else _resolving_reader(writer, reader)
     return read(data, prefix_size(data)), types
 
 
@@ -67,3 +71,22 @@ def _registry_reader(schema: CachedSchema) -> tuple[TypedReader, ColumnType]:
     # Without logical types, a date that Python cannot hold fails only if its column is used.
     read = parsed.typed_reader(ReadOptions(logical_types=False))
     return read, column_types.from_avro(parsed.type) if schema.kind == "AVRO" else UNKNOWN_TYPE
+
+
+@lru_cache(CACHED_SCHEMAS)
+def _resolving_reader(writer: CachedSchema, reader: CachedSchema) -> tuple[TypedReader, ColumnType]:
+    if writer.kind != reader.kind or writer.kind == "JSON" or reader.parsed.incompatibilities(writer.parsed):
+        return _registry_reader(writer)
+    if writer.kind == "PROTOBUF":
+        return _registry_reader(reader)
+    read = writer.parsed.typed_reader(ReadOptions(schema=reader.parsed, logical_types=False))
+    return read, _with_units(_registry_reader(reader)[1], _registry_reader(writer)[1])
+
+
+def _with_units(wanted: ColumnType, written: ColumnType) -> ColumnType:
+    """Avro's resolution converts neither units nor scales."""
+    if written.name == "Decimal" or written.name in TIME_UNITS:
+        return written
+    fields = {name: _with_units(column, written.of(name)) for name, column in wanted.fields.items()}
+    items = wanted.items and _with_units(wanted.items, written.items or UNKNOWN_TYPE)
+    return ColumnType(wanted.name, wanted.scale, fields, items)

@@ -71,6 +71,7 @@ class SelectNode(StatelessNode):
     computed: Mapping[str, Expr]
     extends: bool
     text: str
+    declared: str = ""  # for the fingerprint: how the passed fields were read, if the input's class does not say
 
     def fields_read(self, given: ValueType, result: ValueType, later: list[str] | None, /) -> list[str] | None:
         if self.extends or not all(each in given.schema for each in self.passed.values()):

@@ -239,7 +239,7 @@ class Comparison:
                 return Difference(Severity.FORWARD, "the steps before it have changed while records wait in it")
             return None
         if old.logic != new.logic and name in self.graph.plan.sql_stages:  # a mixture would answer neither query
-            return Difference(Severity.MEANING, "its query, or a table or function that the query reads, has changed")
+            return Difference(Severity.MEANING, "its query, or a table, schema or function that it reads, has changed")
         if old.logic != new.logic:
             return Difference(Severity.FORWARD, "a function, an option or a step on its stream has changed")
         return MIXED if old.is_mixed else None

@@ -51,6 +51,8 @@ def has_structure(cls: type) -> bool:
 
 def field_options(cls: Any) -> dict[str, dict[str, Any]]:
     """The type, encoded name and default of each field, in the order of declaration."""
+    if row_format(cls) is not None:  # `class_options` has those that matter
+        return {}
     if issubclass(cls, Enum):
         return {name: {"value": member.value} for name, member in sorted(cls.__members__.items())}
     if _is_typed_dict(cls):

@@ -46,7 +46,7 @@ from moldau.streams.columnar.value_decoders import KERNEL_RECORDS, RecordDecoder
 from moldau.streams.dsl.key_formats import JAVA_NUMBERS
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS, SinkNode, SourceNode, Step, TableSource
-from moldau.streams.dsl.values.row_formats import row_format
+from moldau.streams.dsl.values.row_formats import RowFormat, row_format
 from moldau.streams.dsl.values.schema import ValueType, value_type
 from moldau.streams.engine.key_codecs import (
     KeyEncoder,
@@ -175,9 +175,9 @@ class TopicFormats:
         read = self.payload_reader(source.topic, source.key_format)
         return read if source.changes or is_by_name else in_one_order(read)  # a primary key may be reordered
 
-    def payload_reader(self, topic: str, form: str) -> PayloadReader:
+    def payload_reader(self, topic: str, form: str, rows: RowFormat | None = None) -> PayloadReader:
         if form in REGISTRY_FORMATS:
-            return partial(registry_payload, self.registry.of_topic(topic))
+            return partial(registry_payload, self.registry.of_topic(topic), reader=rows.schema if rows else None)
         return json_payload if form == JSON else msgpack_payload
 
     def row_decoder(self, source: SourceNode | TableSource, value: ValueType) -> ValueDecoder:
@@ -188,7 +188,7 @@ class TopicFormats:
 
     def decoder(self, topic: str, form: str, value: ValueType) -> ValueDecoder:
         if (rows := row_format(value.type)) is not None:
-            return rows.decoder(self.payload_reader(topic, form))
+            return rows.decoder(self.payload_reader(topic, form, rows))
         if form in REGISTRY_FORMATS:
             mirror = StructMirror(value.type, is_read=True)
             read = mirror.reader(self.registry.of_topic(topic).reader(REGISTRY_FORMATS[form], mirror.struct))

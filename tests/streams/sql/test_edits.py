@@ -33,7 +33,9 @@ def totals(driver):
     return [json.loads(row)["total"] for row in current_rows(driver.read("totals"))]
 
 
-@pytest.mark.parametrize(("old", "new", "total"), [("> 0", "> 5", 220), ("* 2", "* 3", 333), ("sum", "max", 200)])
+@pytest.mark.parametrize(
+    ("old", "new", "total"), [("> 0", "> 5", 220), ("* 2", "* 3", 333), ("sum", "max", 200), ("BIGINT", "INT", 222)]
+)
 def test_another_query_needs_a_rebuild(old, new, total):
     driver = started()
     with pytest.raises(StateMismatch):

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from msgspec import inspect as mi
 
     from moldau.serialization.changes.payloads import Payload, PayloadReader
+    from moldau.serialization.schema_cache import CachedSchema
     from moldau.streams.columnar.records import RecordColumns
     from moldau.streams.columnar.serde import ValueDecoder
 
@@ -20,11 +21,12 @@ ROW_FORMAT = "__row_format__"  # the attribute of the class
 
 
 class RowFormat(Protocol):
-    """Conversions raise ValueError. Its `repr` is part of the class's fingerprint."""
+    """Conversions raise ValueError. Its `repr` is the class's fingerprint."""
 
     is_plain: bool  # the class's own JSON is also its JSON in a topic
     key_columns: Sequence[str]  # those that are read from the record key
     attributes: Mapping[str, str]  # of the class, by column
+    schema: CachedSchema | None  # the registered one that the columns are from
 
     def key(self, payload: Payload) -> list[Any]:
         """Return the values of `key_columns`. A key without a format is a `msgspec.Raw`."""

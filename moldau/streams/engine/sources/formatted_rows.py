@@ -46,7 +46,7 @@ class RowsWithKeys:
         self._source = source
         self._format = form
         self._encode = ValueSerde(value).encode
-        self._read = formats.payload_reader(source.topic, source.format)
+        self._read = formats.payload_reader(source.topic, source.format, form)
         self._read_key = _key_reader(source, formats)
         self._stored_names = {field.name: field.encode_name for field in value.fields}
 

@@ -57,8 +57,8 @@ _PROTOBUF_PACKAGES = ("google.protobuf", "google.type", "confluent.type")
 
 def registered_columns(
     statement: CreateTable, options: Mapping[str, Any], registry: SchemaCache | Mapping[str, str]
-) -> tuple[str, list[ColumnDeclaration]]:
-    """Return the topic's format and its columns. `registry` may be settings. Raises SchemaUnavailable and SqlError."""
+) -> tuple[str, CachedSchema, list[ColumnDeclaration]]:
+    """Return the topic's format, schema and columns. `registry` may be settings. Raises SqlError."""
     advice = f"declare the columns, as in CREATE TABLE {statement.name} (id BIGINT, name TEXT)"
     try:
         schema = _latest_schema(options["topic"], registry)
@@ -72,7 +72,7 @@ def registered_columns(
         raise SqlError(f"the schema of topic {options['topic']} has no fields: {advice}", statement.start)
     form = next(name for name, kind in REGISTRY_FORMATS.items() if kind == schema.kind)
     columns = [ColumnDeclaration(name, str(kind), False, statement.start) for name, kind in members(row).items()]
-    return options.get("format", form), columns
+    return options.get("format", form), schema, columns
 
 
 def _latest_schema(topic: str, registry: SchemaCache | Mapping[str, str]) -> CachedSchema:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC
 from functools import cached_property
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from zoneinfo import ZoneInfo
 
 import msgspec
@@ -28,6 +28,9 @@ from moldau.streams.sql.topics.value_readers import folded, is_json, read_fields
 from moldau.streams.sql.topics.value_writers import Target, ValueWriter, row_type, value_writer
 from moldau.streams.sql.values.types import INTEGERS, LISTS, field_type, members
 
+if TYPE_CHECKING:
+    from moldau.serialization.schema_cache import CachedSchema
+
 _UNTYPED_TEXT = ("msgpack", "protobuf")  # a view writes JSON as text, and the reader gets no schema that says so
 
 
@@ -35,6 +38,7 @@ class SqlRows:
     """A `RowFormat`, whose class is `value`. `required` are the NOT NULL columns.
 
     `form` and `key_form` are the formats that are read. They decide whether a JSON column is inside a string.
+    `significant` are the columns in the fingerprint. Stored rows may lack the others.
     """
 
     def __init__(
@@ -47,11 +51,15 @@ class SqlRows:
         time_zone: str = "UTC",
         form: str = JSON,
         key_form: str = JSON,
+        schema: CachedSchema | None = None,
     ) -> None:
+        self.schema = schema
+        self.significant = set(columns)
         self.columns = columns
         self.key_columns = key_columns
         self.required = required
-        self.value = row_type(name, {column: field_type(kind).python for column, kind in columns.items()})
+        annotations = {column: field_type(kind).python for column, kind in columns.items()}
+        self.value = row_type(name, annotations, has_defaults=schema is not None and bool(key_columns))
         self.attributes: Mapping[str, str] = dict(zip(columns, self.value.schema, strict=True))
         self.has_plain_names = list(columns) == [field.encode_name for field in self.value.fields]
         self.is_plain = self.has_plain_names and all(map(is_plain, columns.values()))
@@ -65,11 +73,14 @@ class SqlRows:
         }
         self._has_text_key = [str(columns[column]) for column in key_columns] == ["VARCHAR"]
         self._has_integer_key = len(key_columns) == 1 and columns[key_columns[0]].id in INTEGERS
-        self._text = repr(([f"{column} {kind}" for column, kind in columns.items()], key_columns, required, time_zone))
+        self._time_zone = time_zone
         setattr(self.value.type, ROW_FORMAT, self)
 
     def __repr__(self) -> str:
-        return self._text
+        return repr((self.declared(self.significant), self.key_columns, self.required, self._time_zone))
+
+    def declared(self, columns: Collection[str]) -> str:
+        return ", ".join(f"{column} {kind}" for column, kind in self.columns.items() if column in columns)
 
     def key(self, payload: Payload) -> list[Any]:
         key, types = payload

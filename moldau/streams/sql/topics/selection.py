@@ -48,19 +48,21 @@ RECORD_COLUMNS: Mapping[str, tuple[DuckDBPyType, Expr]] = {
 }
 
 
-def selected_as(stream: Stream, result: ValueType, values: Mapping[str, str | Expr]) -> Stream:
+def selected_as(stream: Stream, result: ValueType, values: Mapping[str, str | Expr], declared: str = "") -> Stream:
     """`Stream.select` with a given class. `values` has a field of the input or an expression for each of its fields."""
     passed = {name: value for name, value in values.items() if isinstance(value, str)}
     computed = {name: value for name, value in values.items() if not isinstance(value, str)}
     text = ", ".join(name if passed.get(name) == name else f"{name}={value}" for name, value in values.items())
-    return stream._then(SelectNode(passed, computed, extends=False, text=f"select {text}"), result)
+    return stream._then(SelectNode(passed, computed, extends=False, text=f"select {text}", declared=declared), result)
 
 
-def selected_fields(stream: Stream, values: Mapping[str, str | Expr], translation: Translation) -> Stream:
+def selected_fields(
+    stream: Stream, values: Mapping[str, str | Expr], translation: Translation, declared: str = ""
+) -> Stream:
     """Select the fields of a query, without the aliases, defaults and constraints that the input's class may have."""
     values = values or {translation.new_field("row", DuckDBPyType("BOOLEAN")): lit(True)}
     result = row_type("Row", {name: field_type(translation.types[name]).python for name in values})
-    return selected_as(stream, result, values)
+    return selected_as(stream, result, values, declared)
 
 
 @dataclass

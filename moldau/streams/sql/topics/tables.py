@@ -26,7 +26,7 @@ from moldau.streams.sql.values.scalars import Scalars
 from moldau.streams.sql.values.types import field_type
 
 if TYPE_CHECKING:
-    from moldau.serialization.schema_cache import SchemaCache
+    from moldau.serialization.schema_cache import CachedSchema, SchemaCache
     from moldau.streams.dsl.app import App
 
 _COMPUTED_TIME = "To compute a time, write a materialized view, and declare its topic as another table"
@@ -45,7 +45,7 @@ class DeclaredTable:
         self._streams: dict[str | None, Stream] = {}  # by the column with their time
         self.options = parsed_options(statement, TABLE_OPTIONS)
         self._check_options()
-        declarations = statement.columns or self._registered_columns(schemas)
+        schema, declarations = (None, statement.columns) if statement.columns else self._registered_columns(schemas)
         self.columns: dict[str, DuckDBPyType] = {}
         for declaration in declarations:
             if folded(declaration.name) in map(folded, self.columns):
@@ -70,7 +70,11 @@ class DeclaredTable:
             time_zone=scalars.time_zone,
             form=JSON if has_decoded_json else self.options.get("format", JSON),
             key_form=self.options.get("key_format", JSON),
+            schema=schema,
         )
+        # A new column that no query reads needs no rebuild. Declaring one for stored rows does, to fill it.
+        if schema is not None or not self.primary_key:
+            self.rows.significant = {*self.primary_key, *filter(None, [self.time_column])}
 
     def read(self, columns: Mapping[str, str], needed: set[str], translation: Translation) -> Relation:
         return self._relation(self.stream(self.time_column), columns, needed, translation)
@@ -98,8 +102,10 @@ class DeclaredTable:
         fields = {column: name for name, column in columns.items()}
         key = tuple(fields[column] for column in self.primary_key)
         values = {name: self._value(column) for name, column in columns.items() if name in needed or name in key}
-        stream = selected_fields(stream, values, translation)
+        used = {columns[name] for name in values}
+        stream = selected_fields(stream, values, translation, self.rows.declared(used))
         if key:
+            self.rows.significant |= used
             return Relation(stream, Changes.UPDATES, key, grows=False)
         timed = {self.time_column, *self.hidden_columns.keys() & {TIMESTAMP}}
         return Relation(
@@ -122,13 +128,13 @@ class DeclaredTable:
             if name in ("renames", "snapshot_wait") and "changes" not in self.options:
                 raise SqlError(f"{name} needs changes = 'debezium'", option.start)
 
-    def _registered_columns(self, schemas: SchemaCache | None) -> list[ColumnDeclaration]:
+    def _registered_columns(self, schemas: SchemaCache | None) -> tuple[CachedSchema, list[ColumnDeclaration]]:
         from moldau.streams.sql.topics.registered_columns import registered_columns
 
-        self.options["format"], declarations = registered_columns(
+        self.options["format"], schema, declarations = registered_columns(
             self._statement, self.options, schemas or self._app.settings
         )
-        return declarations
+        return schema, declarations
 
     def _column(self, name: str, start: int | None) -> str:
         for column in self.columns:

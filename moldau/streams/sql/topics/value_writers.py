@@ -18,7 +18,7 @@ from duckdb.sqltypes import DuckDBPyType
 
 from moldau.serialization.changes.column_values import dump_json, load_json
 from moldau.streams.columnar.serde import named_floats
-from moldau.streams.dsl.values.schema import ValueType, struct_type
+from moldau.streams.dsl.values.schema import ValueType, struct_type, value_type
 from moldau.streams.dsl.values.value_classes import ValueField
 from moldau.streams.sql.topics.value_readers import is_json
 from moldau.streams.sql.values.types import (
@@ -59,14 +59,17 @@ class ValueWriter:
         return value if value is None or self.convert is None else self.convert(value)
 
 
-def row_type(name: str, annotations: Mapping[str, Any]) -> ValueType:
+def row_type(name: str, annotations: Mapping[str, Any], *, has_defaults: bool = False) -> ValueType:
     """Return a Struct with an optional field for each column, in their order."""
     attributes = _attributes(annotations)
     fields = [
         ValueField(attribute, attribute if _ESCAPED.search(column) else column, annotation | None, None)
         for attribute, (column, annotation) in zip(attributes, annotations.items(), strict=True)
     ]
-    return struct_type(name, fields)
+    if not has_defaults:
+        return struct_type(name, fields)
+    names = {field.name: field.encode_name for field in fields}
+    return value_type(msgspec.defstruct(name, [(field.name, field.type, None) for field in fields], rename=names))
 
 
 def _attributes(columns: Iterable[str]) -> list[str]:

@@ -8,7 +8,7 @@ import pytest
 
 from moldau.serialization.schema_cache import wait_for_registry
 from moldau.serialization.structs.memory_registry import MemoryRegistryClient, memory_cache
-from moldau.streams import App, TestDriver
+from moldau.streams import App, StateMismatch, TestDriver
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.topics import registered_columns
 from moldau.streams.sql.topics.errors import SchemaUnavailable
@@ -158,4 +158,31 @@ def test_a_captured_column_has_its_type_in_the_database(name, kind):
     for form, text in ("AVRO", {"type": "long", "connect.name": name}), ("JSON", {"title": name}):
         schema = wait_for_registry(partial(cache.schema_to_write, form, form, json.dumps(text)))
         assert str(registered_columns.schema_type(schema)) == kind
+    cache.close()
+
+
+@pytest.mark.parametrize("key", ["", "(PRIMARY KEY (id))"])
+def test_a_new_schema_applies_to_older_records_and_unused_fields_need_no_rebuild(key, monkeypatch):
+    cache, fields = memory_cache(), [{"name": name, "type": ["null", "long"]} for name in ("id", "n", "old")]
+
+    def program(total):
+        text = json.dumps({"type": "record", "name": "Row", "fields": fields})
+        schema = wait_for_registry(lambda: cache.schema_to_write("t", "AVRO", text))
+        monkeypatch.setattr(registered_columns, "_latest_schema", lambda *_: schema)
+        app = App("shop")
+        app.sql(f"CREATE TABLE t {key}; CREATE MATERIALIZED VIEW v AS SELECT sum({total}) AS s FROM t")
+        return app
+
+    driver = TestDriver(program("n"))
+    driver.send("t", {"n": 1, "old": 10}, key="1")
+    driver.send("t", {"n": 0, "old": 0}, key="2")
+    fields[2] |= {"name": "renamed", "aliases": ["old"]}
+    fields.append({"name": "fee", "type": "long", "default": 100})
+    driver.restart(program("n"))
+    driver.send("t", {"n": 2}, key="2")
+    assert driver.read("v")[-1].json() == {"s": 3}
+    with pytest.raises(StateMismatch):
+        driver.restart(program("n * (renamed + fee)"))
+    driver.restart(program("n * (renamed + fee)"), rebuild=True)
+    assert driver.read("v")[-1].json() == {"s": 110}
     cache.close()
