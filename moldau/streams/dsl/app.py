@@ -332,6 +332,7 @@ class App:
         *,
         tables: Mapping[str, Stream] | None = None,
         functions: Mapping[str, Callable[..., Any]] | Sequence[Callable[..., Any]] = (),
+        grace: timedelta = timedelta(0),
         name: str = "",
         file: str = "",
     ) -> Any:
@@ -345,6 +346,7 @@ class App:
             tables: Streams and tables of this app, by the names under which SQL reads them.
             functions: Python functions that SQL can call, as a list or by name. They need type annotations, and must
                 give the same result for the same arguments.
+            grace: How far the records of the streams that this call adds in `tables` may be out of order.
             name: The name of a final SELECT's stored state. The default is "query-N", so give a name if you may add or
                 reorder queries later.
             file: The name of the file that the text is from, for messages. A file cannot end with a SELECT.
@@ -372,7 +374,7 @@ class App:
         from moldau.streams.sql.program import SqlProgram
 
         self._sql = self._sql or SqlProgram(self)
-        self._sql.add_streams(tables or {})
+        self._sql.add_streams(tables or {}, grace)
         self._sql.add_functions(functions)
         earlier = set(self._tables)
         result = self._sql.add_script(text.removeprefix("\ufeff"), name, file)

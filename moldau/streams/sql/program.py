@@ -5,12 +5,14 @@ from __future__ import annotations
 import pkgutil
 import warnings
 from collections.abc import Callable, Mapping, Sequence
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
 from sqlglot import exp
 
 from moldau.streams.dsl.stream import Stream
 from moldau.streams.dsl.topology import checked_name
+from moldau.streams.dsl.windows import milliseconds
 from moldau.streams.sql.binding.queries import Binder, NamedQuery
 from moldau.streams.sql.relations import Relation, Source
 from moldau.streams.sql.steps.builder import build
@@ -42,13 +44,15 @@ class SqlProgram:
         self._is_zone_used = False
         self._unnamed_queries = 0
 
-    def add_streams(self, streams: Mapping[str, Stream]) -> None:
+    def add_streams(self, streams: Mapping[str, Stream], grace: timedelta) -> None:
+        if milliseconds(grace, "grace") and not streams.keys() - self._streams.keys():
+            raise SqlError("grace= applies to new streams in tables=: give a declared table WITH (grace = '5 seconds')")
         for name, stream in streams.items():
             if not isinstance(stream, Stream):
                 raise TypeError(f"tables[{name!r}] must be a stream or a table of the app, not {stream!r}")
             if self._streams.get(name) is not stream:
                 self._check_unused(name)
-                self._tables[name.lower()], self._streams[name] = StreamSource(stream), stream
+                self._tables[name.lower()], self._streams[name] = StreamSource(stream, grace), stream
 
     def add_functions(self, functions: Mapping[str, Callable[..., Any]] | Sequence[Callable[..., Any]]) -> None:
         named = functions if isinstance(functions, Mapping) else {each.__name__: each for each in functions}

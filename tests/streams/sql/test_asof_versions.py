@@ -2,6 +2,7 @@
 
 from datetime import UTC, datetime, timedelta
 
+import msgspec
 import pytest
 
 from moldau.streams import App, TestDriver
@@ -98,3 +99,29 @@ def test_a_join_that_is_added_later_sees_earlier_versions():
     driver.restart(second, rebuild=True)
     driver.advance(timedelta(minutes=1))
     assert (billed(driver)[-1], driver.dropped) == (11, {})
+
+
+@pytest.mark.parametrize(("bound", "expected"), [("window_start", [2, 3]), ("window_end", [6, 3])])
+def test_the_windows_of_a_python_stream_are_priced_at_a_bound(bound, expected):
+    class Order(msgspec.Struct):
+        item: str
+        placed: datetime
+
+    def cost(count: int, cents: int) -> int:
+        return count * cents
+
+    app = App("shop")
+    script = f"""
+        CREATE TABLE prices (id TEXT PRIMARY KEY, cents BIGINT, since TIMESTAMPTZ) WITH (history = '0');
+        CREATE MATERIALIZED VIEW v AS SELECT cost(n, cents) AS cents
+        FROM (SELECT item, {bound}, sum(1) AS n FROM tumble(orders, placed, '10s') GROUP BY ALL)
+        ASOF JOIN prices ON item = id AND {bound} >= since"""
+    orders = app.stream("orders", value=Order, timestamp="placed")
+    app.sql(script, tables={"orders": orders}, grace=timedelta(seconds=5), functions=[cost])
+    driver = TestDriver(app, now_ms=int(START.timestamp() + 100) * 1000)
+    for second, cents in (0, 1), (5, 2), (10, 3):
+        price(driver, second * SECOND, cents)
+    for second in 1, 11, 9:
+        order(driver, second * SECOND)
+    driver.advance(timedelta(minutes=1))
+    assert (billed(driver), driver.dropped) == (expected, {})

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from datetime import date, datetime
+from datetime import date, datetime, timedelta
 from decimal import Decimal
 from typing import Any
 
@@ -33,11 +33,12 @@ _CARRIED = (FieldType.DATETIME, FieldType.DATE, FieldType.UUID)  # besides the e
 class StreamSource:
     """A `Source` whose columns are the fields of a stream's values. Raises SqlError."""
 
-    def __init__(self, stream: Stream) -> None:
+    def __init__(self, stream: Stream, grace: timedelta) -> None:
         step = stream._step
         if not step.value.schema:
             raise SqlError("a stream of plain dicts has no columns: read it with value=YourClass, or select() fields")
         self._stream = stream
+        self._grace = grace
         self._changes = _changes(step)
         annotations = {field.name: field.type for field in step.value.fields}
         self.columns = {name: sql_type(kind, annotations.get(name)) for name, kind in step.value.schema.items()}
@@ -63,7 +64,8 @@ class StreamSource:
         offsets |= dict.fromkeys(self.hidden_columns.keys() & {TIMESTAMP}, 0)
         times = {name: offsets[column] for name, column in used.items() if column in offsets}
         grows = not (step.is_table or step.follows_table)
-        return Relation(selected_fields(stream, values, translation), self._changes, key or None, times, grows=grows)
+        stream = selected_fields(stream, values, translation)
+        return Relation(stream, self._changes, key or None, times, grace=self._grace, grows=grows)
 
     def _carried(self, columns: list[str]) -> tuple[Stream, Mapping[str, str]]:
         """Return a stream that has these columns as SQL's steps carry them, and their names in it."""

@@ -8,6 +8,7 @@ from typing import Any
 
 import duckdb
 from duckdb.func import FunctionNullHandling, PythonUDFType
+from duckdb.sqltypes import HUGEINT
 
 from moldau.streams.columnar.columns import to_cell, to_column
 from moldau.streams.dsl.values.field_annotations import without_none
@@ -51,7 +52,7 @@ def register_function(connection: duckdb.DuckDBPyConnection, name: str, function
         connection.create_function(
             name.lower(),
             call,
-            list(map(sql_type, kinds)),
+            [HUGEINT if kind is FieldType.INT else sql_type(kind) for kind in kinds],  # the type of a sum
             sql_type(result),
             type=PythonUDFType.ARROW,
             null_handling=FunctionNullHandling.SPECIAL,

@@ -75,6 +75,8 @@ class Scalars:
         except duckdb.Error as error:
             reason = catalog.reason_of(error)
         culprit = next((node for node in reversed(list(value.bfs())) if self._fails_with(reason, node, types)), value)
+        if isinstance(culprit, exp.Anonymous) and culprit.name.lower() in self._functions:
+            reason += "\nA Python function needs all its arguments, by position, even those with defaults."
         lines = reason.splitlines()
         raise SqlError(reason if len(lines) <= _REASON_LINES_MAX else lines[0], culprit)
 

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from sqlglot import exp
 
 from moldau.streams.dsl.asof_joins import ASOF_HISTORY
+from moldau.streams.dsl.topology import HISTORY
 from moldau.streams.dsl.values.expressions import Expr, lit, when
 from moldau.streams.dsl.values.field_types import FieldType
 from moldau.streams.sql.nodes import Computation, Filter, Join, Node, Scan, fields_in
@@ -152,7 +153,7 @@ def _with_source(node: Node, source: _Versions) -> Node:
 def _version_time(order: Comparison, left: Relation, scan: _KeyedScan, translation: Translation) -> str:
     """Return the table's column that says from when a version counts."""
     column = scan.column(uncast(order.right))
-    if column is None or not _looks_back(order, translation) or left.times.get(uncast(order.left).name) != 0:
+    if column is None or not _looks_back(order, translation) or uncast(order.left).name not in left.times:
         raise SqlError(
             "an ASOF JOIN with a keyed table needs a stream's event time >= or > a column of the same type: name the "
             f"stream's column in WITH (timestamp = '...'), {_AS_STREAM}",
@@ -176,6 +177,7 @@ def _look_up(
             f"value of that column's type: move other conditions to WHERE, {_AS_STREAM}",
             node.at,
         )
+    lag = timedelta(milliseconds=max(0, left.times[uncast(order.left).name]))  # of a window's start
     stream = left.stream.join(
         right.stream,
         match.guarded(_record_key([values[column] for column in table.primary_key], translation)),
@@ -183,6 +185,7 @@ def _look_up(
         name=translation.step_name("join"),
         as_of=_lookup_time(order, scan, translation),
         grace=table.grace,
+        history=table.options.get("history", HISTORY) + left.grace + lag,
     )
     return replace(left, stream=stream)
 
