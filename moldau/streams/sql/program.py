@@ -25,6 +25,7 @@ from moldau.streams.sql.topics.views import write_view
 from moldau.streams.sql.translation import Translation
 from moldau.streams.sql.values.scalars import Scalars
 from moldau.streams.sql.view_sources import ViewSource
+from moldau.worker.user_code import describe_user_error
 
 if TYPE_CHECKING:
     from moldau.streams.dsl.app import App
@@ -144,8 +145,9 @@ class SqlProgram:
 def imported_function(statement: CreateFunction) -> Callable[..., Any]:
     try:
         function: Callable[..., Any] = pkgutil.resolve_name(statement.target)
-    except (ImportError, AttributeError, ValueError) as error:
-        raise SqlError(f"cannot import {statement.target!r} as MODULE:FUNCTION: {error}", statement.start) from None
+    except Exception as error:
+        reason = str(error) if isinstance(error, ImportError | AttributeError) else describe_user_error(error)
+        raise SqlError(f"cannot import {statement.target!r} as MODULE:FUNCTION: {reason}", statement.start) from error
     if not callable(function):
         raise SqlError(f"{statement.target} is not a function: write 'MODULE:FUNCTION'", statement.start)
     return function
