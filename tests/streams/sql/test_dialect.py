@@ -53,3 +53,15 @@ def test_each_pair_of_operators_has_the_precedence_of_duckdb():
 @pytest.mark.parametrize("text", ["j ->> 'a.b'", "INTERVAL '1 m'", "log(a)", "f(DISTINCT a, b)", "l[a - 1]"])
 def test_text_is_not_translated(text):
     assert sql_of(parse(text)) == text
+
+
+@pytest.mark.parametrize("value", ["list(a ORDER BY b)", "list", 't."array"', "text", "string", "json", "json(a)"])
+@pytest.mark.parametrize("index", ["[1]", "[-2:]"])
+def test_a_name_that_is_also_a_type_can_be_indexed(value, index):
+    tree = parse(value + index)
+    assert (type(tree), sql_of(tree)) == (exp.Bracket, value + index)
+
+
+def test_lists_and_their_types_are_still_parsed():
+    assert sql_of(parse("ARRAY[1, 2][1]")) == "[1, 2][1]"
+    assert sql_of(parse("a::STRUCT(text TEXT[], b INT[2])[]")) == "CAST(a AS STRUCT(text TEXT[], b INT[2])[])"

@@ -34,6 +34,7 @@ class _ParseErrorAt(ParseError):
 
 class VerbatimParser(DuckDBParser):
     FUNCTIONS: ClassVar[Any] = {}
+    ARRAY_CONSTRUCTORS: ClassVar[Any] = {}  # by name, they would make a literal of `list(a)[1]`
     SUPPORTS_MULTI_PART_INTERVAL_ADD = False
     LAMBDAS: ClassVar[Any] = {TokenType.FARROW: DuckDBParser.LAMBDAS[TokenType.FARROW]}  # `->` extracts JSON
     FUNCTION_PARSERS: ClassVar[Any] = {name: DuckDBParser.FUNCTION_PARSERS[name] for name in _WITH_KEYWORDS}
@@ -60,6 +61,13 @@ class VerbatimParser(DuckDBParser):
 
     def _parse_unary(self, *args: Any, **options: Any) -> Any:
         return self._started(super()._parse_unary, *args, **options)
+
+    def _parse_type(self, *args: Any, **options: Any) -> Any:
+        """A name before a bracket is a column, even if it is also a type, as in `text[1]`."""
+        is_indexed = self._curr.token_type in self.TYPE_TOKENS and self._next.token_type is TokenType.L_BRACKET
+        if is_indexed and not self._match(TokenType.ARRAY) and not options.get("fallback_to_identifier"):
+            return self._parse_column()
+        return super()._parse_type(*args, **options)
 
     def _parse_join(self, *args: Any, **options: Any) -> Any:
         first = self._curr.token_type
