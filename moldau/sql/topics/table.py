@@ -38,6 +38,7 @@ RECORD_COLUMNS = pa.schema(
     }
 )
 
+_CORRECTION_HEADERS = ("moldau.retraction", "moldau.revision")
 _NEEDS_DECODING = r'^\x01|\x00|"payload"'
 
 
@@ -142,7 +143,16 @@ def topic_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedTa
     reader = TopicReader(run, topic, mask)
     count = reader.log.offset_count
     declared = UNKNOWN if count else reader.decoder.schemas.latest_shape()
-    return DocumentTable(run, topic, RECORD_COLUMNS, reader.batches).open(declared, count)
+
+    def batches(scan: Scan) -> Iterator[TopicBatch]:
+        for batch in reader.batches(scan):
+            if batch.may_have_header(*_CORRECTION_HEADERS):
+                run.warn(
+                    f"{topic}: corrections of earlier results count as rows; latest('{topic}') applies them by key"
+                )
+            yield batch
+
+    return DocumentTable(run, topic, RECORD_COLUMNS, batches).open(declared, count)
 
 
 def records_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedTable:

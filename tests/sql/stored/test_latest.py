@@ -30,6 +30,7 @@ def test_each_key_has_its_newest_record_unless_it_is_deleted(topics, database) -
     assert result.unreadable == {topic: 1}
     assert "without a key: 1" in result.warnings[1]
     assert database.query(f"SELECT _key FROM latest('{topic}') WHERE _offset = 0").rows() == [("moved",)]
+    assert "corrections of earlier results" in str(database.query(f'FROM "{topic}"').warnings)
 
 
 def test_a_table_keeps_its_columns_when_all_rows_are_deleted(topics, database) -> None:

@@ -12,6 +12,7 @@ from moldau.serialization.changes.column_types import UNKNOWN_TYPE, effective_ty
 from moldau.serialization.changes.column_values import load_json
 from moldau.serialization.changes.events import ChangeEvent, RowHeaders
 from moldau.serialization.changes.payloads import UNREADABLE, Payload, PayloadReader
+from moldau.streams.aggregation.partial.result_headers import REVISION
 from moldau.streams.columnar.headers import last_values
 from moldau.streams.columnar.keys import group_key
 from moldau.streams.columnar.records import RecordColumns
@@ -28,11 +29,11 @@ class AppendedRows(PlainRecords):
     """For rows without a key, of which none can be removed."""
 
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
-        if not (retractions := _retractions(records)):
+        if not (corrections := _with_header(records, RETRACTION) | _with_header(records, REVISION)):
             return super().convert(records, reject)
-        for index in sorted(retractions):
-            reject(index, ValueError("the record retracts an earlier result, so its table needs a primary key"))
-        kept = [index for index in range(len(records)) if index not in retractions]
+        for index in sorted(corrections):
+            reject(index, ValueError("the record corrects an earlier result, so its table needs a primary key"))
+        kept = [index for index in range(len(records)) if index not in corrections]
         converted, indexes = super().convert(records.only(kept), lambda at, error: reject(kept[at], error))
         return ConvertedRecords(converted, kept if indexes is None else [kept[at] for at in indexes])
 
@@ -51,7 +52,7 @@ class RowsWithKeys:
         self._stored_names = {field.name: field.encode_name for field in value.fields}
 
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
-        records, retractions = framed(records, self._source), _retractions(records)
+        records, retractions = framed(records, self._source), _with_header(records, RETRACTION)
         keys, values, indexes = [], [], []
         for index, (key, value) in enumerate(zip(records.keys.to_list(), records.values, strict=True)):
             try:
@@ -101,8 +102,8 @@ def _raw_key(data: bytes) -> Payload:
     return msgspec.Raw(data), UNKNOWN_TYPE
 
 
-def _retractions(records: RecordColumns) -> set[int]:
+def _with_header(records: RecordColumns, name: str) -> set[int]:
     headers = records.headers
-    if headers is None or not headers.bin.contains(RETRACTION.encode()).any():
+    if headers is None or not headers.bin.contains(name.encode()).any():
         return set()
-    return set(last_values(headers, RETRACTION).is_not_null().arg_true())
+    return set(last_values(headers, name).is_not_null().arg_true())

@@ -31,6 +31,7 @@ from moldau.streams.sql.values.types import INTEGERS, LISTS, field_type, members
 if TYPE_CHECKING:
     from moldau.serialization.schema_cache import CachedSchema
 
+_BINARY_KEY_BYTES = 4  # Java's int; a key with a schema id is longer
 _UNTYPED_TEXT = ("msgpack", "protobuf")  # a view writes JSON as text, and the reader gets no schema that says so
 
 
@@ -86,7 +87,7 @@ class SqlRows:
         key, types = payload
         if isinstance(key, msgspec.Raw):
             data = bytes(key)
-            if types is UNKNOWN_TYPE and self._has_text_key and not data.startswith((b"{", b"\\")):
+            if types is UNKNOWN_TYPE and self._has_text_key and not data.startswith((b"{", b"\\", b"\0")):
                 return [data.decode()]
             key, types = (
                 (int(data), types) if self._has_integer_key and data.isdigit() else self._unformatted_key(payload)
@@ -118,6 +119,9 @@ class SqlRows:
     def _unformatted_key(self, payload: Payload) -> Payload:
         """It is in the DSL's form, or it is JSON with the column's name, as Kafka Connect writes it."""
         data, types = plain_key(bytes(payload[0])), payload[1]
+        is_binary = data is not None and data.startswith(b"\0") and len(data) >= _BINARY_KEY_BYTES
+        if is_binary and [self.columns[column].id for column in self.key_columns] != ["blob"]:
+            raise ValueError("it is binary; set the table's key_format, such as 'avro' or 'long'")
         if data is None or len(self.key_columns) > 1 or self._has_document_key:
             return (None, types) if data is None else json_payload(data)
         kind = self.columns[self.key_columns[0]].id

@@ -140,7 +140,8 @@ class DeclaredTable:
         for column in self.columns:
             if folded(column) == folded(name):
                 return column
-        raise SqlError(f"{self._statement.name} has no column {name}; it has {', '.join(self.columns)}", start)
+        advice = "" if self._statement.columns else ". For a field that only the key has, declare all columns"
+        raise SqlError(f"{self._statement.name} has no column {name}; it has {', '.join(self.columns)}{advice}", start)
 
     def _time_column(self, name: str, start: int | None) -> str | None:
         """Return None for `_timestamp`."""

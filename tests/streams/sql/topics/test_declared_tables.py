@@ -8,7 +8,7 @@ import pytest
 
 from moldau.serialization.schema_cache import wait_for_registry
 from moldau.serialization.structs.memory_registry import MemoryRegistryClient, memory_cache
-from moldau.streams import App, StateMismatch, TestDriver
+from moldau.streams import App, StateMismatch, TaskFailed, TestDriver
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.topics import registered_columns
 from moldau.streams.sql.topics.errors import SchemaUnavailable
@@ -186,3 +186,10 @@ def test_a_new_schema_applies_to_older_records_and_unused_fields_need_no_rebuild
     driver.restart(program("n * (renamed + fee)"), rebuild=True)
     assert driver.read("v")[-1].json() == {"s": 110}
     cache.close()
+
+
+@pytest.mark.parametrize(("column", "advice"), [("id TEXT PRIMARY KEY", "key_format"), ("id TEXT", "primary key")])
+def test_a_binary_key_and_a_revision_without_a_primary_key_fail(column, advice):
+    _, driver = started(f"({column})")
+    with pytest.raises(TaskFailed, match=advice):
+        driver.send("t", {}, key=b"\0\0\0\0\1\2a", headers={"moldau.revision": "1"})
