@@ -176,6 +176,8 @@ class TopicFormats:
         return read if source.changes or is_by_name else in_one_order(read)  # a primary key may be reordered
 
     def payload_reader(self, topic: str, form: str, rows: RowFormat | None = None) -> PayloadReader:
+        if rows is not None and (column := rows.text_column) is not None:
+            return lambda data: ({column: data.decode()}, UNKNOWN_TYPE)
         if form in REGISTRY_FORMATS:
             return partial(registry_payload, self.registry.of_topic(topic), reader=rows.schema if rows else None)
         return json_payload if form == JSON else msgpack_payload

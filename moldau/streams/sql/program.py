@@ -21,7 +21,7 @@ from moldau.streams.sql.syntax.script import parse_query, parse_script
 from moldau.streams.sql.syntax.statements import CreateFunction, CreateTable, CreateView, SetTimeZone, Statement
 from moldau.streams.sql.topics.streams import StreamSource, as_stream
 from moldau.streams.sql.topics.tables import DeclaredTable
-from moldau.streams.sql.topics.views import write_view
+from moldau.streams.sql.topics.views import WrittenTopics, write_view
 from moldau.streams.sql.translation import Translation
 from moldau.streams.sql.values.scalars import Scalars
 from moldau.streams.sql.view_sources import ViewSource
@@ -41,6 +41,7 @@ class SqlProgram:
         self._scalars = Scalars()
         self._tables: dict[str, Source | NamedQuery] = {}
         self._streams: dict[str, Stream] = {}
+        self._topics = WrittenTopics()
         self._warnings: list[SqlError] = []
         self._is_zone_used = False
         self._unnamed_queries = 0
@@ -95,7 +96,9 @@ class SqlProgram:
             return self._query(statement, name, is_file=is_file)
         self._check_unused(statement.name)
         if isinstance(statement, CreateTable):
-            self._tables[statement.name.lower()] = DeclaredTable(statement, self._app, self._scalars)
+            table = DeclaredTable(statement, self._app, self._scalars)
+            self._topics.add_table(table)
+            self._tables[statement.name.lower()] = table
         else:
             self._tables[statement.name.lower()] = self._view(statement)
         return None
@@ -114,6 +117,7 @@ class SqlProgram:
             return NamedQuery(query, statement.columns, dict(self._tables))
         checked_name(statement.name, "a view")
         relation, columns = self._translated(query, statement.columns, translation)
+        self._topics.add_view(statement)
         write_view(statement, relation, columns, translation)
         self._keep_warnings(translation)
         return ViewSource(relation, columns, translation.types)

@@ -76,6 +76,7 @@ class ColumnProjection:
 
     def __init__(self, rows: SqlRows, needed: Sequence[str]) -> None:
         self._needed = needed
+        self._check_fields = rows.check_fields
         self._times = [rows.attributes[column] for column, kind in rows.columns.items() if kind.id in _TIMESTAMPS]
         self._ranges = {name: bounds for name, bounds in _integer_ranges(rows).items() if bounds != INT64}
         self._ranges |= dict.fromkeys(self._times, _EPOCH_MS)
@@ -84,6 +85,7 @@ class ColumnProjection:
         is_flat = all(is_plain(kind) or kind.id in (*_TIMESTAMPS, *_FROM_TEXT) for kind in rows.columns.values())
         if (
             is_flat
+            and rows.text_column is None
             and _has_batch_names(rows)
             and len(rows.columns) < MAX_FIELDS
             and (kernels := load_kernels("json_kernels"))
@@ -102,8 +104,16 @@ class ColumnProjection:
     def read(self, records: RecordColumns) -> dict[str, pl.Series] | None:
         for projection in self._projections:
             if (spans := records.spans) is not None and (columns := projection.read(spans)) is not None:
-                return self._checked(columns)
+                return self._checked(columns) if self._starts_with_row(records) else None
         return None
+
+    def _starts_with_row(self, records: RecordColumns) -> bool:
+        try:
+            for value in filter(None, records.slice(0, 1).values):
+                self._check_fields(json_payload(value)[0])
+        except UNREADABLE:
+            return False
+        return True
 
     def _checked(self, columns: dict[str, pl.Series]) -> dict[str, pl.Series] | None:
         for name, bounds in self._ranges.items():

@@ -18,6 +18,8 @@ from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.statements import CreateTable, CreateView
 from moldau.streams.sql.topics.intervals import parse_interval
 
+TEXT = "text"  # the format of a table whose only value column is the whole value
+
 Parsers = Mapping[str, Callable[[str], Any]]
 
 
@@ -65,6 +67,7 @@ def _renames(text: str) -> tuple[DeclaredRename, ...]:
 _TOPIC_OPTIONS: Parsers = {"topic": _topic, "format": _one_of(*FORMATS), "key_format": _one_of(*KEY_FORMATS)}
 _SOURCE_OPTIONS: Parsers = {
     **_TOPIC_OPTIONS,
+    "format": _one_of(*FORMATS, TEXT),
     "timestamp": str,
     "grace": _duration,
     "changes": _one_of(DEBEZIUM),

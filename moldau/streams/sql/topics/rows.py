@@ -23,7 +23,9 @@ from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import ValueDecoder
 from moldau.streams.dsl.topology import JSON
 from moldau.streams.dsl.values.row_formats import ROW_FORMAT
+from moldau.streams.sql.topics.field_check import FieldCheck
 from moldau.streams.sql.topics.json_batches import ColumnProjection, RowDecoder, is_plain
+from moldau.streams.sql.topics.options import TEXT
 from moldau.streams.sql.topics.value_readers import folded, is_json, read_fields, value_reader
 from moldau.streams.sql.topics.value_writers import Target, ValueWriter, row_type, value_writer
 from moldau.streams.sql.values.types import INTEGERS, LISTS, field_type, members
@@ -55,6 +57,8 @@ class SqlRows:
         schema: CachedSchema | None = None,
     ) -> None:
         self.schema = schema
+        self.text_column = next(column for column in columns if column not in key_columns) if form == TEXT else None
+        self.check_fields = FieldCheck(columns, key_columns)
         self.significant = set(columns)
         self.columns = columns
         self.key_columns = key_columns
@@ -78,7 +82,9 @@ class SqlRows:
         setattr(self.value.type, ROW_FORMAT, self)
 
     def __repr__(self) -> str:
-        return repr((self.declared(self.significant), self.key_columns, self.required, self._time_zone))
+        return repr(
+            (self.declared(self.significant), self.key_columns, self.required, self._time_zone, self.text_column)
+        )
 
     def declared(self, columns: Collection[str]) -> str:
         return ", ".join(f"{column} {kind}" for column, kind in self.columns.items() if column in columns)
@@ -135,6 +141,7 @@ class SqlRows:
         return data.decode(), types
 
     def row(self, payload: Payload, key: Sequence[Any] = (), unchanged: Collection[str] = ()) -> Any:
+        self.check_fields(payload[0])
         fields = read_fields(self._readers, *payload)
         if fields is None:
             raise ValueError("the value is JSON's null, not an object")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Mapping
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING
@@ -16,7 +17,7 @@ from moldau.streams.dsl.values.field_types import FieldType
 from moldau.streams.sql.relations import Changes, Relation
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.statements import ColumnDeclaration, CreateTable
-from moldau.streams.sql.topics.options import KEYED_OPTIONS, STREAM_OPTIONS, TABLE_OPTIONS, parsed_options
+from moldau.streams.sql.topics.options import KEYED_OPTIONS, STREAM_OPTIONS, TABLE_OPTIONS, TEXT, parsed_options
 from moldau.streams.sql.topics.rows import SqlRows
 from moldau.streams.sql.topics.selection import KEY, RECORD_COLUMNS, TIMESTAMP, selected_fields
 from moldau.streams.sql.topics.value_readers import folded
@@ -30,6 +31,8 @@ if TYPE_CHECKING:
     from moldau.streams.dsl.app import App
 
 _COMPUTED_TIME = "To compute a time, write a materialized view, and declare its topic as another table"
+
+logger = logging.getLogger("moldau.streams")
 
 
 class DeclaredTable:
@@ -61,6 +64,7 @@ class DeclaredTable:
         if self.options.pop("timestamp", None) is not None:
             self.time_column = self._time_column(*statement.options["timestamp"])
         required = [declaration.name for declaration in declarations if declaration.is_required]
+        form = self._take_format()
         has_decoded_json = "changes" in self.options or not statement.columns  # the registry calls a string TEXT
         self.rows = SqlRows(
             "Row",
@@ -68,13 +72,17 @@ class DeclaredTable:
             key_columns=self.primary_key,
             required=required,
             time_zone=scalars.time_zone,
-            form=JSON if has_decoded_json else self.options.get("format", JSON),
+            form=JSON if has_decoded_json else form,
             key_form=self.options.get("key_format", JSON),
             schema=schema,
         )
         # A new column that no query reads needs no rebuild. Declaring one for stored rows does, to fill it.
         if schema is not None or not self.primary_key:
             self.rows.significant = {*self.primary_key, *filter(None, [self.time_column])}
+
+    @property
+    def is_read(self) -> bool:
+        return bool(self._streams)
 
     def read(self, columns: Mapping[str, str], needed: set[str], translation: Translation) -> Relation:
         return self._relation(self.stream(self.time_column), columns, needed, translation)
@@ -91,6 +99,9 @@ class DeclaredTable:
     def stream(self, time_column: str | None) -> Stream:
         """Return the stream or table with all columns, whose values are those of `rows`."""
         if time_column not in self._streams:
+            if "changes" in self.options and not self.primary_key:
+                text = "%s has no PRIMARY KEY, so each update adds a row, and deletes are ignored"
+                logger.warning(text, self._statement.name)
             read = self._app.table if self.primary_key else self._app.stream
             timestamp = None if time_column is None else self.rows.attributes[time_column]
             self._streams[time_column] = read(value=self.rows.value.type, timestamp=timestamp, **self.options)
@@ -118,6 +129,15 @@ class DeclaredTable:
         if column == TIMESTAMP and self.primary_key and self.time_column:
             return col(self.rows.attributes[self.time_column]).cast(int).cast(datetime)
         return RECORD_COLUMNS[column][1]
+
+    def _take_format(self) -> str:
+        """The DSL does not get TEXT, because `rows` reads it."""
+        if (form := str(self.options.get("format", JSON))) == TEXT:
+            if len(self._statement.columns) != len(self.primary_key) + 1 or "changes" in self.options:
+                reason = "format = 'text' needs one column besides the primary key, as in (line TEXT), and no changes"
+                raise SqlError(reason, self._statement.options["format"].start)
+            del self.options["format"]
+        return form
 
     def _check_options(self) -> None:
         is_keyed = bool(self._statement.primary_key)

@@ -18,10 +18,35 @@ from moldau.streams.sql.syntax.statements import CreateView
 from moldau.streams.sql.topics.options import VIEW_OPTIONS, parsed_options
 from moldau.streams.sql.topics.results import QueryResult
 from moldau.streams.sql.topics.rows import SqlRows
+from moldau.streams.sql.topics.tables import DeclaredTable
 from moldau.streams.sql.translation import Translation
 from moldau.streams.sql.values.types import field_type
 
 KEEP = timedelta(minutes=10)
+
+
+class WrittenTopics:
+    """Checks that each view has a topic of its own. Methods raise SqlError."""
+
+    def __init__(self) -> None:
+        self._views: dict[str, str] = {}  # by topic
+        self._tables: list[DeclaredTable] = []
+
+    def add_table(self, table: DeclaredTable) -> None:
+        if view := self._views.get(table.options.get("dead_letters", "")):
+            raise SqlError(f"dead_letters is the topic of the view {view}: choose another topic")
+        self._tables.append(table)
+
+    def add_view(self, statement: CreateView) -> None:
+        """Call it after the view's query has read its tables."""
+        topic = parsed_options(statement, VIEW_OPTIONS)["topic"]
+        if view := self._views.get(topic):
+            raise SqlError(f"the view {view} writes to {topic} too: choose another topic, or use UNION ALL")
+        if any(table.options.get("dead_letters") == topic for table in self._tables):
+            raise SqlError(f"{topic} gets a table's dead letters: choose another topic")
+        if any(table.is_read and table.options["topic"] == topic for table in self._tables):
+            raise SqlError(f"this query or an earlier one reads {topic}, so rows could loop: choose another topic")
+        self._views[topic] = statement.name
 
 
 def write_view(statement: CreateView, relation: Relation, columns: Mapping[str, str], translation: Translation) -> None:

@@ -193,3 +193,21 @@ def test_a_binary_key_and_a_revision_without_a_primary_key_fail(column, advice):
     _, driver = started(f"({column})")
     with pytest.raises(TaskFailed, match=advice):
         driver.send("t", {}, key=b"\0\0\0\0\1\2a", headers={"moldau.revision": "1"})
+
+
+def test_records_without_the_columns_are_reported(caplog):
+    _, driver = started("(n INT)")
+    driver.send("t", b'{"m": 1}')
+    assert "none of the columns n" in caplog.text
+    with pytest.raises(TaskFailed, match="changes = 'debezium'"):
+        driver.send("t", b'{"op": "c", "source": {}, "after": {"n": 1}}')
+    started("(n INT) WITH (changes = 'debezium')")
+    assert "each update adds a row" in caplog.text
+
+
+@pytest.mark.parametrize("key", ["", "id TEXT PRIMARY KEY,"])
+def test_a_table_of_text_has_whole_values(key):
+    _, driver = started(f"({key} line TEXT) WITH (format = 'text')", "line")
+    for line in (lines := ["GET /", '{"line": "x"}', ""]):
+        driver.send("t", line, key="a")
+    assert [record.json()["line"] for record in driver.read("v")] == lines

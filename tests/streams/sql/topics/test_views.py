@@ -121,12 +121,18 @@ def test_an_edited_view_is_rebuilt(rest):
     [
         ("format = 'avro'", "not a valid field name"),
         ("key_format = 'long'", "one number"),
+        ("topic = 't'", "could loop"),
         ("keep = '1h'", "keeps all"),
     ],
 )
 def test_an_option_that_does_not_fit_the_view_is_rejected(options, message):
     with pytest.raises(SqlError, match=message):
         program("SELECT k, count(*) FROM t GROUP BY k", f"WITH ({options})")
+
+
+def test_two_views_cannot_share_a_topic():
+    with pytest.raises(SqlError, match="the view v writes to v too"):
+        program("FROM t; CREATE MATERIALIZED VIEW w WITH (topic = 'v') AS FROM t")
 
 
 class Size(Enum):

@@ -1,0 +1,32 @@
+"""Notices records that have none of a table's columns, and would silently become rows of NULLs."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection
+from typing import Any
+
+from moldau.streams.sql.topics.value_readers import folded
+
+logger = logging.getLogger("moldau.streams")
+
+_EVENT_FIELDS = frozenset({"op", "source", "after"})
+
+
+class FieldCheck:
+    def __init__(self, columns: Collection[str], key_columns: Collection[str]) -> None:
+        self._names = {*columns, *map(folded, columns)}
+        self._reads_events = not self._names.isdisjoint({"op", "before", "after"})
+        self._unreported = [column for column in columns if column not in key_columns]
+
+    def __call__(self, value: Any) -> None:
+        """Raise ValueError for a change event, and warn of the first other record."""
+        if not value or not isinstance(value, dict):
+            return
+        if "op" in value and value.keys() >= _EVENT_FIELDS and not self._reads_events:
+            raise ValueError("it is a change event: declare its table WITH (changes = 'debezium')")
+        names = self._names
+        if self._unreported and names.isdisjoint(value) and names.isdisjoint(folded(str(name)) for name in value):
+            text = "a record has none of the columns %s, so they are NULL. Check their names; its fields are %.200s"
+            logger.warning(text, ", ".join(self._unreported), ", ".join(map(str, value)))
+            self._unreported = []
