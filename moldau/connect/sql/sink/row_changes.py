@@ -116,6 +116,15 @@ def key_replaces_its_part(record: SinkRecord, column: str) -> bool:
     )
 
 
+def other_key_field(record: SinkRecord, column: str) -> str | None:
+    """Return the field of the value that equals the key, if the value's `column` differs from it."""
+    key, fields = record.key, record.value
+    if not isinstance(key, str | int) or not isinstance(fields, dict) or column not in fields:
+        return None
+    equal = [name for name, value in fields.items() if isinstance(value, str | int) and str(value) == str(key)]
+    return equal[0] if equal and column not in equal else None
+
+
 def field_schemas(options: SinkOptions, record: SinkRecord, key: Mapping[str, Any]) -> dict[str, Schema]:
     """The schemas of a record's fields, as far as it has any."""
     found = {} if record.value_schema is None else dict(record.value_schema.fields)

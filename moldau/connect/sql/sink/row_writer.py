@@ -37,7 +37,13 @@ from moldau.connect.sql.sink.migrations.target_defaults import TargetDefaults
 from moldau.connect.sql.sink.migrations.widening import Widening
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.replica_mode import ReplicaMode
-from moldau.connect.sql.sink.row_changes import RETRACTION, change_of, field_schemas, key_replaces_its_part
+from moldau.connect.sql.sink.row_changes import (
+    RETRACTION,
+    change_of,
+    field_schemas,
+    key_replaces_its_part,
+    other_key_field,
+)
 from moldau.connect.sql.sink.statement_groups import RowChange
 from moldau.connect.sql.sink.tables import READ_AGAIN, TargetTables, Types
 from moldau.connect.sql.sink.text_keys import TextKeys
@@ -164,7 +170,7 @@ class RowWriter:
         changes = [change_of(options, record) for record in records]
         if not self._replica.is_captured:
             self._warn_of_retractions(name, records, changes)
-            self._warn_of_array_key(name, records)
+            self._warn_of_other_key(name, records)
         if options.pk_mode == "record_value" and not options.pk_fields:
             changes = [self.logs.with_table_key(name, *pair) for pair in zip(changes, records, strict=True)]
         if len({frozenset(fields) for fields in {tuple(change.key) for change in changes}}) == 1:
@@ -191,7 +197,7 @@ class RowWriter:
                 name,
             )
 
-    def _warn_of_array_key(self, name: TableName, records: Sequence[SinkRecord]) -> None:
+    def _warn_of_other_key(self, name: TableName, records: Sequence[SinkRecord]) -> None:
         """It does not stop, because the tables of earlier releases may have such keys."""
         options = self._options
         if options.pk_mode != "record_key" or len(options.pk_fields) != 1:
@@ -203,6 +209,12 @@ class RowWriter:
                 "one column. Name a column for each part, in a new table. If a program's group_by was edited, also use "
                 "a new topic",
                 *(name, options.pk_fields[0], options.names.pk_fields),
+            )
+        elif last is not None and (field := other_key_field(last, options.pk_fields[0])):
+            self._reminders.warn(
+                "%s gets the record key in its column %s, instead of the value's field of that name. The key seems to "
+                "be the field %s: name that in %s, with a new table",
+                *(name, options.pk_fields[0], field, options.names.pk_fields),
             )
 
     def _warn_of_partial_key(self, name: TableName, record: SinkRecord) -> None:
