@@ -7,12 +7,17 @@ from tests.support.sql_views import check_query
 pytestmark = pytest.mark.slow
 
 NAMES = [
+    "SELECT bids.item.upper() a, tags[price].upper() b, list_transform(tags, lambda x: (x || item).upper()) c, "
+    "(1, INTERVAL 1 DAY)::STRUCT(a INT, interval INTERVAL)::TEXT d FROM bids",
+    "SELECT tag, i.sku FROM bids, unnest(tags) AS tag, unnest([{sku: item}]) AS i",
+    "SELECT interval - 1 AS a, map[1] AS b, sum(t.fee).round(1).abs()::FLOAT(30) AS c, (map || 'x').upper()[2] AS d "
+    "FROM (SELECT price AS interval, item AS map, fee FROM bids) t GROUP BY interval, map",
     "SELECT s, to_json(s)::TEXT AS text FROM sellers s",
     "SELECT ITEM, Bids.Price, price+1, upper( item ), item, item.lower() AS low, seq * 2 AS d, -d AS e FROM bids",
     "SELECT * EXCLUDE (tags) REPLACE (price * 2 AS price) RENAME (item AS thing) FROM bids WHERE price > 2",
     "SELECT s.*, s.a + 1 AS c, t.s.b AS d FROM (SELECT {a: price, b: item} AS s FROM bids) t",
     "SELECT [x || item FOR x IN tags IF x <> 'y'] AS a, list_transform(tags, lambda X: x.upper()) AS b FROM bids",
-    "SELECT struct_insert(struct_pack(w), n) AS s FROM (SELECT item AS w, seq AS n FROM bids)",
+    "SELECT struct_insert(struct_pack(w), n := n) AS s FROM (SELECT item AS w, seq AS n FROM bids)",
     "SELECT seq, 10 // price AS n FROM bids WHERE price <> 0 AND n > 1",
     "SELECT item, sum(price) AS price, count(*) FROM bids GROUP BY 1 HAVING price > 5 AND max(price) > 0",
     "SELECT price % 2 AS price, count(*) AS n FROM bids GROUP BY price HAVING price > 1",

@@ -71,7 +71,9 @@ def _table(binder: Binder, given: exp.Expr) -> Rows:
         rows = binder.table(given.name, given)
     else:
         key = ", with a PRIMARY KEY" * (function_name(inner) == "latest")
-        raise unsupported(None, inner, f"declare a topic with CREATE TABLE{key}")
+        raise unsupported(
+            None, inner, f"declare a topic with CREATE TABLE{key}; for the items of a list, use unnest(LIST)"
+        )
     return _with_joins(binder, Rows(rows.node, _aliased(rows.columns, given)), given)
 
 
@@ -172,7 +174,11 @@ def _join_items(binder: Binder, left: Rows, join: exp.Join, unnest: exp.Unnest) 
         raise unsupported("WITH ORDINALITY", unnest, "unnest generate_series(1, len(items)), and index the list")
     arguments = list(map(Names(binder, Scope(left.columns)).resolved, unnest.expressions))
     step = unnested(left.node, arguments, "item", unnest, binder.translation)
-    columns = [*left.columns, *_aliased([Column("unnest", step.item)], join.this if join.this.alias else unnest)]
+    named = join.this if join.this.alias else unnest
+    own = [Column(named.alias or "unnest", step.item)]
+    if own[0].name.lower() != "unnest" and not named.alias_column_names:
+        own.append(Column("unnest", step.item, is_hidden=True))
+    columns = [*left.columns, *_aliased(own, named)]
     node: Node = step
     for condition in _on(binder, join, columns):
         node = filtered(node, condition)

@@ -146,8 +146,7 @@ def _struct_of(columns: Sequence[Column], at: exp.Expr) -> exp.Expr:
 
 def _names_a_member(column: exp.Column) -> bool:
     """`struct_pack(a)` means `struct_pack(a := a)`, whatever the field of `a` is called."""
-    function = function_name(column.parent)
-    return function == "struct_pack" or (function in ("struct_insert", "struct_update") and bool(column.index))
+    return function_name(column.parent) == "struct_pack"
 
 
 def _reject_capture(node: exp.Expr, replacement: exp.Expr) -> None:

@@ -24,6 +24,7 @@ from moldau.streams.sql.syntax.errors import SqlError
 T = TypeVar("T")
 
 _WITH_KEYWORDS = ("CAST", "TRY_CAST", "EXTRACT", "POSITION", "SUBSTRING", "TRIM", "OVERLAY")
+_INTERVAL_STARTS = (TokenType.STRING, TokenType.NUMBER, TokenType.L_PAREN, TokenType.PLACEHOLDER, TokenType.PARAMETER)
 
 
 class _ParseErrorAt(ParseError):
@@ -63,7 +64,9 @@ class VerbatimParser(DuckDBParser):
         return self._started(super()._parse_unary, *args, **options)
 
     def _parse_type(self, *args: Any, **options: Any) -> Any:
-        """A name before a bracket is a column, even if it is also a type, as in `text[1]`."""
+        """A name before a bracket is a column, even if it is also a type, as in `text[1]`. So is a lone `interval`."""
+        if self._curr.token_type is TokenType.INTERVAL and self._next.token_type not in _INTERVAL_STARTS:
+            return self._parse_id_var() if options.get("fallback_to_identifier") else self._parse_column()
         is_indexed = self._curr.token_type in self.TYPE_TOKENS and self._next.token_type is TokenType.L_BRACKET
         if is_indexed and not self._match(TokenType.ARRAY) and not options.get("fallback_to_identifier"):
             return self._parse_column()
@@ -113,16 +116,32 @@ class VerbatimParser(DuckDBParser):
 
         return node and node.transform(without_column)
 
+    def _parse_map(self) -> Any:
+        if self._curr.token_type in (TokenType.L_PAREN, TokenType.L_BRACE):
+            return super()._parse_map()
+        self._retreat(self._index - 1)  # it is a column
+        return None
+
     def _parse_column_ops(self, this: exp.Expr | None) -> exp.Expr | None:
-        node = super()._parse_column_ops(this)
-        receiver = node
-        while isinstance(receiver, exp.Dot | exp.Bracket | exp.Cast):
-            path = _path(receiver.this) if isinstance(receiver.expression, exp.Func) else []
-            if path:  # `a.b.lower()` calls a function with a column
-                parts = dict(zip(("this", "table"), reversed(path[:2]), strict=False))
-                receiver.set("this", dotted([exp.Column(**parts), *path[2:]]))
-            receiver = receiver.this
-        return node
+        return super()._parse_column_ops(self._parse_chained_call(this))
+
+    def _parse_bracket(self, this: exp.Expr | None = None) -> Any:
+        return self._parse_chained_call(super()._parse_bracket(this))
+
+    def _parse_chained_call(self, node: exp.Expr | None) -> Any:
+        """In `a.round()` and `sum(a).round()`, sqlglot would take `a` for a schema."""
+        following = [token.token_type for token in self._tokens[self._index : self._index + 3 : 2]]
+        if node is None or following != [TokenType.DOT, TokenType.L_PAREN]:
+            return node
+        self._advance()
+        whole = exp.Paren(this=self._parse_field(any_token=True, anonymous_func=True))
+        call = whole.this
+        while isinstance(call, exp.Window | exp.Filter):
+            call = call.this
+        if call is None:
+            self.raise_error("expected a function")
+        call.replace(exp.Dot(this=node, expression=call.copy()))
+        return self._parse_bracket(whole.this.pop())
 
     def _parse_function_args(self, alias: bool = False) -> Any:
         self._match(TokenType.TABLE)  # as in Flink's tumble(TABLE bids, ...)
@@ -133,18 +152,16 @@ def dotted(parts: Sequence[exp.Expr]) -> exp.Expr:
     return reduce(lambda left, right: exp.Dot(this=left, expression=right), (part.copy() for part in parts))
 
 
-def _path(node: exp.Expr) -> list[exp.Expr]:
-    if isinstance(node, exp.Dot) and isinstance(node.expression, exp.Identifier) and (path := _path(node.this)):
-        return [*path, node.expression]
-    return [node] if isinstance(node, exp.Identifier) else []
-
-
 class _VerbatimGenerator(DuckDBGenerator):
     MULTI_ARG_DISTINCT = True
 
     withingroup_sql = Generator.withingroup_sql
     ignorenulls_sql = Generator.ignorenulls_sql
     respectnulls_sql = Generator.respectnulls_sql
+
+    def datatype_sql(self, expression: exp.DataType) -> str:
+        text = super().datatype_sql(expression)
+        return f"FLOAT{text.removeprefix('REAL')}" if text.startswith("REAL(") else text  # only FLOAT has a precision
 
 
 class VerbatimDuckDB(DuckDB):
