@@ -107,6 +107,12 @@ def test_conditions_on_event_time_bound_the_state(condition, zone, bound, recwar
     assert any("grows without bound" in str(warning) for warning in recwarn) == (bound == "at any time")
 
 
+def test_an_asof_join_warns_that_a_materialized_view_has_no_versions():
+    view = "CREATE MATERIALIZED VIEW w AS SELECT id, _timestamp AS since FROM items"
+    with pytest.warns(Warning, match="only the current rows"):
+        view_app("SELECT seq FROM bids ASOF JOIN w ON item = id AND placed >= since", view)
+
+
 def test_results_of_the_same_windows_are_joined_by_window_and_key():
     (join,) = joins_of(view_app(f"SELECT item {WINDOWS.format('')}"))
     assert re.fullmatch(r"join v-join: on item\w* = item\w* in tumbling.*", join)

@@ -30,6 +30,10 @@ from moldau.streams.sql.translation import Translation
 from moldau.streams.sql.values.types import field_type
 
 _GROWTH = "this ASOF JOIN stores every row of a stream. Compare the timestamp columns of two streams, with >= or >"
+_ONLY_CURRENT_ROWS = (
+    "this ASOF JOIN sees only the current rows of its right side, so an update changes earlier results, and its state "
+    "grows without bound. To see earlier versions, join the declared table itself"
+)
 _AS_STREAM = "or declare the table without PRIMARY KEY, so that each record is a row"
 
 
@@ -99,7 +103,9 @@ def build_asof_join(node: Join, needed: set[str], translation: Translation) -> R
     )
     if is_timed:
         return replace(left, stream=stream, changes=Changes.CORRECTIONS)
-    if left.grows or right.grows:
+    if scan is None and right.changes is Changes.UPDATES and offset is not None:
+        translation.warnings.insert(0, (_ONLY_CURRENT_ROWS, node.at))  # only a view's first warning is shown
+    elif left.grows or right.grows:
         translation.warn_of_growth(_GROWTH, node.at)
     return Relation(stream, Changes.UPDATES, left.key, grows=left.grows)
 
