@@ -116,5 +116,5 @@ def test_processing_time_closes_by_the_clock():
     ],
 )
 def test_invalid_windows_are_rejected(source, reason):
-    with pytest.raises(SqlError, match=reason):
+    with pytest.raises(SqlError, match=f"line 5, .*{reason}"):
         view_app(f"SELECT window_start, count(*) AS n FROM {source} GROUP BY ALL")

@@ -142,7 +142,8 @@ class SelectBinder:
             reject_calls(condition, "HAVING", self._translation)
         if not groups and not calls.calls:
             raise SqlError("this query has neither a group nor an aggregate: add one, or use WHERE", clause or having)
-        self._rows.node = Aggregation(self._rows.node, calls.groups, calls.calls, clause or self._select)
+        at = clause if clause and clause.expressions else self._select  # GROUP BY ALL has no place
+        self._rows.node = Aggregation(self._rows.node, calls.groups, calls.calls, at)
         self._rows.filter(conditions)
         self._is_single = not groups
         if self._correlations and not groups:

@@ -14,7 +14,7 @@ from sqlglot import exp
 
 from moldau.streams.dsl.windows import Hopping, Session, Tumbling
 from moldau.streams.sql.nodes import Aggregation, Computation, Filter, Node, TimeWindows, fields_in
-from moldau.streams.sql.relations import Relation
+from moldau.streams.sql.relations import Changes, Relation
 from moldau.streams.sql.steps.grouping.time_windows import as_node, slide_ms, timestamp_delay_ms, window_of
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.translation import Translation
@@ -113,6 +113,8 @@ def _windowed_input(
     delay_ms = timestamp_delay_ms(source, window, relation)
     if delay_ms is None and isinstance(window, Session):
         reason = "a session needs the event time of rows that are not updated: use the table's timestamp column"
+        if relation.changes is Changes.UPDATES:
+            reason += ". These rows are updated: give a deduplicated table a grace, and join a keyed one with ASOF"
         raise SqlError(reason, source.time)
     groups = _direct_groups(node, source, steps, read)
     if groups is not None and delay_ms is not None and (isinstance(window, Session) or not delay_ms % slide_ms(window)):

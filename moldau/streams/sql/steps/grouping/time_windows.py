@@ -83,7 +83,8 @@ def build_time_windows(node: TimeWindows, needed: set[str], translation: Transla
     if isinstance(window, Session) or node.time is None:
         raise SqlError(
             "sessions and windows of proctime() get their bounds from an aggregation: add GROUP BY window_start, "
-            "and do not use the bounds in a join, inside an aggregate, or in one expression with other columns",
+            "and do not use the bounds inside an aggregate, or in one expression with other columns. Join after "
+            "that aggregation, or with ASOF JOIN in a subquery that is the window's first argument",
             node.at,
         )
     if kept == needed and not isinstance(window, Hopping):
