@@ -173,10 +173,13 @@ def diff(program: str, connection: Connection) -> int:
     from moldau.streams.editing.report import edit_report
     from moldau.streams.runtime.config import split_settings
     from moldau.streams.runtime.edits.cluster_storage import ClusterStorage
+    from moldau.streams.runtime.output_topics import check_outputs
     from moldau.worker.shutdown import ShutdownFlag
 
     plan, (_, connection) = app.plan(), split_settings(connection)
-    storage = ClusterStorage(plan, connection, Admin(connection), ShutdownFlag())
+    cluster = Admin(connection)
+    check_outputs(cluster, plan)
+    storage = ClusterStorage(plan, connection, cluster, ShutdownFlag())
     report = edit_report(ProgramEditor(plan).compare(storage), storage)
     columns = ("step", "action", "reason")
     emit_rows("table", columns, [dict(zip(columns, row, strict=True)) for row in report.rows])

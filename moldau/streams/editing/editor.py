@@ -76,6 +76,8 @@ class ProgramEditor:
             storage.save(manifest)
             _log_changes(comparison, keeps=keeps)
         _log_removals(first)
+        if first.found is None and not first.progress:
+            _warn_of_earlier_rows(self.graph, storage)
         for topic in first.edited_streams:
             logger.warning("output %r: %s", topic, EDITED_STREAM)
         for topic in () if keeps else comparison.recreated_outputs:
@@ -144,6 +146,15 @@ def _log_changes(comparison: Comparison, *, keeps: bool) -> None:
             "the stored state has no fingerprints yet, and is taken to be this program's. If the program was edited "
             "since it last ran, start it once with --rebuild-all"
         )
+
+
+def _warn_of_earlier_rows(graph: ProgramGraph, storage: ProgramStorage) -> None:
+    for topic in graph.plan.created_outputs:
+        if any(storage.extent(topic).partitions):
+            advice = "start again with --rebuild-all" if graph.table_sinks(topic) else "delete the topic, and rebuild"
+            logger.warning(
+                "output %r has rows from before this program's first start. To remove them, %s", topic, advice
+            )
 
 
 def _log_removals(comparison: Comparison) -> None:

@@ -135,6 +135,15 @@ class StreamEngine:
         times = {number: combined_progress(each).closing for number, each in found.items()}
         return {number: time for number, time in times.items() if 0 <= time < FUTURE}
 
+    def partition_times(self) -> dict[Step, list[tuple[int, Partition]]]:
+        """For each source, the stream times of those of its partitions that have one."""
+        times: dict[Step, list[tuple[int, Partition]]] = {}
+        for place, task in self._tasks.items():
+            for root, progress in task.progress if isinstance(task, SourceTask) else ():
+                if 0 <= progress.shown < FUTURE:
+                    times.setdefault(root, []).append((progress.shown, place))
+        return times
+
     def repartition_partitions(self) -> list[Partition]:
         """The assigned partitions of repartition topics."""
         topics = {*self._merges, *self._joins, *self._operators}

@@ -17,17 +17,24 @@ logger = logging.getLogger("moldau.streams")
 
 def prepare_outputs(cluster: Admin, plan: ExecutionPlan) -> None:
     """The other inputs must exist. Raises ConfigError and KafkaException."""
+    check_outputs(cluster, plan)
     created = plan.created_outputs
     inputs = [topic for topic in plan.sources if topic not in created]
     for topic, wanted in created.items():
         if cluster.has_topic(topic):
-            check_cleanup(topic, wanted, _configs(cluster, topic))
             continue
         partitions = wanted.partitions or (max(cluster.partition_counts(inputs).values(), default=1) if inputs else 1)
         appended = {"cleanup.policy": "delete", "retention.ms": str(wanted.retention_ms)}
         configs = {"cleanup.policy": "compact"} if wanted.is_compacted else appended
         cluster.create_unless_exists(topic, partitions, -1, configs)
         cluster.new_topics([topic])
+
+
+def check_outputs(cluster: Admin, plan: ExecutionPlan) -> None:
+    """Check those that exist. Raises ConfigError."""
+    for topic, wanted in plan.created_outputs.items():
+        if cluster.has_topic(topic):
+            check_cleanup(topic, wanted, _configs(cluster, topic))
 
 
 def check_cleanup(topic: str, wanted: NewTopic, configs: Mapping[str, str]) -> None:

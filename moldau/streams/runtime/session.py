@@ -28,6 +28,7 @@ from moldau.streams.engine.engine import Partition, StreamEngine
 from moldau.streams.errors import RepartitionedRecordsLost
 from moldau.streams.runtime.assignors import TaskAssignor
 from moldau.streams.runtime.config import StreamsConfig
+from moldau.streams.runtime.held_windows import warn_of_held_windows
 from moldau.streams.runtime.membership import GroupMembership
 from moldau.streams.runtime.process_identity import ProcessIdentity
 from moldau.streams.runtime.registry_gate import RegistryGate
@@ -168,6 +169,7 @@ class WorkerSession:
                     quiet_until_s = quiet_until_s if is_busy else max(quiet_until_s, due)
                     self.activity = WorkerActivity(busy_s, due, len(self.group.open))
                     if self.once and self.ends_itself and due - busy_s > ONCE_IDLE_S:
+                        warn_of_held_windows(self._engine)
                         self._stopping.request()
             if self.group.owns_partitions:
                 self.commit()

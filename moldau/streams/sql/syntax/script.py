@@ -157,6 +157,8 @@ class _DeclarationParser(VerbatimParser):
                 value = str(constant.to_py()).lower()
             case exp.Literal() | exp.Column(table="") as word:
                 value = word.name
+            case exp.Array() as array:
+                value = array.sql("duckdb")
             case _:
                 raise SqlError(f"the option {name} needs a constant, as in {name} = 'text'", start)
         options[name] = Option(value, start)

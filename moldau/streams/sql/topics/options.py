@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ast import literal_eval
 from collections.abc import Callable, Mapping
 from datetime import timedelta
 from difflib import get_close_matches
@@ -59,8 +60,9 @@ def _optional_duration(text: str) -> timedelta | None:
 
 def _renames(text: str) -> tuple[DeclaredRename, ...]:
     try:
-        return checked_renames(msgspec.json.decode(text, type=list[DeclaredRename]))
-    except msgspec.DecodeError:
+        given = literal_eval(text) if text.startswith("[(") else msgspec.json.decode(text)  # errors suggest the first
+        return checked_renames(msgspec.convert(given, list[DeclaredRename]))
+    except (msgspec.DecodeError, SyntaxError):
         raise ValueError('use a JSON array such as [["old", "new", 1700000000000]]') from None
 
 
@@ -81,6 +83,7 @@ TABLE_OPTIONS: Parsers = {**_SOURCE_OPTIONS, **STREAM_OPTIONS, **KEYED_OPTIONS}
 VIEW_OPTIONS: Parsers = {
     **_TOPIC_OPTIONS,
     "partitions": lambda text: _count(text, 1),
+    "updating": _flag,
     "keep": _optional_duration,
     "retention": _optional_duration,
 }

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from datetime import timedelta
 from typing import Any
+
+from sqlglot import exp
 
 from moldau.core.base.errors import ConfigError
 from moldau.serialization.schemas.errors import SchemaError
@@ -52,6 +55,9 @@ class WrittenTopics:
 def write_view(statement: CreateView, relation: Relation, columns: Mapping[str, str], translation: Translation) -> None:
     """`columns` has the field of each of the view's columns. Raises SqlError."""
     options = parsed_options(statement, VIEW_OPTIONS)
+    if options.pop("updating", False) and relation.changes is not Changes.UPDATES:
+        relation = replace(relation, changes=Changes.UPDATES, times={}, windows={})
+        translation.warn_of_growth("with updating = true, it keeps every row", exp.Null())
     for name, option in statement.options.items():
         if name in ("keep", "retention") and relation.changes is Changes.UPDATES:
             raise SqlError(f"an updating view keeps all its rows: remove the option {name}", option.start)

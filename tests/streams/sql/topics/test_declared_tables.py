@@ -211,3 +211,8 @@ def test_a_table_of_text_has_whole_values(key):
     for line in (lines := ["GET /", '{"line": "x"}', ""]):
         driver.send("t", line, key="a")
     assert [record.json()["line"] for record in driver.read("v")] == lines
+
+
+def test_renames_can_be_pasted_from_the_error():
+    app, _ = started("(n INT) WITH (changes = 'debezium', renames=[('a', 'n', 5), ('a', None, 6)])")
+    assert app.plan().sources["t"][0].what.renames == (("a", "n", 5), ("a", None, 6))

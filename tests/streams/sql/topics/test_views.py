@@ -135,6 +135,17 @@ def test_two_views_cannot_share_a_topic():
         program("FROM t; CREATE MATERIALIZED VIEW w WITH (topic = 'v') AS FROM t")
 
 
+def test_a_corrected_view_can_have_keys_and_tombstones():
+    driver = TestDriver(
+        program("SELECT k, lag(k) OVER (ORDER BY ms) AS l FROM t", "WITH (updating = true)"), now_ms=NOW
+    )
+    for key in "ac", "b":
+        send(driver, *((each, 0) for each in key))
+        driver.advance(timedelta(minutes=2))
+    rows = {record.key: record.json() for record in driver.read("v")}
+    assert sorted(row["k"] for row in rows.values() if row) == ["a", "b", "c"]
+
+
 class Size(Enum):
     SMALL = "s"
 
