@@ -37,7 +37,8 @@ class HistoryMissing(StateMismatch):
             f"cannot rebuild, because {reason}. Nothing was changed. To go on with the stored state, use "
             f"`{KEEP_STATE}`; a step whose state has another layout then needs a new name, and starts empty. To delete "
             f"all state and process what the topics still hold, use `{RESET}`. If an input is a captured table, then "
-            "have its connector send all rows again, with a snapshot signal",
+            "have its connector send all rows again, with a snapshot signal. To compute only a new step or view from "
+            "what the topics still hold, give it a program or SQL file of its own",
         )
 
 
