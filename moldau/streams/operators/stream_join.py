@@ -26,7 +26,8 @@ together; that of any other key is its hash. Results that the next steps had no 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from operator import gt, lt
 from typing import Any
 
 import msgspec
@@ -55,6 +56,15 @@ _ORDER = ("\0later", "\0earlier")  # the sequences of a result's two rows
 _OWN = {GROUP_KEY, KEY, TIME, STREAM_TIME, CHANGE, CODE, SEQUENCE, VALUE, *_PLACES}
 _QUEUED_ROWS = 1 << 14
 _SIDES = (LEFT, RIGHT)
+_SLICED_ROWS = 64  # fewer rows search their whole interval at once
+_SLICE_SHIFTS = (12, 8, 4, 0)  # a slice ends at the interval's length, shifted by this
+
+PairFilter = Callable[[int, int], bool]  # takes the sequences of a row and of its partner
+TimeRange = tuple[Numbers, Numbers]
+
+
+def every_pair(_own: int, _partner: int) -> bool:
+    return True
 
 
 class StreamJoinState(msgspec.Struct):
@@ -99,8 +109,8 @@ class StreamJoinOperator:
         for side, frame in enumerate(new):
             if frame is not None and CHANGE in frame.columns:
                 new[side] = self._retract(side, frame)
-        for side, frame in enumerate(new):
-            if frame is not None and frame.height:
+        for side in _SIDES if self._has_pairs else (RIGHT, LEFT):  # a left row can stop at its first partner
+            if (frame := new[side]) is not None and frame.height:
                 self._insert(side, frame)
         for side in _SIDES:
             if self._is_outer(side):
@@ -165,25 +175,51 @@ class StreamJoinOperator:
     def _insert(self, side: int, frame: pl.DataFrame) -> None:
         order, other = row_order(frame), 1 - side
         stored = self._stored(side, frame).rechunk()[order]
-        if matches := self._partners(side, stored, self._unmatched[other]):
+        reports = None if self._has_pairs else every_pair
+        if matches := self._partners(side, stored, self._unmatched[other], reports):
             matched = self._unmatched[other].remove(matches[1])
             assert matched is not None
             self._retracted.append(self._alone(other, matched))
         located = stored if self._test is None else frame[order]  # a failure names the record's offset
-        if (matches := self._partners(side, located, self._rows[other], is_new=True)) and self._has_pairs:
-            self._results.append(self._pairs(side, frame[order[matches[0]]], matches[1]))
-        if self._is_outer(side):
-            self._candidates[side].append(without_matches(stored, matches))
+        if self._has_pairs:
+            if matches := self._partners(side, located, self._rows[other], every_pair):
+                self._results.append(self._pairs(side, frame[order[matches[0]]], matches[1]))
+            if self._is_outer(side):
+                self._candidates[side].append(without_matches(stored, matches))
+        elif side == LEFT:  # `_close` reports the pairs with later rows
+            self._candidates[side].append(stored[self._lacking_partners(located, gt)])
         self._rows[side].add(stored)
 
+    def _lacking_partners(self, frame: pl.DataFrame, reports: PairFilter) -> Numbers:
+        """Return the indexes of the left rows without a partner.
+
+        It searches growing slices of their intervals, because all pairs of a frequent key would be quadratic.
+        """
+        times, indexes = frame[TIME].to_numpy(), np.arange(frame.height)
+        first, last = self._bound.earliest(LEFT, times), self._bound.latest(LEFT, times)
+        is_sliced, start = frame.height >= _SLICED_ROWS and self._bound.grace_ms != FOREVER, first
+        for shift in _SLICE_SHIFTS if is_sliced else (0,):
+            stop = first + ((last - first) >> shift) if shift else last
+            if len(indexes) and start[0] <= stop[0]:
+                between = start[indexes], stop[indexes]
+                if matches := self._partners(LEFT, frame[indexes], self._rows[RIGHT], reports, between):
+                    indexes = np.delete(indexes, matches[0])
+                start = stop + 1
+        return indexes
+
     def _partners(
-        self, side: int, frame: pl.DataFrame, rows: SortedRows, *, is_new: bool = False
+        self,
+        side: int,
+        frame: pl.DataFrame,
+        rows: SortedRows,
+        reports: PairFilter | None = None,
+        between: TimeRange | None = None,
     ) -> tuple[Numbers, pl.DataFrame] | None:
         """The rows that pair with a row of `frame`, which is `in_order`; and for each, the index of that row.
 
-        `is_new`: these pairs have not been reported yet, if their condition fails.
+        `reports`: the pairs that have not been reported yet, if their condition fails. `between` replaces the bound.
         """
-        near = self._near(side, frame, rows)
+        near = self._near(side, frame, rows, between)
         if near is None or self._test is None:
             return near
         indexes, partners = near
@@ -193,18 +229,24 @@ class StreamJoinOperator:
         else:
             columns = [left[TIME], *self._values(LEFT, left), *self._values(RIGHT, right)]
             outcomes = self._test.of_columns(pl.DataFrame(columns))
-        for index, outcome in zip(indexes.tolist(), outcomes, strict=True) if is_new else ():
-            if isinstance(outcome, BaseException):
-                self._context.fail(side, reported_row(frame, index), outcome)  # type: ignore[arg-type]
+        for pair, outcome in enumerate(outcomes):
+            if reports and isinstance(outcome, BaseException):
+                own = frame[int(indexes[pair])]
+                if reports(own[SEQUENCE][0], partners[SEQUENCE][pair]):
+                    row = {GROUP_KEY: self._keys(own)[0], **reported_row(own)}
+                    self._context.fail(side, row, outcome)  # type: ignore[arg-type]
         is_match = np.array([outcome is True for outcome in outcomes])
         return (indexes[is_match], partners.filter(is_match)) if is_match.any() else None
 
-    def _near(self, side: int, frame: pl.DataFrame, rows: SortedRows) -> tuple[Numbers, pl.DataFrame] | None:
+    def _near(
+        self, side: int, frame: pl.DataFrame, rows: SortedRows, between: TimeRange | None
+    ) -> tuple[Numbers, pl.DataFrame] | None:
         """Like `_partners`, but by key and time alone."""
         if not rows.chunks:
             return None
         times = frame[TIME].to_numpy()
-        found = rows.find(frame[CODE].to_numpy(), self._bound.earliest(side, times), self._bound.latest(side, times))
+        between = between or (self._bound.earliest(side, times), self._bound.latest(side, times))
+        found = rows.find(frame[CODE].to_numpy(), *between)
         if found is None or self._node.has_int_key:
             return found
         at, partners = found
@@ -291,7 +333,10 @@ class StreamJoinOperator:
         if not due:
             return
         rows = in_order(pl.concat(due, how="diagonal"))
-        rows = without_matches(rows, self._partners(side, rows, self._rows[1 - side]))
+        if self._has_pairs:
+            rows = without_matches(rows, self._partners(side, rows, self._rows[1 - side]))
+        else:
+            rows = rows[self._lacking_partners(rows, lt)]
         self._results.append(self._alone(side, rows))
         if not self._always_revises:
             rows = rows.filter(self._bound.closing(side, rows[TIME].to_numpy()) >= time.shown)

@@ -15,6 +15,7 @@ from moldau.streams import App, Stream, col, count, lit, tumbling
 from moldau.streams.engine.operator_task import OperatorTask
 from moldau.streams.errors import TaskFailed
 from moldau.streams.operators.joins import stored_values
+from moldau.streams.operators.joins.pairs import PairTest
 from moldau.streams.testing import TestDriver
 
 START = 1_700_000_000_000
@@ -232,6 +233,38 @@ def test_a_pair_whose_condition_fails_is_reported_once_and_does_not_match(bound:
     assert (results(skipping), skipping.dropped) == ({(1, 1 << 40, START): 1}, {"broken": 1})
     with pytest.raises(TaskFailed, match="l-0, offset 1"):
         stopping.run()
+
+
+@pytest.mark.parametrize(("how", "expected"), [("semi", range(299)), ("anti", [299])])
+def test_one_partner_ends_the_search(how: str, expected: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    sizes, evaluate = [], PairTest._evaluated
+
+    def counted(test: PairTest, pairs: Any, part: slice) -> Any:
+        sizes.append(pairs.height)
+        return evaluate(test, pairs, part)
+
+    def join(left: Stream, right: Stream) -> Stream:
+        return left.join(right, "k", how=how, where=col("n") < col("r_n"), prefix="r_", within=(0 * HOUR, HOUR))
+
+    monkeypatch.setattr(PairTest, "_evaluated", counted)
+    driver = TestDriver(program(join))
+    for topic in "rl":
+        for second in range(300):
+            driver.put(topic, Row(1, second, START + second * 1000))
+    driver.advance(3 * HOUR)
+    assert sorted(row[1] for row in results(driver)) == list(expected)
+    assert sum(sizes) < 300 * 20
+
+
+def test_an_anti_join_reports_a_failing_partner_that_arrives_later() -> None:
+    def join(left: Stream, right: Stream) -> Stream:
+        return left.join(right, "k", how="anti", where=col("n") * col("r_n") > 0, prefix="r_", within=SECOND)
+
+    driver = TestDriver(program(join, errors="skip"))
+    for topic in "lr":
+        driver.send(topic, Row(1, 1 << 40))
+    driver.advance(HOUR)
+    assert driver.dropped == {"broken": 1}
 
 
 def test_the_stored_format_of_an_exact_lookup_is_unchanged() -> None:

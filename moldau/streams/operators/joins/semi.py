@@ -5,7 +5,7 @@ from __future__ import annotations
 import polars as pl
 
 from moldau.streams.dsl.join_results import LEFT, RIGHT
-from moldau.streams.operators.stream_join import StreamJoinOperator, without_matches
+from moldau.streams.operators.stream_join import StreamJoinOperator, every_pair, without_matches
 from moldau.streams.state.sorted_rows import SEQUENCE, in_order
 
 
@@ -14,10 +14,10 @@ class SemiJoinOperator(StreamJoinOperator):
         frame = in_order(frame)
         stored = self._stored(side, frame)
         if side == LEFT:
-            unmatched = without_matches(stored, self._partners(LEFT, frame, self._rows[RIGHT], is_new=True))
+            unmatched = stored[self._lacking_partners(frame, every_pair)]
             self._unmatched[LEFT].add(unmatched)
             self._results.append(self._alone(LEFT, stored.join(unmatched, on=SEQUENCE, how="anti")))
-        elif matches := self._partners(RIGHT, frame, self._unmatched[LEFT], is_new=True):
+        elif matches := self._partners(RIGHT, frame, self._unmatched[LEFT], every_pair):
             self._unmatched[LEFT].remove(matches[1])
             self._results.append(self._alone(LEFT, matches[1].unique(SEQUENCE)))
         self._rows[side].add(stored)
