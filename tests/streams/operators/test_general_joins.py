@@ -256,6 +256,19 @@ def test_one_partner_ends_the_search(how: str, expected: Any, monkeypatch: pytes
     assert sum(sizes) < 300 * 20
 
 
+def test_an_asof_join_keeps_partners_for_rows_that_an_earlier_join_delays() -> None:
+    def join(left: Stream, right: Stream) -> Stream:
+        return latest(left.join(right, "n", how="anti", prefix="r_", within=72 * HOUR, name="unpaid"), right)
+
+    driver = TestDriver(program(join), now_ms=START)
+    for day in range(12):
+        for topic, number in ("r", -1), ("l", day):
+            if day < 4:
+                driver.send(topic, Row(1, number, driver.now_ms))
+        driver.advance(24 * HOUR)
+    assert (len(results(driver)), driver.dropped) == (4, {})
+
+
 def test_an_anti_join_reports_a_failing_partner_that_arrives_later() -> None:
     def join(left: Stream, right: Stream) -> Stream:
         return left.join(right, "k", how="anti", where=col("n") * col("r_n") > 0, prefix="r_", within=SECOND)

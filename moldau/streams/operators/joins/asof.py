@@ -89,7 +89,10 @@ class AsofJoin:
         self._now_ms, before = now_ms, _encode(self._state)
         time, grace_ms = progress.combined, self._node.grace_ms or 0
         time = time._replace(shown=max(time.shown - grace_ms, UNKNOWN), closing=max(time.closing - grace_ms, UNKNOWN))
-        is_done = self._context.in_pieces(partial(self._work, time))
+        # Of idle inputs, the latest one decides `closing`. But an earlier step may hold another one back for days.
+        slowest = min((side.closing for side in progress.inputs if side.closing >= 0), default=UNKNOWN) - grace_ms
+        final = max(time.shown, min(time.closing, slowest) - _REVISE_MS)
+        is_done = self._context.in_pieces(partial(self._work, time, final))
         if (state := _encode(self._state)) != before:
             self._store.put(_STATE, state)
         for queue in self._queues:
@@ -102,11 +105,10 @@ class AsofJoin:
         pending += [key_time(entry[1:]) for entry, _ in islice(self._starting(_WAITING), 1)]
         return TimeProgress(min([time.shown, *pending]), min([time.closing, *pending]))
 
-    def _work(self, time: TimeProgress, most: int) -> int:
+    def _work(self, time: TimeProgress, final: int, most: int) -> int:
         """Each stage starts only when those before it have nothing left to do."""
         count = self._take(RIGHT, most) or self._take(LEFT, most)
         if self._is_timed and not count:
-            final = max(time.shown, time.closing - _REVISE_MS)
             count = self._release(time, most) or self._finalize(final, most) or self._prune(final, most)
         self._results.flush()
         return count
