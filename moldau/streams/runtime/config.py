@@ -21,7 +21,7 @@ class StreamsConfig:
         "commit.interval.ms",
         COMMIT_INTERVAL_MS,
         at_least=1,
-        doc="How often outputs, state and offsets are committed.",
+        doc="How often outputs, state and offsets are committed. With `--once`, at least every second.",
     )
     start_position: str = option(
         SETTING,

@@ -163,7 +163,7 @@ class WorkerSession:
                     self.writer.adopt_timeout()
                     engine.memory.enforce()
                     self._snapshots.take(engine.states)
-                    due = time.monotonic() + self._commit_interval_s
+                    due = time.monotonic() + self._interval_s()
                     busy_s = max(due, self.activity.busy_s) if is_busy else self.activity.busy_s
                     quiet_until_s = time.monotonic() + min(_QUIET_SHARE * (due - busy_s), _QUIET_COMMIT_S)
                     quiet_until_s = quiet_until_s if is_busy else max(quiet_until_s, due)
@@ -176,6 +176,10 @@ class WorkerSession:
             clean = True
         finally:
             self._end(clean=clean)
+
+    def _interval_s(self) -> float:
+        """Stream times are sent again every ten seconds. With long intervals, `once` would never see an idle commit."""
+        return min(self._commit_interval_s, ONCE_IDLE_S) if self.once else self._commit_interval_s
 
     def _has_read_own_writes(self) -> bool:
         """Whether a fetch after the last commit found each internal topic read to its end. A broker may stall."""

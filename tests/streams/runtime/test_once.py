@@ -92,3 +92,21 @@ def test_a_run_without_a_summary_warns_once_of_late_records(
     for dropped in range(3):
         worker._warn_of_late(dropped)
     assert caplog.text.count("drops late records") == caplog.text.count("(1 so far)") == warnings
+
+
+@pytest.mark.slow
+def test_it_ends_although_stream_times_are_repeated_within_its_commit_interval(tmp_path: Path) -> None:
+    app = App("test")
+    words = app.stream("words", value=str).group_by("value")
+    words.window(tumbling(timedelta(minutes=1))).aggregate("counts", n=count())
+    with InProcessBroker(tmp_path) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        make_topic(address, "words", 1)
+        producer = Producer({"bootstrap.servers": address})
+        producer.produce("words", "word")
+        assert producer.flush(30) == 0
+        connection = Connection.build(address, "", overrides={"commit.interval.ms": "10000"})
+        worker = StreamWorker(app.plan(), connection, ShutdownFlag(), once=True)
+        worker.run()
+    assert worker.session is not None
+    assert worker.session.fed["words"] == 1
