@@ -231,3 +231,4 @@ nav:
           - internals/decisions/015-three-avro-decoders.md
           - internals/decisions/016-one-process-supervisor.md
           - internals/decisions/017-quickstart-embeds-its-worker.md
+          - internals/decisions/018-duckdb-evaluates-scalar-functions.md
