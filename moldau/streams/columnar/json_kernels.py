@@ -16,10 +16,9 @@ from moldau.streams.columnar.jit import BLOCK, byte_at, scanner, special_bytes, 
 
 # JSON types, of fields and of values.
 TEXT, INTEGER, FRACTION, LITERAL, NULL, NESTED, ANYTHING = 1, 2, 3, 4, 5, 6, 7
-CHECKS_CASE = (
-    1 << 61
-)  # a flag among the nullable fields: a name that differs from a field's only in case is not accepted
-IS_CLOSED = 1 << 62  # another such flag: no name other than those of the fields is accepted
+# Flags among the bits of the nullable fields.
+CHECKS_CASE = 1 << 61  # a name that differs from a field's only in case is not accepted
+IS_CLOSED = 1 << 62  # no name other than those of the fields is accepted
 
 _MAX_DIGITS = 19
 _MAX_TENTH = ((1 << 63) - 10) // 10  # one more digit could overflow a larger number

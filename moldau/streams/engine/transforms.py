@@ -98,10 +98,15 @@ class Evaluator:
         """Fields that pass through are taken from a column only if that restores them exactly."""
         compiled = {name: self._compile(expr, batch.value) for name, expr in what.computed.items()}
         given = batch.with_fields(dict.fromkeys(field for _, fields in compiled.values() for field in fields))
-        known = {name: field for name, field in what.passed.items() if field in given.columns}
-        computed = [expr.alias(name) for name, (expr, _) in compiled.items()]
-        frame = given.with_columns(*computed, *(given[field].alias(name) for name, field in known.items()))
-        frame = frame.select(*internal_columns(given), *known, *compiled).with_columns(row_numbers(ROW, len(batch)))
+        # Built from columns, because a query costs ten times as much where fields only pass through.
+        columns = given.to_dict() | {ROW: row_numbers(ROW, len(batch))}
+        known = {name: field for name, field in what.passed.items() if field in columns}
+        first, *own = (column for name, column in columns.items() if name.startswith("\0"))
+        own += [columns[field].alias(name) for name, field in known.items()]
+        if compiled:
+            results = given.with_columns(expr.alias(name) for name, (expr, _) in compiled.items())
+            own += map(results.get_column, compiled)
+        frame = first.to_frame().hstack(own)
         source = batch.having(given)
 
         def rows() -> list[Any]:
