@@ -18,8 +18,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from moldau.streams.dsl.plan import JoinPlan
+from moldau.streams.dsl.stateless import SelectNode
 from moldau.streams.dsl.table_lookups import TableLookupNode
-from moldau.streams.dsl.topology import JoinNode, Step
+from moldau.streams.dsl.topology import FilterNode, JoinNode, Step
 from moldau.streams.editing.differences import Comparison
 from moldau.streams.editing.errors import HistoryMissing
 from moldau.streams.editing.program_graph import topic_read_by
@@ -86,9 +87,14 @@ def _may_read_ahead(topic: str, comparison: Comparison, scope: RebuildScope) -> 
             stage = graph.stages.get(step)
             if isinstance(stage, JoinPlan) and stage.copied and step not in scope.replaced:
                 return False
-        elif not step.is_table or not scope.running.issuperset(graph.after([step])):
+        elif not step.is_table or not scope.running.issuperset(filter(_has_effect, graph.after([step]))):
             return False
     return True
+
+
+def _has_effect(step: Step) -> bool:
+    """SQL leaves selects and filters whose results nothing reads."""
+    return not isinstance(step.what, SelectNode | FilterNode) or any(map(_has_effect, step.next))
 
 
 def _reject_clocks(scope: RebuildScope) -> None:

@@ -1,6 +1,7 @@
 """An edited script gives the new query's answer, or stops."""
 
 import json
+from datetime import timedelta
 
 import pytest
 
@@ -65,3 +66,17 @@ def test_a_new_view_without_state_is_filled_and_an_edited_one_warns(script, capl
     assert "output 'prices': its query or its steps have changed" in caplog.text
     driver.send("bids", {"price": 100})
     assert [record.json()["p"] for record in driver.read("prices")] == [1, 10, -100]
+
+
+@pytest.mark.parametrize("key", ["PRIMARY KEY", ""])
+def test_a_new_view_finds_the_versions_of_a_table_that_was_not_read_before(key):
+    script = f"""CREATE TABLE o (g TEXT, t BIGINT) WITH (timestamp = 't'); CREATE MATERIALIZED VIEW x AS FROM o;
+        CREATE TABLE p (id TEXT {key}, t BIGINT) WITH (timestamp = 't');"""
+    driver = TestDriver(app_of(script))
+    for time in 10, 20:
+        driver.put("p", b'{"id": "a", "t": %d}' % time, key=b"a")
+        driver.send("o", {"g": "a", "t": time + 1})
+    script += "CREATE MATERIALIZED VIEW v AS SELECT p.t FROM o ASOF LEFT JOIN p ON g = id AND o.t >= p.t"
+    driver.restart(app_of(script), rebuild=True)
+    driver.advance(timedelta(minutes=1))
+    assert [record.json()["t"] for record in driver.read("v")] == [10, 20]
