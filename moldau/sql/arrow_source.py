@@ -45,7 +45,7 @@ class TableSource(ArrowScanSource):
 
     def stream(self, columns: Sequence[int] | None, filters: Sequence[nodes.Node]) -> tuple[object, bool]:
         schema = self._schema if columns is None else pa.schema(map(self._schema.field, columns))
-        conditions = [condition for node in filters if (condition := self._filter(node))]
+        conditions = [condition for condition in map(self._filter, filters) if condition is not None]
         scan = self._batches(schema, Junction(True, conditions) if conditions else None)
         self._scans.append(scan)
         return pa.RecordBatchReader.from_batches(schema, self._guarded(scan)).__arrow_c_stream__(), columns is not None

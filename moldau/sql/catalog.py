@@ -34,6 +34,9 @@ class Catalog:
             topics = topic_metadata(brokers, None).topics
         return sorted(topic.name for topic in topics if topic.name and (with_internal or not topic.is_internal))
 
+    def has(self, name: str) -> bool:
+        return name.lower() in map(str.lower, [*self.tables, *self.topics()])
+
     def open(self, run: QueryRun, name: str) -> ScannedTable:
         if (call := _CALL.fullmatch(name)) and call[1] in self.functions:
             return self.functions[call[1]](run, *(bytes.fromhex(digits).decode() for digits in call[2].split(",")))

@@ -19,7 +19,7 @@ from moldau.serialization.registry_client import RegistryClient
 from moldau.sql.catalog import Catalog, OpenTable, macro_of
 from moldau.sql.declarations.script import Declarations
 from moldau.sql.errors import QueryError
-from moldau.sql.execution import Execution, own_tables, query_error
+from moldau.sql.execution import DISABLED_OPTIMIZERS, Execution, own_tables, query_error
 from moldau.sql.limits import Limits
 from moldau.sql.report import Progress
 from moldau.sql.result import Result, no_rows
@@ -140,15 +140,15 @@ class Database:
         with self.query(f"FROM {quoted(table)} LIMIT 0") as result:
             return result.columns
 
-    def add_table(self, name: str, open_table: Callable[[QueryRun], ScannedTable]) -> None:
+    def add_table(self, name: str, open_table: Callable[[QueryRun], ScannedTable] | None) -> None:
         """Add a table, which hides a topic of the same name. For internal use.
 
         Args:
             name: The name in queries.
-            open_table: Called once in each statement that uses the table.
+            open_table: Called once in each statement that uses the table. None removes the table.
         """
         others = {other: table for other, table in self._catalog.tables.items() if other.lower() != name.lower()}
-        self._catalog.tables = {**others, name: open_table}
+        self._catalog.tables = others if open_table is None else {**others, name: open_table}
 
     def add_table_function(self, name: str, open_table: OpenTable) -> None:
         """Add or replace a table function. For internal use.
@@ -162,7 +162,7 @@ class Database:
 
     def _configuration(self) -> dict[str, Any]:
         limits = self.limits
-        settings: dict[str, Any] = {"temp_directory": ""}
+        settings: dict[str, Any] = {"temp_directory": "", "disabled_optimizers": DISABLED_OPTIMIZERS}
         if not limits.is_locked:
             settings["temp_directory"] = self._resources.enter_context(tempfile.TemporaryDirectory(prefix="moldau-"))
         if limits.memory_bytes is not None:
@@ -220,7 +220,7 @@ class Database:
             if timeout_s is not None and time.monotonic() - started_s > timeout_s:
                 run.stop_reason = (
                     f"the query has reached its time limit of {timeout_s:g} s; "
-                    "a condition on _timestamp reduces what it reads"
+                    "_timestamp > TIME reduces what it reads, except with latest() and keyed tables"
                 )
             if run.stop_reason:
                 self.duckdb.interrupt()

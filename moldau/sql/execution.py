@@ -2,6 +2,9 @@
 
 Its tables are opened when DuckDB misses them. Their columns are inferred from samples, so the statement starts again
 if they prove incomplete. That is why no row is handed out before the statement has ended.
+
+Only a scan can prove a type too narrow, and DuckDB omits one whose condition no value of that type meets, such as
+`n * 2 = 3`. So if a plan has a part that was optimized away, the types are checked before the statement runs.
 """
 
 from __future__ import annotations
@@ -20,11 +23,18 @@ from moldau.sql.run import QueryRun
 from moldau.sql.statements import Statement
 from moldau.sql.tables import Inference, ScannedTable, quoted
 
+# These would remove a scan without leaving an EMPTY_RESULT in the plan.
+DISABLED_OPTIMIZERS = "empty_result_pullup,statistics_propagation"
+
 _MISSING_TABLE = re.compile(r"Catalog Error: Table with name \"?(.+?)\"? does not exist!")
 _DOTTED_NAME = re.compile(r'"([\w-]*\.[\w.-]*)"')
 _UNQUOTED_NAME = re.compile(r"(?i)\b(?:FROM|JOIN|DESCRIBE|SUMMARIZE)\s+(\w+[.-][\w.-]+)")
 _DESCRIBES = re.compile(r"(?i)(^|\()(\s|--.*\n)*(DESCRIBE|DESC|SHOW)\s+[\w\"(]")
-_CONDITION = re.compile(r"(?i)\b(WHERE|HAVING)\b")
+_CIRCULAR_CTE = re.compile(r'Binder Error: Circular reference to CTE "(.+?)"')
+_CONDITION = re.compile(r"(?i)\b(WHERE|HAVING|QUALIFY|JOIN)\b")
+_NO_ROWS = re.compile(r"(?i)\bLIMIT\s+0\s*$")
+_UNORDERED = re.compile(r"(?i)\b(first|last)\s*\((?![^)]*\bORDER\s+BY\b)[^()]*\)(?!\s*OVER\b)")
+_DUCKDB_CATALOG = re.compile(r"(?i)\b(information_schema\.|duckdb_(tables|columns)\b)")
 # Further fields or wider types may resolve these errors.
 _OF_COLUMNS = re.compile(r"(Binder|Conversion) Error: (?!.*(GROUP BY clause|Ambiguous|cannot contain))")
 
@@ -34,7 +44,7 @@ class Execution:
         self._run = run
         self._catalog = catalog
         self._text = statement.text
-        self._is_repeatable = statement.kind in ("SELECT", "COPY")
+        self._kind = statement.kind
         self._parameters = parameters
         self._tables: dict[str, ScannedTable] = {}
 
@@ -46,29 +56,48 @@ class Execution:
         while True:
             self._run.check()
             try:
-                result = self._attempt()
-                if not self._was_misled():
-                    return result
+                return self._attempt()
             except ColumnsChanged:
                 continue
             except duckdb.Error as error:
                 self._run.check()
-                if not self._resolve(str(error)):
-                    raise
+                if self._resolve(str(error)):
+                    continue
+                if advice := [line for inference in self._inferences() for line in inference.advice()]:
+                    raise QueryError("\n".join([str(error), *advice])) from None
+                raise
 
     def _attempt(self) -> Result:
         with ExitStack() as stack:
             for name, table in self._tables.items():
                 stack.enter_context(registered(self._run.engine, name, table))
             stack.enter_context(self._run.stopped_by_interrupt())
+            if self._omits_scans() and self._search():
+                raise ColumnsChanged
+            self._warn()
             relation: duckdb.DuckDBPyRelation | None = self._run.engine.sql(self._text, params=self._parameters)
             return no_rows() if relation is None else result_of(relation, self._run.limits.rows_max)
 
-    def _was_misled(self) -> bool:
-        """DuckDB omits a scan if no value of a column's type meets its condition, but the type may be too narrow."""
-        if not self._is_repeatable or not _CONDITION.search(self._text) or _DESCRIBES.search(self._text):
+    def _omits_scans(self) -> bool:
+        reads_nothing = (
+            self._kind in ("EXPLAIN", "PREPARE") or _DESCRIBES.match(self._text) or _NO_ROWS.search(self._text)
+        )
+        if reads_nothing or not self._inferences() or not _CONDITION.search(self._run.text):
             return False
-        return any(not inference.is_scanned and inference.search() for inference in self._inferences())
+        try:
+            plans = self._run.engine.execute(f"EXPLAIN (FORMAT JSON) {self._text}", self._parameters).fetchall()
+        except duckdb.Error:  # the statement fails too, with a message that quotes its own text
+            return False
+        return any('"EMPTY_RESULT"' in plan for _, plan in plans)
+
+    def _warn(self) -> None:
+        if self._tables and (call := _UNORDERED.search(self._text)):
+            self._run.warn(f"{call[0]} takes the rows in no defined order; write {call[1]}(... ORDER BY TIME)")
+        if _DUCKDB_CATALOG.search(self._text):
+            self._run.warn("DuckDB's catalog has no topics; use SHOW TABLES and DESCRIBE")
+
+    def _search(self) -> bool:
+        return any(inference.search() for inference in self._inferences())
 
     def _inferences(self) -> list[Inference]:
         return [table.inference for table in self._tables.values() if table.inference]
@@ -78,9 +107,14 @@ class Execution:
         if (missing := _MISSING_TABLE.match(message)) and missing[1] not in self._tables:
             self._open(missing[1])
             return True
-        return bool(_OF_COLUMNS.match(message)) and any(inference.search() for inference in self._inferences())
+        if (cte := _CIRCULAR_CTE.match(message)) and cte[1] not in self._tables and self._catalog.has(cte[1]):
+            self._open(cte[1])
+            return True
+        return bool(_OF_COLUMNS.match(message)) and self._search()
 
     def _open(self, name: str) -> None:
+        if self._kind in ("DROP", "ALTER") and self._catalog.has(name):
+            raise QueryError(f"{name} reads a topic, which SQL does not change; see moldau topic --help")
         table = self._tables[name] = self._catalog.open(self._run, name)
         if table.inference and _DESCRIBES.search(self._text):
             table.inference.complete()

@@ -17,6 +17,8 @@ class Limits:
         threads: DuckDB's threads. The default is one for each core.
         columns_max: How many fields of a topic become columns. The others are in the JSON column `_other`.
         describe_records_max: How many records DESCRIBE reads to find fields.
+        clock_skew_s: How far the brokers' clocks may differ or jump back. With LogAppendTime, a scan ends this long
+            after the latest time that its condition allows. None reads to the end.
         is_locked: Allow only a single query, without files, temporary files, networks, extensions or settings.
     """
 
@@ -26,4 +28,5 @@ class Limits:
     threads: int | None = None
     columns_max: int = 1000
     describe_records_max: int = 1_000_000
+    clock_skew_s: float | None = 300
     is_locked: bool = False

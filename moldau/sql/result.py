@@ -108,9 +108,20 @@ class Result:
         return pl.DataFrame(table).cast(dict.fromkeys(intervals, pl.Duration("us")))
 
     def to_pandas(self) -> pd.DataFrame:
-        """Return the rows as a pandas DataFrame. You have to install pandas yourself."""
+        """Return the rows as a pandas DataFrame. You have to install pandas yourself.
+
+        A DECIMAL has Decimal objects. A HUGEINT, such as a sum, is Int64 if it fits, and else has Python's integers.
+        """
+        import pandas as pd
+
         with self._relation() as relation:
-            return relation.df()
+            frame = relation.df()
+            for index, kind in enumerate(self.types):
+                if "HUGEINT" in kind or "DECIMAL" in kind:  # DuckDB has rounded them to floats
+                    column = pd.Series([cell for (cell,) in relation.project(f"#{index + 1}").fetchall()], dtype=object)
+                    fits = kind == "HUGEINT" and all(abs(number) < 2**63 for number in column.dropna())
+                    frame.isetitem(index, column.astype("Int64") if fits else column)
+        return frame
 
     @contextmanager
     def _relation(self) -> Iterator[duckdb.DuckDBPyRelation]:

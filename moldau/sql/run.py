@@ -35,4 +35,6 @@ class QueryRun(ScanReport):
 
     def topic(self, name: str) -> TopicLog:
         """Return a topic's records. All scans of the query end at the same offsets."""
-        return self._logs.get(name) or self._logs.setdefault(name, TopicLog(self.connection, name, self))
+        return self._logs.get(name) or self._logs.setdefault(
+            name, TopicLog(self.connection, name, self, self.limits.clock_skew_s)
+        )

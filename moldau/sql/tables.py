@@ -25,8 +25,6 @@ class Scan(NamedTuple):
 class Inference(Protocol):
     """The columns of a table that learns them from its rows."""
 
-    is_scanned: bool  # since `bind`
-
     def bind(self) -> pa.Schema:
         """Return the columns for the next attempt. They only become more or wider, so the attempts come to an end."""
 
@@ -35,6 +33,9 @@ class Inference(Protocol):
 
     def complete(self) -> None:
         """Learn all columns, for DESCRIBE."""
+
+    def advice(self) -> Iterator[str]:
+        """Say what about the columns may have failed the query."""
 
 
 @dataclass(frozen=True)

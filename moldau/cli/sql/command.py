@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
@@ -29,10 +30,17 @@ if TYPE_CHECKING:
 
 OUTPUTS = ("table", "json", "ndjson", "csv", "parquet", "name")
 _BY_SUFFIX = {".json": "json", ".ndjson": "ndjson", ".jsonl": "ndjson", ".csv": "csv", ".parquet": "parquet"}
+_COMMENT_LINE = re.compile(r"--(?![\w-]+=).*\n")
 _STDIN = "standard input"
 
 
-@click.command()
+class _SqlCommand(click.Command):
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """A query that starts with a comment is not an option."""
+        return super().parse_args(ctx, [f" {text}" if _COMMENT_LINE.match(text) else text for text in args])
+
+
+@click.command(cls=_SqlCommand)
 @click.argument("query", required=False)
 @click.option(
     "-f",
@@ -83,7 +91,13 @@ def sql(
       moldau sql --file shop.sql "FROM per_minute"
     """
     if to and click.get_current_context().get_parameter_source("output") is not ParameterSource.COMMANDLINE:
-        output = _BY_SUFFIX.get(Path(to).suffix.lower(), output)
+        suffix = Path(to).suffix.lower()
+        if suffix not in (*_BY_SUFFIX, "", ".txt"):
+            raise click.UsageError(
+                f"--to has no format for {suffix}: use {', '.join(_BY_SUFFIX)} or .txt, or add --output. "
+                "COPY (QUERY) TO 'FILE' also writes .tsv and compressed files"
+            )
+        output = _BY_SUFFIX.get(suffix, output)
     if query and query.lower().endswith(".sql") and (os.path.isfile(query) or len(query.split()) == 1):
         files, query = [*files, query], None
     is_shell = not query and not files and sys.stdin.isatty()

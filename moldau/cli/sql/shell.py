@@ -6,6 +6,7 @@ import glob
 import os
 import sys
 import time
+import traceback
 from contextlib import closing
 
 from moldau.cli.common.errors import CliError, describe_error
@@ -44,22 +45,20 @@ class Shell:
         while True:
             try:
                 text = self._read()
-                if _word(text) in _QUIT:
+                if text is None or _word(text) in _QUIT:
                     return
                 if text.strip():
                     editor.remember(text)
                     self._execute(text)
-            except EOFError:
-                message("\nthe last statement was not run: it has no semicolon" if self._lines else "")
-                return
             except KeyboardInterrupt:
                 message("\ncancelled")
-            except Exception as error:
-                if (known := describe_error(error)) is None or isinstance(error, BrokenPipeError):
-                    raise
-                message(f"error: {known.message}" + (f"\nhint: {with_invocation(known.hint)}" if known.hint else ""))
+            except BrokenPipeError:
+                raise
+            except (Exception, SystemExit) as error:  # noqa: BLE001 - a script's module may even exit
+                _report(error)
 
-    def _read(self) -> str:
+    def _read(self) -> str | None:
+        """Return None at the end of the input."""
         self._lines, self._completer = [], Completer(self._runner.database)
         while True:
             prompt = "...> " if self._lines else "sql> "
@@ -68,10 +67,11 @@ class Shell:
                 prompt = ""
             try:
                 self._lines.append(input(prompt))
-            except OSError:  # the terminal is closed
-                raise EOFError from None
-            except UnicodeDecodeError:
-                raise CliError("the line is not UTF-8 text; set the terminal's encoding to UTF-8") from None
+            except (EOFError, OSError, ValueError, RuntimeError) as error:  # the others mean that the input is closed
+                if isinstance(error, UnicodeDecodeError):
+                    raise CliError("the line is not UTF-8 text; set the terminal's encoding to UTF-8") from None
+                message("\nthe last statement was not run: it has no semicolon" if self._lines else "")
+                return None
             text = "\n".join(self._lines)
             if text.lstrip().startswith((".", "\\")) or _word(text) in (*_QUIT, "help") or is_complete(text):
                 return text
@@ -115,6 +115,13 @@ class Shell:
         if not before and not self._lines and word.startswith("."):
             return [line.split()[0] for line in _HELP.splitlines() if line.startswith(word)]
         return self._completer.matches("\n".join([*self._lines, before]), word, after)
+
+
+def _report(error: BaseException) -> None:
+    if isinstance(error, Exception) and (known := describe_error(error)):
+        message(f"error: {known.message}" + (f"\nhint: {with_invocation(known.hint)}" if known.hint else ""))
+    else:
+        message("".join(traceback.format_exception(error)).rstrip())
 
 
 def _word(text: str) -> str:

@@ -38,6 +38,7 @@ class ColumnType:
     scale: int | None = None
     fields: Mapping[str, ColumnType] = field(default_factory=dict)
     items: ColumnType | None = None
+    is_local: bool = False  # Debezium's timestamps have no zone, while Kafka Connect's are instants
 
     def of(self, name: str) -> ColumnType:
         """Return the type of a field."""
@@ -57,7 +58,7 @@ def effective_type(own: ColumnType, of_header: ColumnType) -> ColumnType:
 def _without_scales(column: ColumnType) -> ColumnType:
     def copy(column: ColumnType) -> ColumnType:
         fields = {name: copy(inner) for name, inner in column.fields.items()}
-        return ColumnType(column.name, None, fields, column.items and copy(column.items))
+        return ColumnType(column.name, None, fields, column.items and copy(column.items), column.is_local)
 
     return copy(column)
 
@@ -71,6 +72,7 @@ def from_connect_json(schema: Any) -> ColumnType:
         _scale(schema.get("parameters")),
         {column["field"]: from_connect_json(column) for column in schema.get("fields") or ()},
         from_connect_json(schema.get("items")),
+        _is_local(schema.get("name")),
     )
 
 
@@ -88,6 +90,7 @@ def from_types_header(packed: Any) -> ColumnType:
         packed.get("scale", 0),
         {name: from_types_header(column) for name, column in packed.get("fields", {}).items()},
         from_types_header(packed.get("items")),
+        _is_local(packed.get("name")),
     )
 
 
@@ -104,6 +107,7 @@ def from_avro(schema: AvroType, depth: int = _DEPTH) -> ColumnType:
         properties.get("scale", 0) if logical else _scale(properties.get("connect.parameters")),
         {column.name: from_avro(column.type, depth - 1) for column in columns},
         from_avro(items, depth - 1) if depth and items is not None else None,
+        _is_local(properties.get("connect.name")),
     )
 
 
@@ -117,12 +121,17 @@ def from_json_schema(node: Any, depth: int = _DEPTH) -> ColumnType:
         _scale(content.get("connect.parameters")),
         {name: from_json_schema(node.child(column), depth - 1) for name, column in columns.items()},
         from_json_schema(node.child(content.get("items")), depth - 1),
+        _is_local(content.get("title")),
     )
 
 
 def _semantic(name: object) -> str:
     package, _, short = str(name).rpartition(".")
     return short if package in _PACKAGES else ""
+
+
+def _is_local(name: object) -> bool:
+    return str(name).startswith("io.debezium.time.")
 
 
 def _scale(parameters: Any) -> int:

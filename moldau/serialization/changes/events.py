@@ -36,6 +36,11 @@ _PLACEHOLDERS: dict[type, Sequence[Any]] = {
 }
 
 
+def is_omitted(value: Any) -> bool:
+    """Whether a column's value stands for a large one that the update did not change."""
+    return value in _PLACEHOLDERS.get(type(value), ())
+
+
 class RowHeaders:
     """What the headers of a record say about its key and its row."""
 

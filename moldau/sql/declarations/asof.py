@@ -10,11 +10,12 @@ from collections.abc import Sequence
 
 from sqlglot import exp
 
+from moldau.sql.declarations.projections import VERSIONS, Projection
 from moldau.sql.declarations.tables import IS_ROW, POSITION
 from moldau.sql.filters import TIMESTAMP
 from moldau.sql.tables import quoted
 from moldau.streams.sql.binding.trees import conjuncts
-from moldau.streams.sql.syntax.dialect import parse
+from moldau.streams.sql.syntax.dialect import parse, sql_of
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.topics.tables import DeclaredTable
 
@@ -22,13 +23,16 @@ _AS_STREAM = "or declare the table without PRIMARY KEY, so that each record is a
 
 
 class VersionJoin:
-    def __init__(self, join: exp.Join, table: DeclaredTable) -> None:
+    def __init__(self, join: exp.Join, alias: str, table: DeclaredTable, right: Projection) -> None:
+        self._right = right
+        self._values = right.values
         self._join = join
         self._table = table
-        self._alias = join.this.alias_or_name
-        self._spellings = {name.lower(): name for name in (*table.columns, *table.hidden_columns)}
-        self._using = [self._spellings.get(name.name.lower(), name.name) for name in join.args.get("using") or ()]
-        self._equal, self._ordered, self._other = set(self._using[:-1]), set(self._using[-1:]), set[str]()
+        self._alias = alias
+        self._using = [name.name.lower() for name in join.args.get("using") or ()]
+        shared = list(map(self._origin, self._using))
+        self._equal, self._ordered = set(shared[:-1]), set(shared[-1:])
+        self._other = {column.name for condition in right.conditions for column in condition.find_all(exp.Column)}
         self._references: list[exp.Column] = []
         for condition in conjuncts(join.args["on"]) if join.args.get("on") else ():
             self._classify(condition)
@@ -43,34 +47,39 @@ class VersionJoin:
         self._check()
         join, table = self._join, self._table
         columns = {
-            name: f"versions.{quoted(name)}"
-            if name in self._using
-            else f"CASE WHEN {quoted(IS_ROW)} THEN {quoted(name)} END"
-            for name in (*table.columns, *hidden)
+            name: value if name.lower() in self._using else f"CASE WHEN {quoted(IS_ROW)} THEN {value} END"
+            for name in (*self._right.columns, *hidden)
+            for value in [sql_of(self._values[name.lower()])]
         }
         added = {IS_ROW: quoted(IS_ROW)}
         for reference in self._references:
             name = f"moldau:version:{reference.name.lower()}"
-            added[name] = f"versions.{quoted(reference.name)}"
+            added[name] = sql_of(self._values[reference.name.lower()])
             reference.replace(exp.column(name, self._alias, quoted=True))
         if not join.side and join.parent is not None:
             alias = quoted(self._alias)
             only_rows = parse(f"SELECT 1 FROM t SEMI JOIN (SELECT 1) ON {alias}.{quoted(IS_ROW)}").args["joins"][0]
             join.parent.set("joins", [join, only_rows], join.index)
         listed = ", ".join(f"{value} AS {quoted(name)}" for name, value in (columns | added).items())
-        same = ", ".join(f"versions.{quoted(name)}" for name in (*table.primary_key, *self._ordered))
+        same = ", ".join(f"{VERSIONS}.{quoted(name)}" for name in (*table.primary_key, *self._ordered))
         is_last = f"row_number() OVER (PARTITION BY {same} ORDER BY {quoted(POSITION)} DESC) = 1"
-        return f"(SELECT {listed} FROM {versions} AS versions QUALIFY {is_last})", list(added)
+        where = " AND ".join(["true", *(f"({sql_of(condition)})" for condition in self._right.conditions)])
+        return f"(SELECT {listed} FROM {versions} AS {VERSIONS} WHERE {where} QUALIFY {is_last})", list(added)
+
+    def _origin(self, name: str) -> str:
+        """Return the table's column that a column of the right side is, or "" for a computed one."""
+        value = self._values.get(name.lower(), exp.null()).unnest()
+        return value.name if isinstance(value, exp.Column) else ""
 
     def _classify(self, condition: exp.Expr) -> None:
         columns = list(condition.find_all(exp.Column))
         own = [
             column
             for column in columns
-            if column.table.lower() in ("", self._alias.lower()) and column.name.lower() in self._spellings
+            if column.table.lower() in ("", self._alias.lower()) and column.name.lower() in self._values
         ]
         self._references += own
-        names = {self._spellings[column.name.lower()] for column in own}
+        names = {self._origin(column.name) for column in own}
         if isinstance(condition, exp.EQ | exp.NullSafeEQ):
             self._equal |= names
         elif isinstance(condition, exp.GT | exp.GTE | exp.LT | exp.LTE) and len(own) < len(columns):
@@ -81,8 +90,8 @@ class VersionJoin:
     def _check(self) -> None:
         join, key = self._join, self._table.primary_key
         time = self._table.time_column or TIMESTAMP
-        if join.side not in ("", "LEFT") or join.kind in ("SEMI", "ANTI") or join.this.alias_column_names:
-            raise SqlError(f"with a keyed table, write ASOF [LEFT] JOIN TABLE [AS NAME], {_AS_STREAM}", join)
+        if join.side not in ("", "LEFT") or join.kind in ("SEMI", "ANTI"):
+            raise SqlError(f"with a keyed table, write ASOF [LEFT] JOIN, {_AS_STREAM}", join)
         if self._ordered not in ({time}, {TIMESTAMP}) or self._equal != set(key) or self._other - set(key):
             raise SqlError(
                 f"an ASOF JOIN with this keyed table needs equalities for {', '.join(key)} and an inequality for "
@@ -90,6 +99,6 @@ class VersionJoin:
                 join,
             )
         for column in join.parent.find_all(exp.Column) if join.side and self._using and join.parent else ():
-            is_shared = column.is_star or self._spellings.get(column.name.lower()) in self._using
+            is_shared = column.is_star or column.name.lower() in self._using
             if is_shared and column.table.lower() == self._alias.lower():  # USING needs it also in a deletion
                 raise SqlError("to read this column of the keyed table, write the ASOF join with ON", column)

@@ -1,4 +1,4 @@
-"""Replaces what DuckDB lacks in a statement: window calls, hidden columns, and the versions of keyed tables.
+"""Replaces what DuckDB lacks in a statement: window calls, hidden columns, the order of events, and versions.
 
 A statement without these reaches DuckDB unchanged.
 """
@@ -12,27 +12,40 @@ import duckdb
 from sqlglot import exp
 
 from moldau.sql.declarations.asof import VersionJoin
+from moldau.sql.declarations.projections import Projection
 from moldau.sql.declarations.tables import Form, StoredTable
 from moldau.sql.declarations.tokens import literal
 from moldau.sql.declarations.windows import MACROS, windowed
+from moldau.sql.filters import OFFSET, PARTITION, TIMESTAMP
 from moldau.sql.tables import quoted
 from moldau.streams.sql.syntax.dialect import sql_of
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.script import parse_query
-from moldau.streams.sql.syntax.statements import Statement
+from moldau.streams.sql.syntax.statements import CreateView, Statement
 from moldau.streams.sql.syntax.window_calls import function_name, window_call
-from moldau.streams.sql.values.catalog import is_aggregate
+from moldau.streams.sql.values.catalog import ROW_GENERATORS, is_aggregate
 
 TABLE_FUNCTION = "moldau_declared"
+ORDERED_AGGREGATES = (
+    "first",
+    "last",
+    "arbitrary",
+    "any_value",
+    "list",
+    "array_agg",
+    "string_agg",
+    "listagg",
+    "group_concat",
+)
 
 _EXPLAIN = re.compile(r"(?i)EXPLAIN\s+(ANALY[SZ]E\s+)?|")
 
 
 class Rewriter:
-    """`tables` and `views` are by their names in lower case. `views` has the queries of those not materialized."""
+    """`tables` and `views` are by their names in lower case. `views` has those that are not materialized."""
 
     def __init__(
-        self, engine: duckdb.DuckDBPyConnection, tables: Mapping[str, StoredTable], views: Mapping[str, Statement]
+        self, engine: duckdb.DuckDBPyConnection, tables: Mapping[str, StoredTable], views: Mapping[str, CreateView]
     ) -> None:
         self._engine = engine
         self._tables = tables
@@ -43,11 +56,49 @@ class Rewriter:
         """Raises SqlError."""
         skipped = len(next(_EXPLAIN.finditer(statement.text))[0])
         tree = parse_query(Statement(statement.text[skipped:], statement.start + skipped))
-        tables = list(tree.find_all(exp.Table))
-        for table in tables:
-            self._reject_derived_versions(table)
-        changes = [self._replace(table) for table in reversed(tables)]  # inner ones first
+        changes = [self._order_by_event_time(call) for call in list(tree.find_all(exp.Anonymous))]
+        joins = [join for join in tree.find_all(exp.Join) if join.method == "ASOF"]
+        changes += [self._join_versions(join, number) for number, join in enumerate(joins)]
+        changes += [self._replace(table) for table in reversed(list(tree.find_all(exp.Table)))]  # inner ones first
         return statement.text[:skipped] + sql_of(tree) if any(changes) else statement.text
+
+    def _order_by_event_time(self, call: exp.Anonymous) -> bool:
+        """A continuous query gives an aggregate the rows of a stream in that order."""
+        select = call.parent_select
+        if function_name(call) not in ORDERED_AGGREGATES or select is None or not select.args.get("from_"):
+            return False
+        owner = call.parent.parent if isinstance(call.parent, exp.Filter) else call.parent
+        if not call.expressions or call.find(exp.Order, exp.Distinct) or isinstance(owner, exp.Window | exp.Dot):
+            return False
+        source = table = select.args["from_"].this
+        while isinstance(source, exp.Table) and (window := window_call(source)):
+            source = window.source
+        stored = self._stored(source, table)
+        if stored is None or stored.declared.primary_key or call.find_ancestor(exp.Pivot, exp.Select) is not select:
+            return False
+        names = [name for name in (TIMESTAMP, PARTITION, OFFSET) if name in stored.declared.hidden_columns]
+        keys = [exp.column(name, table.alias or _name(table), quoted=True) for name in names]
+        call.set("expressions", [*call.expressions[:-1], exp.Order(this=call.expressions[-1], expressions=keys)])
+        return True
+
+    def _join_versions(self, join: exp.Join, number: int) -> bool:
+        right = join.this
+        if (path := self._path_to_keyed_table(right)) is None:
+            return False
+        stored, steps = path
+        projection = Projection.of(stored.declared)
+        for step in steps:
+            projection = projection.selected(step) if isinstance(step, exp.Select) else projection.renamed(step)
+        alias = exp.TableAlias(this=exp.to_identifier(right.alias_or_name or f"moldau:right:{number}", quoted=True))
+        versions = VersionJoin(join, alias.name, stored.declared, projection)
+        if not versions.needs_versions:
+            return False
+        hidden = [name for name in projection.hidden if _mentions(right, name)]
+        text, added = versions.rewrite(_call(stored, Form.VERSIONS), hidden)
+        table = right.replace(exp.Table(this=exp.Var(this=text), alias=alias))
+        self._reject_whole_rows(table)
+        _exclude_from_stars(table, [*hidden, *added])
+        return True
 
     def _replace(self, table: exp.Table) -> bool:
         if table.parent_select is None:
@@ -93,10 +144,6 @@ class Rewriter:
         if stored is None:
             return None, []
         hidden = [name for name in stored.declared.hidden_columns if _mentions(table, name)]
-        join = _asof_join(table) if source is table and stored.declared.primary_key else None
-        if join is not None and (versions := VersionJoin(join, stored.declared)).needs_versions:
-            text, added = versions.rewrite(_call(stored, Form.VERSIONS), hidden)
-            return text, [*hidden, *added]
         columns = ", ".join(map(quoted, [*stored.declared.columns, *hidden]))
         return f"(SELECT {columns} FROM {_call(stored, Form.WITH_HIDDEN)})" if hidden else None, hidden
 
@@ -104,32 +151,33 @@ class Rewriter:
         is_name = isinstance(source, exp.Table) and isinstance(source.this, exp.Identifier) and not source.db
         return self._tables.get(source.name.lower()) if is_name and _cte(source.name, at) is None else None
 
-    def _reject_derived_versions(self, table: exp.Table) -> None:
-        """A continuous query also sees versions through a subquery or a view. Current rows would be wrong."""
-        for node in (table, *_ancestors(table)):
-            if (join := _asof_join(node)) and not self._stored(node, node) and (keyed := self._projected_table(node)):
-                raise SqlError(
-                    f"a stored query sees the versions of {keyed.name} only if ASOF JOIN names that table itself: "
-                    "compute and filter after the join",
-                    join,
-                )
-
-    def _projected_table(self, node: exp.Expr) -> StoredTable | None:
-        """Return the keyed table whose rows `node` only filters and projects."""
-        if node.args.get("joins"):
+    def _path_to_keyed_table(self, node: exp.Expr) -> tuple[StoredTable, list[exp.Select | Sequence[str]]] | None:
+        """Return the keyed table whose rows `node` only filters and projects, and the queries and renamings of them."""
+        if node.args.get("joins") or node.args.get("pivots") or node.args.get("sample"):
             return None
+        inner: exp.Expr | None = None
+        steps: list[exp.Select | Sequence[str]] = [node.alias_column_names]
         if stored := self._stored(node, node):
-            return stored if stored.declared.primary_key else None
+            return (stored, steps) if stored.declared.primary_key else None
         if isinstance(node, exp.Table):
-            view = self._views.get(node.name.lower())
-            query = _cte(node.name, node) or (view and parse_query(view))
-            return self._projected_table(query) if query else None
-        if isinstance(node, exp.Subquery | exp.CTE):
-            return self._projected_table(node.this)
-        clauses = {name for name, value in node.args.items() if value} - {"expressions", "where", "with_"}
-        if clauses != {"from_"} or any(is_aggregate(function_name(call)) for call in node.find_all(exp.Anonymous)):
-            return None
-        return self._projected_table(node.args["from_"].this)
+            if (inner := _cte(node.name, node)) is None and (view := self._views.get(node.name.lower())):
+                inner, steps = parse_query(view.query), [view.columns, *steps]
+        elif isinstance(node, exp.Subquery | exp.CTE):
+            inner = node.this
+        elif isinstance(node, exp.Select) and _keeps_rows(node):
+            inner, steps = node.args["from_"].this, [node]
+        path = None if inner is None else self._path_to_keyed_table(inner)
+        return path and (path[0], [*path[1], *steps])
+
+
+def _keeps_rows(select: exp.Select) -> bool:
+    """Whether each row of the result comes from one row of FROM."""
+    clauses = {name for name, value in select.args.items() if value} - {"expressions", "where", "with_", "order"}
+    return clauses == {"from_"} and not any(
+        isinstance(node, exp.Window) or is_aggregate(name := function_name(node)) or name in ROW_GENERATORS
+        for item in select.expressions
+        for node in item.walk()
+    )
 
 
 def _call(table: StoredTable, form: Form) -> str:
@@ -140,11 +188,6 @@ def _name(source: exp.Expr) -> str:
     """The columns of a window call keep the name of its table."""
     call = window_call(source) if isinstance(source, exp.Table) else None
     return source.alias_or_name if call is None else _name(call.source) or call.kind
-
-
-def _asof_join(right: exp.Expr) -> exp.Join | None:
-    join = right.parent
-    return join if isinstance(join, exp.Join) and join.method == "ASOF" and join.this is right else None
 
 
 def _ancestors(node: exp.Expr) -> list[exp.Expr]:

@@ -9,9 +9,9 @@ from contextlib import closing
 from moldau.serialization.schema_cache import SchemaCache
 from moldau.serialization.settings import SerializerSettings
 from moldau.sql.declarations.host import Host
-from moldau.sql.declarations.rewriting import TABLE_FUNCTION, Rewriter
+from moldau.sql.declarations.rewriting import ORDERED_AGGREGATES, TABLE_FUNCTION, Rewriter
 from moldau.sql.declarations.tables import Form, StoredTable
-from moldau.sql.declarations.tokens import WINDOW_CALL, words_of
+from moldau.sql.declarations.tokens import DROP, WINDOW_CALL, words_of
 from moldau.sql.errors import QueryError
 from moldau.sql.execution import own_tables
 from moldau.sql.run import QueryRun
@@ -24,7 +24,9 @@ from moldau.streams.sql.topics.options import VIEW_OPTIONS, parsed_options
 from moldau.streams.sql.values.python_functions import register_function
 from moldau.streams.sql.values.scalars import Scalars
 
-_OF_DECLARED_TABLES = re.compile(r"\b(asof|_key|_timestamp|_partition|_offset|_headers)\b")
+_OF_DECLARED_TABLES = re.compile(
+    rf"\b(asof|_key|_timestamp|_partition|_offset|_headers)\b|\b({'|'.join(ORDERED_AGGREGATES)}) \("
+)
 _KEEPS_EXISTING = re.compile(r"create (materialized )?\w+ if not exists ")
 
 
@@ -34,7 +36,7 @@ class DeclaredSchema:
     def __init__(self, database: Host) -> None:
         self._database = database
         self._tables: dict[str, StoredTable] = {}
-        self._plain_views: dict[str, Statement] = {}
+        self._plain_views: dict[str, CreateView] = {}
         self._functions: dict[str, object] = {}
         self._rewriter = Rewriter(database.duckdb, self._tables, self._plain_views)
         self._schemas = database.registry and SchemaCache(SerializerSettings(), [database.registry])
@@ -43,6 +45,9 @@ class DeclaredSchema:
 
     def statements(self, text: str) -> Iterator[str]:
         """Translate one statement. Raises QueryError."""
+        if (drop := DROP.fullmatch(words_of(text))) and not self._database.limits.is_locked:
+            yield from self._drop(*drop.groups(""))
+            return
         start = len(text) - len(text.lstrip())
         try:
             for statement in parse_script(text):
@@ -68,6 +73,15 @@ class DeclaredSchema:
             self._create_table(statement)
         else:
             yield from self._create_view(statement)
+
+    def _drop(self, kind: str, condition: str, identifier: str) -> Iterator[str]:
+        name = identifier[1:-1].replace('""', '"') if identifier.startswith('"') else identifier
+        if kind == "table" and self._tables.pop(name, None):
+            self._database.add_table(name, None)
+            return
+        yield f"DROP {kind.removeprefix('materialized ')} {condition}{identifier}"
+        self._plain_views.pop(name, None)
+        self.materialized_views.pop(name, None)
 
     def _query(self, query: Statement) -> str:
         return self._rewriter.rewritten(query) if self.may_need_rewriting(words_of(query.text)) else query.text
@@ -100,7 +114,7 @@ class DeclaredSchema:
         if view.is_materialized:
             self.materialized_views[name] = view.name
         else:
-            self._plain_views[name] = view.query
+            self._plain_views[name] = view
 
     def _create_function(self, statement: CreateFunction) -> None:
         name, function = statement.name.lower(), imported_function(statement)

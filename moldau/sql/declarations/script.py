@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from moldau.sql.declarations.host import Host
-from moldau.sql.declarations.tokens import WINDOW_CALL, split_statements, words_of
+from moldau.sql.declarations.tokens import DROP, WINDOW_CALL, split_statements, words_of
 
 if TYPE_CHECKING:
     from moldau.sql.declarations.schema import DeclaredSchema
@@ -43,4 +43,4 @@ class Declarations:
         words = words_of(statement)
         if WINDOW_CALL.search(words) or (_DECLARATION.match(words) and not _LOCAL.match(words)):
             return True
-        return self._schema is not None and self._schema.may_need_rewriting(words)
+        return self._schema is not None and (bool(DROP.fullmatch(words)) or self._schema.may_need_rewriting(words))

@@ -9,6 +9,7 @@ from itertools import pairwise
 import duckdb
 
 WINDOW_CALL = re.compile(r"\b(tumble|hop|session) \(")  # in the result of `words_of`
+DROP = re.compile(r'drop (materialized view|view|table) (if exists )?(\w+|"(?:[^"]|"")+") (?:cascade |restrict )?')
 
 
 def split_statements(text: str) -> Iterator[str]:

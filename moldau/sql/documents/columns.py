@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Sequence
-from itertools import chain, count
+from itertools import chain
 from typing import Any
 
 import pyarrow as pa
 
-from moldau.sql.documents.scalars import JSON, MIXED, UNKNOWN, VARCHAR
-from moldau.sql.documents.shapes import Shape, StructShape, arrow_field, field_values, widened, with_declared
+from moldau.sql.documents.scalars import JSON, MIXED, NUMBER_TEXT, TIME_TEXT, UNKNOWN, VARCHAR
+from moldau.sql.documents.shapes import Shape, StructShape, arrow_field, field_values, take_name, widened, with_declared
 
 VALUE = "_value"  # the values that are no objects
 OTHER = "_other"  # the fields beyond the limit of columns
@@ -54,7 +54,7 @@ class InferredColumns:
         cells = {column: self._cells(column, values, objects) for column in (*columns, *added)}
         for column, content in cells.items():
             self.shapes[column] = widened(self.shapes[column], content)
-        if VALUE in cells and self.shapes[VALUE] in (VARCHAR, MIXED, JSON):
+        if VALUE in cells and self.shapes[VALUE] in (VARCHAR, TIME_TEXT, NUMBER_TEXT, MIXED, JSON):
             self.shapes[VALUE], cells[VALUE] = VARCHAR, texts()
         return cells
 
@@ -73,10 +73,7 @@ class InferredColumns:
             if len(self.by_field) >= self._columns_max:
                 self.shapes[OTHER] = JSON
                 break
-            stem = field.replace("\0", "")
-            numbered = (name for number in count(1) if (name := f"{stem}_{number}") not in fields)
-            column = next(name for name in chain([stem], numbered) if name.lower() not in self._taken)
-            self._taken.add(column.lower())
+            column = take_name(field, fields, self._taken)
             self.by_field[field], self.fields[column], self.shapes[column] = column, field, UNKNOWN
             added.append(column)
         return added

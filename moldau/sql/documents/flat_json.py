@@ -1,4 +1,4 @@
-"""The fast path: reads top-level JSON fields with the stream engine's kernel, without a Python object for each value.
+"""The fast path: reads scalars and objects with the stream engine's kernel, without a Python object for each value.
 
 It gives up on whatever could change a column, cause a warning or be unreadable.
 """
@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from moldau.sql.documents.scalars import BIGINT, BOOLEAN, DOUBLE, MISFIT, Scalar
-from moldau.sql.documents.shapes import Shape
+from moldau.sql.documents.shapes import Shape, StructShape, arrow_field
 from moldau.streams.columnar.projection import MAX_FIELDS
 from moldau.streams.columnar.records import ValueSpans, load_kernels
 
@@ -23,12 +23,11 @@ _EXACT_DIGITS = 15  # a double holds any number with that many
 
 def flat_columns(values: ValueSpans, fields: Mapping[str, Shape], wanted: Sequence[str]) -> list[pa.Array] | None:
     """Return the wanted columns; None unless each value is an object of known `fields`, and fits these columns."""
-    scalars = {name: shape for name in wanted if isinstance(shape := fields[name], Scalar)}
-    if len(scalars) < len(wanted) or not 0 < len(fields) <= MAX_FIELDS:
+    if not 0 < len(fields) <= MAX_FIELDS:
         return None
     if (kernels := load_kernels("json_kernels")) is None:
         return None
-    kinds = [_kind(kernels, scalars[name]) if name in scalars else kernels.ANYTHING for name in fields]
+    kinds = [_kind(kernels, fields[name]) if name in wanted else kernels.ANYTHING for name in fields]
     names = [name.encode() for name in fields]
     size = len(wanted), len(values.sizes)
     cells = np.zeros(size, np.int64), np.zeros(size, np.int64), np.zeros(size, np.bool_)
@@ -38,7 +37,7 @@ def flat_columns(values: ValueSpans, fields: Mapping[str, Shape], wanted: Sequen
         np.cumsum([0, *map(len, names)]),
         kernels.name_patterns(names),
         np.asarray(kinds, np.int64),
-        np.asarray([wanted.index(name) if name in scalars else -1 for name in fields], np.int64),
+        np.asarray([wanted.index(name) if name in wanted else -1 for name in fields], np.int64),
         0,  # no field is required
         (1 << len(fields)) - 1 | kernels.IS_CLOSED,  # each may be null
         *cells,
@@ -47,34 +46,46 @@ def flat_columns(values: ValueSpans, fields: Mapping[str, Shape], wanted: Sequen
         return None
     try:
         return [
-            _column(kernels, scalar, values.data, [part[place] for part in cells], escaped >> place & 1)
-            for place, scalar in enumerate(scalars.values())
+            _column(kernels, fields[name], values.data, [part[place] for part in cells], escaped >> place & 1)
+            for place, name in enumerate(wanted)
         ]
     except MISFIT:
         return None
 
 
-def _kind(kernels: ModuleType, scalar: Scalar) -> int:
+def _kind(kernels: ModuleType, shape: Shape) -> int:
     """The kernel reads the other types only while they are null."""
+    if not isinstance(shape, Scalar):
+        return int(kernels.NESTED if isinstance(shape, StructShape) else kernels.NULL)
     kinds = {BIGINT: kernels.INTEGER, DOUBLE: kernels.FRACTION, BOOLEAN: kernels.LITERAL}
-    return int(kernels.TEXT if scalar.parse else kinds.get(scalar, kernels.NULL))
+    return int(kernels.TEXT if shape.parse else kinds.get(shape, kernels.NULL))
 
 
-def _column(kernels: ModuleType, scalar: Scalar, data: Any, cells: Sequence[Any], has_escapes: int) -> pa.Array:
+def _column(kernels: ModuleType, shape: Shape, data: Any, cells: Sequence[Any], has_escapes: int) -> pa.Array:
     numbers, ends, present = cells
     if not present.any():
-        return pa.nulls(len(present), scalar.arrow)
+        return pa.nulls(len(present), arrow_field("", shape).type)
+    if isinstance(shape, StructShape):
+        objects = _objects(shape, ValueSpans(data, numbers[present], (ends - numbers)[present]))
+        return objects if present.all() else objects.take(pa.array(np.cumsum(present) - 1, mask=~present))
+    assert isinstance(shape, Scalar)
     validity = None if present.all() else pa.py_buffer(np.packbits(present, bitorder="little"))
-    if scalar in (BIGINT, BOOLEAN):
-        return pa.Array.from_buffers(pa.int64(), len(ends), [validity, pa.py_buffer(numbers)]).cast(scalar.arrow)
+    if shape in (BIGINT, BOOLEAN):
+        return pa.Array.from_buffers(pa.int64(), len(ends), [validity, pa.py_buffer(numbers)]).cast(shape.arrow)
     characters, text_ends = ValueSpans(data, numbers, ends - numbers).concatenated()
     if has_escapes:
         kernels.gather(data, numbers, ends, characters, text_ends)
     texts = pa.LargeStringArray.from_buffers(len(ends), pa.py_buffer(text_ends), pa.py_buffer(characters), validity)
-    if scalar.parse is not None:
-        return scalar.parse(texts)
+    if shape.parse is not None:
+        return shape.parse(texts)
     _require_doubles(texts.filter(ends - numbers > _EXACT_DIGITS))
     return texts.cast(pa.float64())
+
+
+def _objects(shape: StructShape, values: ValueSpans) -> pa.Array:
+    if (fields := flat_columns(values, shape.fields, list(shape.fields))) is None:
+        raise ValueError("an object does not fit")
+    return pa.StructArray.from_arrays(fields, type=arrow_field("", shape).type)
 
 
 def _require_doubles(texts: pa.Array) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import math
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from decimal import Decimal
 from functools import partial
 from types import NoneType
@@ -24,6 +24,7 @@ DOUBLE_DIGITS = 17
 _NOT_FINITE = {"NaN": math.nan, "Infinity": math.inf, "-Infinity": -math.inf}
 _DATE = r"^\d{4}-\d\d-\d\d"
 _DATE_TIME = _DATE + r"[T ]\d\d:\d\d"
+_WHOLE_TIME = _DATE + r"([T ]\d\d:\d\d[\d:.,]* ?(Z|UTC|[+-][\d:]+)?(\[.*\])?)?$"
 _BYTE_TEXTS = [chr(byte) if 32 <= byte < 127 and byte != ord("\\") else f"\\x{byte:02X}" for byte in range(256)]
 
 
@@ -36,6 +37,7 @@ class Scalar:
     classes: tuple[type, ...] = field(compare=False)
     convert: Callable[[Sequence[Any]], Any] = field(default=lambda values: values, compare=False)
     parse: Callable[[pa.Array], pa.Array] | None = field(default=None, compare=False)
+    caveat: str = ""  # a warning that follows the column's name
 
     def array(self, values: Sequence[Any]) -> pa.Array:
         """Raises one of MISFIT."""
@@ -77,6 +79,22 @@ def _doubles(values: Sequence[Any]) -> Sequence[Any]:
     return [_NOT_FINITE.get(value, value) for value in values]
 
 
+def _floats(values: Sequence[Any]) -> pa.Array:
+    doubles = pa.array(_doubles(values), pa.float64())
+    floats = doubles.cast(pa.float32())
+    if pc.or_(pc.equal(floats, doubles), pc.is_nan(doubles)).false_count:
+        raise ValueError("FLOAT")
+    return floats
+
+
+def _truncating(scalar: Scalar) -> Scalar:
+    def parse(texts: pa.Array) -> pa.Array:
+        assert scalar.parse is not None
+        return scalar.parse(pc.replace_substring_regex(texts, r"(\.\d{6})\d+", r"\1"))
+
+    return replace(scalar, parse=parse, caveat="is truncated to microseconds; records() has all digits")
+
+
 def _time_type(name: str, arrow: pa.DataType, pattern: str) -> Scalar:
     def parse(texts: pa.Array) -> pa.Array:
         if pc.match_substring_regex(texts, pattern).false_count:
@@ -104,6 +122,7 @@ BOOLEAN = Scalar("BOOLEAN", pa.bool_(), (bool,))
 BIGINT = Scalar("BIGINT", pa.int64(), (int,))
 HUGEINT = Scalar("HUGEINT", pa.decimal128(DIGITS_MAX, 0), (int,))
 DOUBLE = Scalar("DOUBLE", pa.float64(), (int, float, ExactNumber, str), _doubles)
+FLOAT = Scalar("FLOAT", pa.float32(), DOUBLE.classes, _floats)
 VARCHAR = Scalar("VARCHAR", pa.string(), (str,), parse=lambda texts: texts.cast(pa.string()))
 DATE = _time_type("DATE", pa.date32(), _DATE)
 TIMESTAMP = _time_type("TIMESTAMP", pa.timestamp("us"), _DATE_TIME)
@@ -113,7 +132,19 @@ BLOB = Scalar("BLOB", pa.binary(), (bytes,))
 LATIN_1 = Scalar("LATIN_1", pa.binary(), (str,), _each(lambda text: text.encode("latin-1")))
 BASE_64 = Scalar("BASE_64", pa.binary(), (str,), _each(partial(base64.b64decode, validate=True)))
 MIXED = Scalar("MIXED", pa.string(), _PLAIN, _each(text_of))
-JSON = Scalar("JSON", pa.string(), (*_PLAIN, dict, list), _each(_json))
+JSON = Scalar(
+    "JSON",
+    pa.string(),
+    (*_PLAIN, dict, list),
+    _each(_json),
+    caveat="is JSON, because its values differ in type; read a field with ->>'NAME', and cast it if it is a number",
+)
+TIME_TEXT = replace(VARCHAR, caveat="is compared as text, because its times differ in form; TRY_CAST converts them")
+NUMBER_TEXT = replace(
+    VARCHAR, caveat="is compared as text, because its numbers are in quotes; cast it to DECIMAL(38, 9)"
+)
+
+_TRUNCATING = {scalar: _truncating(scalar) for scalar in (TIMESTAMPTZ, TIMESTAMP)}
 
 
 def widened_scalar(scalar: Scalar, values: Sequence[Any]) -> Scalar:
@@ -134,10 +165,28 @@ def _candidates(scalar: Scalar, values: Sequence[Any]) -> Iterator[Scalar]:
     if Decimal in classes and str not in classes and scalar.name in ("NULL", "BIGINT", "DECIMAL"):
         scales = (-int(value.as_tuple().exponent) for value in values if type(value) is Decimal and value.is_finite())
         yield decimal_type(DIGITS_MAX, max([getattr(scalar.arrow, "scale", 0), *scales]))
+    if scalar == UNKNOWN and classes == {str}:
+        yield from (TIMESTAMPTZ, TIMESTAMP, DATE, *_TRUNCATING.values())
+        yield _text_type(pa.array(values, pa.string()))
     if scalar == UNKNOWN:
-        yield from (TIMESTAMPTZ, TIMESTAMP, DATE, VARCHAR) if classes == {str} else (BOOLEAN, BIGINT, BLOB)
+        yield from (BOOLEAN, BIGINT, BLOB)
     if scalar in (UNKNOWN, BIGINT):
-        yield from (HUGEINT, DOUBLE)
+        yield HUGEINT
+    if scalar in (UNKNOWN, BIGINT, FLOAT):
+        yield DOUBLE
+    if scalar in _TRUNCATING:
+        yield _TRUNCATING[scalar]
     if scalar.classes == (str,):
-        yield VARCHAR
+        yield TIME_TEXT if pa.types.is_temporal(scalar.arrow) else VARCHAR
     yield MIXED
+
+
+def _text_type(texts: pa.Array) -> Scalar:
+    def are_most(pattern: str) -> bool:
+        matches = pc.match_substring_regex(texts, pattern)
+        return bool(matches.true_count >= matches.false_count)
+
+    if are_most(_WHOLE_TIME):
+        return TIME_TEXT
+    has_fractions = pc.match_substring(texts, ".").true_count  # quoted integers are usually ids
+    return NUMBER_TEXT if has_fractions and are_most(r"^-?\d+(\.\d+)?$") else VARCHAR

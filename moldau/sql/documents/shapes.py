@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from decimal import Decimal
-from itertools import accumulate, chain
+from itertools import accumulate, chain, count
 from types import NoneType
 from typing import Any
 
@@ -32,6 +32,11 @@ _JSON_MARK = {"ARROW:extension:name": "arrow.json", "ARROW:extension:metadata": 
 class StructShape:
     fields: Mapping[str, Shape]
 
+    @property
+    def sql_names(self) -> dict[str, str]:
+        taken = {""}
+        return {field: take_name(field, self.fields, taken) for field in self.fields}
+
 
 @dataclass(frozen=True)
 class ListShape:
@@ -44,6 +49,15 @@ class MapShape:
 
 
 Shape = Scalar | StructShape | ListShape | MapShape
+
+
+def take_name(field: str, fields: Container[str], taken: set[str]) -> str:
+    """Return a field's name in SQL, which ignores case, and add it to `taken`. It gets a number if it needs one."""
+    stem = field.replace("\0", "")
+    numbered = (name for number in count(1) if (name := f"{stem}_{number}") not in fields)
+    chosen = next(name for name in chain([stem], numbered) if name.lower() not in taken)
+    taken.add(chosen.lower())
+    return chosen
 
 
 def widened(shape: Shape, values: Sequence[Any], depth: int = 0) -> Shape:
@@ -60,7 +74,7 @@ def widened(shape: Shape, values: Sequence[Any], depth: int = 0) -> Shape:
     if not isinstance(shape, StructShape):
         return type(shape)(widened(shape.item, _items(shape, values), depth + 1))
     names = dict.fromkeys(chain(shape.fields, *filter(None, values)))
-    if len(names) > max(_FIELDS_MAX, len(shape.fields)) or not _are_field_names(list(names)):
+    if len(names) > max(_FIELDS_MAX, len(shape.fields)):
         return widened(MapShape(UNKNOWN), values, depth)
     return StructShape(
         {name: widened(shape.fields.get(name, UNKNOWN), field_values(values, name), depth + 1) for name in names}
@@ -90,7 +104,9 @@ def arrow_field(name: str, shape: Shape) -> pa.Field:
         case MapShape(item):
             return pa.field(name, pa.map_(pa.string(), arrow_field("value", item)))
         case StructShape(fields) if fields:
-            return pa.field(name, pa.struct([arrow_field(*field) for field in fields.items()]))
+            return pa.field(
+                name, pa.struct([arrow_field(inner, fields[field]) for field, inner in shape.sql_names.items()])
+            )
         case Scalar() if shape != JSON:
             return pa.field(name, shape.arrow)
     return pa.field(name, pa.string(), metadata=_JSON_MARK)
@@ -136,10 +152,6 @@ def field_values(objects: Sequence[Any], name: str) -> list[Any]:
 def _items(shape: ListShape | MapShape, values: Sequence[Any]) -> list[Any]:
     present = filter(None, values)
     return list(chain.from_iterable(present if isinstance(shape, ListShape) else map(dict.values, present)))
-
-
-def _are_field_names(names: Sequence[str]) -> bool:
-    return len({name.lower() for name in names if name and "\0" not in name}) == len(names)
 
 
 def _is_rounded(value: Any) -> bool:

@@ -6,8 +6,7 @@ or a field appears that the query may use, the columns change and the statement 
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from types import NoneType
 from typing import Any
@@ -21,6 +20,7 @@ from moldau.sql.documents.columns import VALUE, InferredColumns
 from moldau.sql.documents.flat_json import flat_columns
 from moldau.sql.documents.scalars import UNKNOWN, text_of
 from moldau.sql.documents.shapes import Shape, arrow_array, caveats
+from moldau.sql.documents.usage import FieldUsage
 from moldau.sql.errors import ColumnsChanged, QueryError
 from moldau.sql.run import QueryRun
 from moldau.sql.tables import Scan, ScannedTable
@@ -28,8 +28,6 @@ from moldau.sql.tables import Scan, ScannedTable
 _SAMPLE_ROWS = 4000
 _SLICE_ROWS = 2048  # exist as Python objects at a time
 _LOOKAHEAD = 3  # after a change, a scan learns from this multiple of the rows so far, so that restarts are few
-# With these, a query may use a column that it does not name, although it does not read all columns.
-_PATTERNS = re.compile(r"(?i)\b(COLUMNS|EXCLUDE|REPLACE|NATURAL|UNPIVOT)\b|\*\s*(EXCEPT|NOT|I?LIKE|GLOB|SIMILAR)\b")
 
 
 class DocumentTable:
@@ -42,12 +40,10 @@ class DocumentTable:
         self._name = name
         self._fixed = fixed
         self._read = read
-        self._text = run.text.lower().replace('""', '"')
-        self._has_patterns = bool(_PATTERNS.search(run.text))
+        self._usage = FieldUsage(run.text)
         self._columns = InferredColumns(fixed.names, run.limits.columns_max)
         self._bound: dict[str, Shape] = {}  # the columns that DuckDB knows
         self._is_searched = False
-        self.is_scanned = False
 
     def open(self, declared: Shape = UNKNOWN, rows: int | None = None) -> ScannedTable:
         self._columns.declare(declared)
@@ -55,13 +51,13 @@ class DocumentTable:
         return ScannedTable(self.bind(), self._scan, inference=self, rows=rows)
 
     def bind(self) -> pa.Schema:
-        self._bound, self.is_scanned = dict(self._columns.shapes), False
+        self._bound = dict(self._columns.shapes)
         return pa.schema([*self._columns.arrow_fields(), *self._fixed])
 
     def search(self) -> bool:
         if self._is_searched:
             return False
-        scan = Scan(list(filter(self._may_use, self._bound)))
+        scan = Scan(list(filter(self._usage.may_use, self._bound)))
         try:
             for _ in self._checked(scan, reads_all=False):
                 pass
@@ -78,6 +74,15 @@ class DocumentTable:
                 return
             count += sum(size for size, _ in self._converted(batch, list(self._columns.shapes)))
 
+    def advice(self) -> Iterator[str]:
+        if self._bound == {VALUE: UNKNOWN}:
+            yield f"{self._name} has no values yet, so its columns are unknown: declare them with CREATE TABLE"
+        for column, shape in self._bound.items():
+            if shape == UNKNOWN and self._usage.names(column):
+                yield f"{column} is NULL in all of {self._name}, so it has no type: cast it, as in {column}::DOUBLE"
+            elif self._usage.names(column):
+                yield from self._usage.type_warnings(column, shape)
+
     def _learn_sample(self) -> None:
         values: list[Any] = []
         for batch in self._read(Scan(self._fixed.names, is_sample=True)):
@@ -86,13 +91,15 @@ class DocumentTable:
                 break
         readable = [value for value in values if type(value) is not Unreadable]
         if values and not readable and not self._columns.shapes:
-            raise QueryError(f"{self._name} cannot be read: {values[0].reason}")
+            advice = f"records('{self._name}') has the values of any format as text"
+            raise QueryError(f"{self._name} cannot be read: {values[0].reason}; {advice}")
         if 2 * sum(type(value) is dict for value in readable) < len(readable) or not (values or self._columns.shapes):
             self._columns.shapes.setdefault(VALUE, UNKNOWN)
         self._columns.learn(readable, list(self._columns.shapes), texts=list)
 
     def _scan(self, scan: Scan) -> Iterator[pa.Table]:
-        self.is_scanned = True
+        for column in scan.columns:
+            self._warn(self._usage.type_warnings(column, self._bound.get(column, UNKNOWN)))
         return self._checked(scan, reads_all=self._bound.keys() <= set(scan.columns))
 
     def _checked(self, scan: Scan, *, reads_all: bool) -> Iterator[pa.Table]:
@@ -108,16 +115,15 @@ class DocumentTable:
                     ahead -= piece[0]
                 pieces.close()
                 raise ColumnsChanged
+            self._warn(self._usage.name_warnings(self._columns.by_field))
             yield rows
 
-    def _is_missed(self, column: str) -> bool:
-        return column not in self._bound and self._may_use(column)
+    def _warn(self, warnings: Iterable[str]) -> None:
+        for warning in warnings:
+            self._run.warn(f"{self._name}: {warning}")
 
-    def _may_use(self, column: str) -> bool:
-        name = column.lower()
-        return self._has_patterns or (
-            name in self._text and bool(re.search(rf"(?<!\w){re.escape(name)}(?!\w)", self._text))
-        )
+    def _is_missed(self, column: str) -> bool:
+        return column not in self._bound and self._usage.may_use(column)
 
     def _converted(self, batch: DocumentBatch, names: Sequence[str]) -> Iterator[tuple[int, pa.Table]]:
         """Yield the batch in pieces: the number of values, and the rows of the readable ones."""
@@ -150,8 +156,7 @@ class DocumentTable:
         inferred = [name for name in names if name in shapes]
         cells = self._columns.learn(values, inferred, batch.texts)
         for name in inferred:
-            for caveat in caveats(name, shapes[name], cells[name]):
-                self._run.warn(f"{self._name}: {caveat}")
+            self._warn(caveats(name, shapes[name], cells[name]))
         rows = _table(batch, names, {name: arrow_array(shapes[name], cells[name]) for name in inferred})
         return rows.filter([index not in reasons for index in range(len(values))]) if reasons and names else rows
 

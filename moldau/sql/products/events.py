@@ -1,4 +1,4 @@
-"""`events('topic')`: the events of a store, without its receipts and without deleted streams.
+"""`events('topic')`: the events of a store, without its receipts, its records of erasures, and deleted streams.
 
 There are no event classes here, so nothing is upcast or decrypted.
 """
@@ -18,7 +18,7 @@ import pyarrow as pa
 from moldau.client.events.event_batches import METADATA_HEADER, TYPE_HEADER
 from moldau.core.protocol.event_records import DELETED_VERSION, ID_HEADER, RECEIPT_PREFIX, VERSION_HEADER
 from moldau.eventstore.errors import StoreError
-from moldau.eventstore.events.personal import ENVELOPE
+from moldau.eventstore.events.personal import ENVELOPE, FORGOTTEN_TYPE
 from moldau.eventstore.logs.log import IMPORT_KEY, EventLog
 from moldau.eventstore.logs.topic_log import TopicLog
 from moldau.eventstore.records import CAUSATION_ID, CORRELATION_ID
@@ -49,6 +49,8 @@ COLUMNS = pa.schema(
 
 _WITH_VALUE = COLUMNS.append(pa.field("_value", pa.large_string()))
 _TYPE, _VERSION, _ID, _METADATA = (name.decode() for name in (TYPE_HEADER, VERSION_HEADER, ID_HEADER, METADATA_HEADER))
+_INTERNAL_STREAMS = (RECEIPT_PREFIX, f"{FORGOTTEN_TYPE}.")
+_ROWS_AT_ONCE = 2048  # exist as Python objects
 _UNREADABLE = (msgspec.MsgspecError, ValueError, RecursionError)
 _members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
@@ -64,10 +66,11 @@ def open_events(run: QueryRun, topic: str, *, masks: Callable[[str], RecordMask 
 
     def tables(chunks: Chunks) -> Iterator[pa.Table]:
         for partition, records in chunks:
-            rows, foreign = _event_rows(partition, records, deleted, mask)
-            run.unreadable_offsets(topic, partition, foreign, f"not a valid event; records('{topic}') shows it")
-            if rows:
-                yield pa.table([list(column) for column in zip(*rows, strict=True)], schema=_WITH_VALUE)
+            for start in range(0, len(records), _ROWS_AT_ONCE):
+                rows, foreign = _event_rows(partition, records.slice(start, start + _ROWS_AT_ONCE), deleted, mask)
+                run.unreadable_offsets(topic, partition, foreign, f"not a valid event; records('{topic}') shows it")
+                if rows:
+                    yield pa.table([list(column) for column in zip(*rows, strict=True)], schema=_WITH_VALUE)
 
     def read(scan: Scan) -> Iterator[pa.Table]:
         sample = list(tables(log.sample())) if scan.is_sample else []
@@ -97,7 +100,7 @@ def _event_rows(
     for key, value, cell, time_ms, offset in zip(*columns, strict=True):
         try:
             stream = (key or b"").decode()
-            if stream.startswith(RECEIPT_PREFIX) or stream in deleted:
+            if stream.startswith(_INTERNAL_STREAMS) or stream in deleted:
                 continue
             headers = dict(unpack_headers(cell))
             if not 0 < int(headers.get(_VERSION) or 0) < DELETED_VERSION:

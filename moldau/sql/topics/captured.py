@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import lru_cache, partial
 from typing import Any
 
@@ -14,16 +14,33 @@ from moldau.serialization.schemas import exact_json
 
 Restore = Callable[[Any], Any]
 
+_CONNECT_TYPES = (
+    "struct",
+    "array",
+    "map",
+    "string",
+    "bytes",
+    "boolean",
+    "float",
+    "double",
+    "int8",
+    "int16",
+    "int32",
+    "int64",
+)
+
 
 def is_wrapped(value: Any) -> bool:
     """Whether JsonConverter has written the value with its schema."""
     if type(value) is not dict or len(value) != 2 or "payload" not in value or "schema" not in value:
         return False
-    return value["schema"] is None or (type(value["schema"]) is dict and "type" in value["schema"])
+    return value["schema"] is None or (type(value["schema"]) is dict and value["schema"].get("type") in _CONNECT_TYPES)
 
 
 def is_envelope(value: Any) -> bool:
-    return type(value) is dict and type(value.get("source")) is dict and type(value.get("op")) is str
+    if type(value) is not dict or type(value.get("source")) is not dict or type(value.get("op")) is not str:
+        return False
+    return "before" in value or "after" in value or "connector" in value["source"]
 
 
 @lru_cache(CACHED_SCHEMAS)
@@ -35,7 +52,7 @@ def wrapped_types(schema: bytes) -> ColumnType:
 def restorer(column: ColumnType, is_avro: bool) -> Restore | None:
     """Return what converts a value of this type in place, or None if it needs nothing."""
     if column.name in TIME_UNITS and TIME_UNITS[column.name][0] is not timedelta:
-        return partial(_time, *TIME_UNITS[column.name])
+        return partial(_time, *TIME_UNITS[column.name], column.is_local)
     if column.name == "VariableScaleDecimal" and is_avro:
         return lambda value: decimal(column, {**value, "value": value["value"].encode("latin-1")})
     if column.name in ("Decimal", "VariableScaleDecimal"):
@@ -62,5 +79,11 @@ def _fields(fields: dict[str, Restore], row: Any) -> Any:
     return row
 
 
-def _time(kind: type, unit_ns: int, value: Any) -> Any:
-    return temporal(kind, unit_ns, value).isoformat() if type(value) is int else value
+def _time(kind: type, unit_ns: int, is_local: bool, value: Any) -> Any:
+    if type(value) is not int:
+        return value
+    nanos = value * unit_ns % 1000
+    moment = temporal(kind, unit_ns, value - nanos)
+    if kind is datetime and is_local:
+        moment = moment.replace(tzinfo=None)
+    return f"{moment.isoformat(timespec='microseconds')}{nanos:03}" if nanos else moment.isoformat()

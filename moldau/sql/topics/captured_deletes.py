@@ -1,23 +1,35 @@
-"""Finds the rows of a captured table that are gone without a tombstone: by a delete event, a truncate or a snapshot."""
+"""Finds the rows of a captured table that are gone without a tombstone: by a delete event, a truncate or a snapshot.
+
+It warns of the remaining rows that only a declared table can complete.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import compress
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from moldau.serialization.changes.events import ChangeEvent, ChangeEventReader, RowHeaders
+from moldau.serialization.changes.events import ChangeEvent, ChangeEventReader, RowHeaders, is_omitted
 from moldau.serialization.changes.payloads import UNREADABLE, json_payload
-from moldau.serialization.changes.snapshot_marks import SNAPSHOT_HEADER, SnapshotMark, SnapshotState, find_mark
+from moldau.serialization.changes.snapshot_marks import (
+    RENAMES_HEADER,
+    SNAPSHOT_HEADER,
+    SnapshotMark,
+    SnapshotState,
+    find_mark,
+)
 from moldau.serialization.schemas import exact_json
 from moldau.sql.filters import Mask
 from moldau.sql.topics.captured import is_envelope
 from moldau.sql.topics.table import TopicBatch
 
-_MAY_BE_CHANGE = r'^[^{]|"(op|__op|__deleted)"'
+# A flattened row may have no other sign than the placeholder of an omitted value, as text or as encoded bytes.
+_MAY_BE_CHANGE = r'^[^{]|"(op|__op|__deleted)"|__debezium_unavailable|X19kZWJleml1bV91|5f5f646562657a69|95, ?95, ?100'
 _FINISHED = (SnapshotState.LAST, SnapshotState.READ, SnapshotState.TRUNCATED)
 
 
@@ -30,10 +42,11 @@ class CapturedDeletes:
         self._truncates: dict[str, tuple[int, int]] = {}  # the last order, by table
         self._snapshot_ms = 0  # the id of the last finished snapshot, which is its start
         self._follows_snapshots = True
+        self._renames = b""  # the longest header, which lists all renames so far
 
     def note_truncates(self, keyless: TopicBatch) -> int:
         """Return how many of the records are truncates."""
-        truncates = [event for _, event in self._changes(keyless) if event.is_truncate]
+        truncates = [event for _, event in self._changes(_candidates(keyless)) if event.is_truncate]
         for event in truncates:
             self._truncates[event.table] = max(event.order or (0, 0), self._truncates.get(event.table, (0, 0)))
         return len(truncates)
@@ -44,11 +57,20 @@ class CapturedDeletes:
             if mark.state in _FINISHED:
                 self._snapshot_ms = max(self._snapshot_ms, mark.id)
 
+    def note_renames(self, batch: TopicBatch) -> None:
+        if batch.may_have_header(RENAMES_HEADER):
+            self._renames = max(self._renames, *_renames(batch), key=len)
+
     def are_gone(self, batch: TopicBatch) -> Mask:
         are_gone = self._are_missing_from_snapshot(batch)
-        for index, event in self._changes(batch):
+        values = _candidates(batch)
+        for index, event in self._changes(values):
             is_truncated = event.order is not None and event.order < self._truncates.get(event.table, (0, 0))
             are_gone[index] |= event.row is None or is_truncated
+        if any(_has_omitted(value) for index, value in values.items() if not are_gone[index]):
+            _warn(batch, "have a placeholder for a large value that their last update did not change")
+        if self._renames and set(compress(_renames(batch), ~are_gone)) - {self._renames}:
+            _warn(batch, "were written before a column was renamed or dropped, and have the old columns")
         return are_gone
 
     def _are_missing_from_snapshot(self, batch: TopicBatch) -> Mask:
@@ -64,15 +86,36 @@ class CapturedDeletes:
                 )
         return np.zeros(len(batch), np.bool_)
 
-    def _changes(self, batch: TopicBatch) -> Iterator[tuple[int, ChangeEvent]]:
+    def _changes(self, values: dict[int, Any]) -> Iterator[tuple[int, ChangeEvent]]:
         """Yield each change event with its index."""
-        values = batch.records.values
-        candidates = pc.match_substring_regex(pa.array(values, pa.large_binary()), _MAY_BE_CHANGE)
-        for index in pc.indices_nonzero(candidates).to_pylist():
-            value = batch.reader.decoder.value(values[index], batch.headers[index])
+        for index, value in values.items():
             if is_envelope(value) or (type(value) is dict and ("__deleted" in value or "__op" in value)):
                 with suppress(*UNREADABLE):
                     yield index, self._events.event(exact_json.dumps(value), self._no_headers, 0)
+
+
+def _candidates(batch: TopicBatch) -> dict[int, Any]:
+    """Return the decoded values that may be change events, by index."""
+    values, decode = batch.records.values, batch.reader.decoder.value
+    matches = pc.match_substring_regex(pa.array(values, pa.large_binary()), _MAY_BE_CHANGE)
+    return {index: decode(values[index], batch.headers[index]) for index in pc.indices_nonzero(matches).to_pylist()}
+
+
+def _has_omitted(value: Any) -> bool:
+    row = value.get("after") if is_envelope(value) else value
+    return type(row) is dict and any(map(is_omitted, row.values()))
+
+
+def _renames(batch: TopicBatch) -> list[bytes]:
+    return [dict(headers).get(RENAMES_HEADER) or b"" for headers in batch.headers]
+
+
+def _warn(batch: TopicBatch, problem: str) -> None:
+    topic = batch.reader.log.name
+    batch.reader.run.warn(
+        f"latest('{topic}'): some rows {problem}; for complete rows, declare the table in moldau sql: "
+        f"CREATE TABLE t (COLUMNS, PRIMARY KEY (...)) WITH (topic = '{topic}', changes = 'debezium')"
+    )
 
 
 def _marks(batch: TopicBatch) -> list[SnapshotMark | None]:

@@ -21,6 +21,7 @@ from moldau.sql.documents.batches import Unreadable
 from moldau.sql.documents.shapes import Shape
 from moldau.sql.run import QueryRun
 from moldau.sql.topics import captured
+from moldau.sql.topics.avro_upgrades import Upgrade
 from moldau.sql.topics.schemas import TopicSchemas
 from moldau.streams.columnar.headers import Header
 
@@ -47,6 +48,7 @@ class _Payload(NamedTuple):
     types: ColumnType = UNKNOWN_TYPE
     is_avro: bool = False
     problem: Unreadable | None = None  # `value` has the bytes then
+    upgrade: Upgrade | None = None
 
 
 class TopicDecoder:
@@ -64,7 +66,15 @@ class TopicDecoder:
 
     def value(self, data: bytes | None, headers: list[Header]) -> Any:
         """Return the value of a row, or an Unreadable."""
-        value, types, is_avro, problem = self._payload(data, headers, is_key=False)
+        payload = self._payload(data, headers, is_key=False)
+        value = self._restored(payload, headers)
+        if payload.upgrade is None or type(value) is Unreadable:
+            return value
+        payload.upgrade(value)
+        return self._masked(value, is_key=False)  # a rule may have the old or the new name of a field
+
+    def _restored(self, payload: _Payload, headers: list[Header]) -> Any:
+        value, types, is_avro, problem, _ = payload
         if problem is not None:
             return problem if self.mask is None else Unreadable("it cannot be decoded with a registered schema")
         value = self._masked(value, is_key=False)
@@ -124,8 +134,11 @@ class TopicDecoder:
             return _Payload(data, problem=schema)
         if not is_key:
             self._new_shapes[id(schema)] = schema.shape
+        upgrade = None if is_key else schemas.upgrade(schema.parsed)
         try:
-            return _Payload(schema.parsed.decode(framed.payload), schema.captured, schema.parsed.kind == "AVRO")
+            return _Payload(
+                schema.parsed.decode(framed.payload), schema.captured, schema.parsed.kind == "AVRO", upgrade=upgrade
+            )
         except UNREADABLE as error:
             return _Payload(data, problem=Unreadable(f"it does not fit schema {framed.schema}: {error}"))
 

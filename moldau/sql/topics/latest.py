@@ -26,6 +26,7 @@ from moldau.sql.topics.table import KEY, RECORD_COLUMNS, TopicBatch, TopicReader
 from moldau.streams.columnar.records import Numbers
 
 _RETRACTION = "moldau.retraction"
+_DECODED_AT_ONCE = 2048
 _KEY_COLUMNS = pa.schema(map(RECORD_COLUMNS.field, (KEY, TIMESTAMP, PARTITION, OFFSET)))
 # Offsets decide within a partition. Timestamps decide for a key that has moved, as after partitions were added.
 _NEWEST = """
@@ -87,6 +88,7 @@ class _NewestRecords:
             if not has_key.all():
                 keyless += int((~has_key).sum()) - self._captured.note_truncates(_only(batch, ~has_key))
             self._captured.note_snapshots(batch)
+            self._captured.note_renames(batch)
             batch = _only(batch, has_key & ~self._note_retractions(batch))
             yield pa.table({name: batch.fixed(name) for name in scan.columns})
         if keyless:
@@ -103,7 +105,11 @@ class _NewestRecords:
         are_rows = np.array([value is not None for value in batch.records.values])
         if self._retractions:
             are_rows &= [self._retractions.get(identity, -1) < offset for identity, offset in _identities(batch)]
-        return are_rows & ~self._captured.are_gone(batch)
+        indexes = np.flatnonzero(are_rows)
+        for start in range(0, len(indexes), _DECODED_AT_ONCE):
+            part = indexes[start : start + _DECODED_AT_ONCE]
+            are_rows[part] = ~self._captured.are_gone(replace(batch, records=batch.records.only(part.tolist())))
+        return are_rows
 
 
 def _only(batch: TopicBatch, mask: Mask) -> TopicBatch:

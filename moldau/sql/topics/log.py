@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
@@ -16,6 +17,7 @@ from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition, Off
 from moldau.client.errors import UNKNOWN_TOPIC, Unreachable
 from moldau.client.model import EARLIEST, LATEST
 from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.protocol.batch import APPEND_TIME
 from moldau.sql.errors import QueryError
 from moldau.sql.filters import NULL, OFFSET, PARTITION, TIMESTAMP, Mask, RecordFilter
 from moldau.sql.report import ScanReport
@@ -46,15 +48,20 @@ _ELECTING = (
 class TopicLog:
     """`ranges` has the offsets of each partition."""
 
-    def __init__(self, connection: Connection, name: str, report: ScanReport) -> None:
+    def __init__(
+        self, connection: Connection, name: str, report: ScanReport, clock_skew_s: float | None = None
+    ) -> None:
+        self._clock_skew_s = clock_skew_s
         self.name = name
         self._connection = connection
         self._report = report
         with BulkReader(connection) as reader:
             partitions = list(range(self._with_retries(lambda: reader.partitions(name))))
             self._id = reader.topic_id(name)
+        written = self._offsets(partitions, LATEST, with_open=True)  # first, so that new records do not count
         ends, starts = self._offsets(partitions, LATEST), self._offsets(partitions, EARLIEST)
         self.ranges = {partition: range(starts[partition], ends[partition]) for partition in partitions}
+        self._open = [partition for partition in partitions if ends[partition] < written[partition]]
 
     @property
     def offset_count(self) -> int:
@@ -62,11 +69,13 @@ class TopicLog:
 
     def read(self, filter: RecordFilter | None = None) -> Chunks:
         """Yield the records that pass a filter, in the order of their offsets within each partition."""
-        for partition, records in self._fetch(self.ranges if filter is None else self._narrowed(filter), self._report):
+        ranges = self.ranges if filter is None else self._narrowed(filter)
+        for partition, records in self._fetch(ranges, self._report):
             if filter is not None:
                 records = selected(records, filter.matches(positions(partition, records)))
             if len(records):
                 yield partition, records
+        self._warn_of_open_transactions()
 
     def sample(self) -> Chunks:
         """Yield the first and the last records of some partitions."""
@@ -76,21 +85,50 @@ class TopicLog:
         for part in (heads, tails):
             yield from self._fetch(part, ScanReport())
 
+    def _warn_of_open_transactions(self) -> None:
+        """A transaction that has ended during the scan was only in flight."""
+        ends = self._offsets(self._open, LATEST) if self._open else {}
+        if blocked := [partition for partition, end in ends.items() if end <= self.ranges[partition].stop]:
+            self._report.warn(
+                f"{self.name}: the records after the start of an open transaction are not read, "
+                f"as from offset {ends[blocked[0]]} of partition {blocked[0]}; run the query again when it has ended"
+            )
+
     def _narrowed(self, condition: RecordFilter) -> dict[int, range]:
-        """A latest time narrows nothing, because any later offset may have an earlier timestamp."""
         ranges: dict[int, range] = {}
         by_earliest_ms: dict[int, list[int]] = {}
+        by_latest_ms: dict[int, list[int]] = {}
         for partition, offsets in self.ranges.items():
             (low, high), (earliest, latest) = (condition.bounds(name, partition) for name in (OFFSET, TIMESTAMP))
             if low <= high and earliest <= latest:
                 ranges[partition] = range(int(max(offsets.start, low)), int(min(offsets.stop, high + 1)))
                 if earliest > 0:
                     by_earliest_ms.setdefault(int(earliest) // 1000, []).append(partition)
+                if self._clock_skew_s is not None and 0 < latest < math.inf:
+                    by_latest_ms.setdefault(int(latest // 1000 + self._clock_skew_s * 1000), []).append(partition)
         for earliest_ms, partitions in by_earliest_ms.items():
             for partition, first in self._offsets(partitions, earliest_ms).items():
                 offsets = ranges[partition]
                 ranges[partition] = range(0) if first < 0 else range(max(first, offsets.start), offsets.stop)
+        for latest_ms, partitions in by_latest_ms.items():
+            for partition, stop in self._appended_after(partitions, latest_ms).items():
+                ranges[partition] = range(ranges[partition].start, min(stop, ranges[partition].stop))
         return ranges
+
+    def _appended_after(self, partitions: list[int], time_ms: int) -> dict[int, int]:
+        """Return the offsets from which all records are later. Only the brokers' own timestamps rise with offsets.
+
+        The batches at both ends tell who has set them, because a topic's setting may have changed.
+        """
+        firsts = self._offsets(partitions, time_ms + 1).items()
+        later = {partition: range(first, self.ranges[partition].stop) for partition, first in firsts if first >= 0}
+        for end in (slice(_SAMPLE_RECORDS), slice(-_SAMPLE_RECORDS, None)):
+            probed = {partition: offsets[end] for partition, offsets in later.items() if offsets}
+            kinds: dict[int, set[int]] = {partition: set() for partition in later}
+            for part in self._parts(probed, _START_FETCH_BYTES, ScanReport()) if probed else ():
+                kinds[part.partition].update(batch.attributes & APPEND_TIME for batch in part.batches)
+            later = {partition: offsets for partition, offsets in later.items() if kinds[partition] == {APPEND_TIME}}
+        return {partition: offsets.start for partition, offsets in later.items()}
 
     def _fetch(self, ranges: Mapping[int, range], progress: ScanReport) -> Chunks:
         left = {partition: offsets for partition, offsets in ranges.items() if offsets}
@@ -158,10 +196,10 @@ class TopicLog:
         self._report.warn(f"{self.name}: the oldest records were deleted before the query could read them")
         return start
 
-    def _offsets(self, partitions: list[int], timestamp: int) -> dict[int, int]:
+    def _offsets(self, partitions: list[int], timestamp: int, *, with_open: bool = False) -> dict[int, int]:
         keys = [(self.name, partition) for partition in partitions]
         with BulkReader(self._connection) as reader:
-            offsets = self._with_retries(lambda: reader.offsets(keys, timestamp))
+            offsets = self._with_retries(lambda: reader.offsets(keys, timestamp, with_open=with_open))
         return {partition: offset for (_, partition), offset in offsets.items()}
 
     def _with_retries(self, request: Callable[[], T]) -> T:

@@ -17,7 +17,8 @@ _DEPTH_MAX = 8
 _PLAIN = {
     "boolean": scalars.BOOLEAN,
     **dict.fromkeys(("int", "long", "integer"), scalars.BIGINT),
-    **dict.fromkeys(("float", "double", "number"), scalars.DOUBLE),
+    "float": scalars.FLOAT,
+    **dict.fromkeys(("double", "number"), scalars.DOUBLE),
     **dict.fromkeys(("string", "enum"), scalars.VARCHAR),
     **dict.fromkeys(("bytes", "fixed"), scalars.LATIN_1),
 }
@@ -25,9 +26,8 @@ _LOGICAL = {
     "date": scalars.DATE,
     "uuid": scalars.VARCHAR,
     **dict.fromkeys(("time-millis", "time-micros"), scalars.TIME),
-    **dict.fromkeys(("timestamp-millis", "timestamp-micros", "date-time"), scalars.TIMESTAMPTZ),
-    **dict.fromkeys(("local-timestamp-millis", "local-timestamp-micros"), scalars.TIMESTAMP),
-    **dict.fromkeys(("timestamp-nanos", "local-timestamp-nanos"), scalars.VARCHAR),
+    **dict.fromkeys(("timestamp-millis", "timestamp-micros", "timestamp-nanos", "date-time"), scalars.TIMESTAMPTZ),
+    **dict.fromkeys(("local-timestamp-millis", "local-timestamp-micros", "local-timestamp-nanos"), scalars.TIMESTAMP),
 }
 _CONVERTED = ("io.debezium.time.", "io.debezium.data.VariableScale", "org.apache.kafka.connect.data.")  # see `captured`
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import cached_property
 from typing import Any, NamedTuple
 
 from moldau.serialization.changes import column_types
@@ -11,12 +12,14 @@ from moldau.serialization.changes.payloads import UNREADABLE
 from moldau.serialization.registry_client import RegisteredSchema, RegistryClient, RegistryRejected, RegistryUnreachable
 from moldau.serialization.schema_decoder import fetch_references
 from moldau.serialization.schemas import ParsedSchema, parse
+from moldau.serialization.schemas.avro import AvroSchema
 from moldau.serialization.schemas.errors import SchemaError
 from moldau.sql.documents.batches import Unreadable
 from moldau.sql.documents.scalars import UNKNOWN
 from moldau.sql.documents.shapes import Shape
 from moldau.sql.errors import QueryError
 from moldau.sql.run import QueryRun
+from moldau.sql.topics.avro_upgrades import Upgrade, upgrade_of
 from moldau.sql.topics.schema_shapes import declared_shape
 
 _LOOKUPS_MAX = 1000  # binary data can look like any number of ids
@@ -36,17 +39,28 @@ class TopicSchemas:
         self._run = run
         self._topic = topic
         self._schemas: dict[tuple[int | str, str], TopicSchema | Unreadable] = {}
-        self._latest: Shape | None = None
+        self._upgrades: dict[ParsedSchema, Upgrade | None] = {}
         self._outage: Unreadable | None = None
 
     def latest_shape(self) -> Shape:
         """Return the columns of the newest schema for the topic's values, which no record may have yet."""
-        if self._latest is None:
-            self._latest = UNKNOWN
-            if (registry := self._run.registry) is not None:
-                with suppress(RegistryRejected, RegistryUnreachable, SchemaError):
-                    self._latest = self._parsed(registry, registry.version(f"{self._topic}-value")).shape
-        return self._latest
+        return UNKNOWN if self._latest is None else self._latest.shape
+
+    def upgrade(self, schema: ParsedSchema) -> Upgrade | None:
+        """Return what adds the fields of the newest schema to a value of this one."""
+        if schema not in self._upgrades:
+            self._upgrades[schema], latest = None, self._latest and self._latest.parsed
+            if isinstance(schema, AvroSchema) and isinstance(latest, AvroSchema):
+                is_latest = schema.formatted("resolved") == latest.formatted("resolved")
+                self._upgrades[schema] = None if is_latest else upgrade_of(schema.type, latest.type, {})
+        return self._upgrades[schema]
+
+    @cached_property
+    def _latest(self) -> TopicSchema | None:
+        if (registry := self._run.registry) is not None:
+            with suppress(RegistryRejected, RegistryUnreachable, SchemaError):
+                return self._parsed(registry, registry.version(f"{self._topic}-value"))
+        return None
 
     def get(self, name: int | str, topics: str) -> TopicSchema | Unreadable:
         """Return the schema with an id or GUID. `topics` is from `schema_topics`."""

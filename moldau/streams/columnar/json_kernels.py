@@ -321,7 +321,7 @@ def project(
     places: Any,  # per field: its column, or -1 to only validate it
     required: int,  # a bit per field: it must occur
     nullable: int,
-    numbers: Any,  # [column, record]: the value, or where the text of a string or a float begins
+    numbers: Any,  # [column, record]: the value, or where the text of a string, a float or a nested value begins
     ends: Any,  # where that text ends
     present: Any,  # given as all false
 ) -> int:
@@ -381,7 +381,7 @@ def project(
                 if seen >> field & 1:
                     return -1
                 seen |= 1 << field  # type: ignore[assignment]
-                if wanted == FRACTION and INTEGER <= kind <= FRACTION:
+                if (wanted == FRACTION and INTEGER <= kind <= FRACTION) or wanted == kind == NESTED:
                     number, end = begin, at
                 elif wanted != kind and wanted < ANYTHING and not (kind == NULL and nullable >> field & 1):
                     return -1

@@ -126,3 +126,17 @@ def test_statements_end_only_outside_of_strings_and_comments():
     assert all(map(is_complete, ["", "-- a", "SELECT 'é'; -- it's", "SELECT 1; /* a */"]))
     assert not any(map(is_complete, ["SELECT 1 -- ;", "SELECT $$;", "SELECT 1; /* ;", 'SELECT ";']))
     assert list(split_statements("'é';; b;\n/* open")) == ["'é'", "      b", "\n/* open"]
+
+
+@pytest.mark.parametrize("code", ["raise SystemExit", "raise EOFError"])
+def test_the_shell_survives_the_module_of_a_script(sql, monkeypatch, code):
+    Path("exiting.py").write_text(code)
+    Path("s.sql").write_text("CREATE FUNCTION f AS 'exiting:f'")
+    monkeypatch.setattr("sys.stdin", SimpleNamespace(isatty=lambda: True))
+    monkeypatch.setattr("builtins.input", Mock(side_effect=[".read s.sql", "SELECT 1 a;", EOFError]))
+    assert sql().out == "a\n1\n"
+
+
+def test_a_comment_is_no_option_and_an_unknown_extension_is_rejected(sql):
+    assert sql("-- one\nSELECT 1 a").out == "a\n1\n"
+    assert "no format for .gz" in sql("SELECT 1", "--to", "r.csv.gz", code=Exit.USAGE).err

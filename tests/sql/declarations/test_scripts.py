@@ -82,6 +82,10 @@ def doubled(number: int) -> int:
         "GROUP BY 1), window_start, '1 minute') GROUP BY 1",
         f"SELECT price > 2 AS big, window_start, window_end e, count(*) n FROM {SESSIONS} WHERE fee > 0 GROUP BY ALL",
         f"SELECT upper(item) AS item, seq % 2 odd, window_end FROM {SESSIONS} s GROUP BY item, odd, 3",
+        "WITH i(k, s, t) AS (SELECT id, coalesce(x.stock, 0) + 1 AS s, _timestamp FROM items x WHERE id <> 'a') "
+        "FROM bids ASOF LEFT JOIN i ON item = k AND placed >= t",
+        "FROM bids ASOF JOIN (SELECT * EXCLUDE (stock), _timestamp t FROM items) ON item = id AND placed >= t",
+        "SELECT window_end, first(placed) a, list(placed) b FROM tumble(bids, placed, '20 seconds') GROUP BY ALL",
         f"SELECT * FROM bids ASOF {AS_OF}",
         f"SELECT seq, i.*, i._timestamp AS since FROM bids ASOF LEFT {AS_OF}",
     ],
@@ -141,8 +145,9 @@ def test_functions_macros_and_local_tables(database):
         ("CREATE TABLE t (a INT) WITH (topik = 'x')", "did you mean topic"),
         ("FROM bids ASOF JOIN items ON item = id AND price >= stock", "an inequality for _timestamp"),
         (
-            "WITH i AS (SELECT id, _timestamp t FROM items) FROM bids ASOF JOIN i ON item = id AND placed >= t",
-            "names that table itself",
+            "WITH i AS (SELECT id, _timestamp t FROM items WHERE stock > 0) "
+            "FROM bids ASOF JOIN i ON item = id AND placed >= t",
+            "move other conditions to WHERE",
         ),
     ],
 )
@@ -159,3 +164,17 @@ def test_a_locked_database_has_windows_over_topics_but_no_declarations(connectio
         for time in "placed", "_timestamp":
             query = f"SELECT DISTINCT window_start::TEXT FROM tumble(bids, {time}, INTERVAL 1 DAY)"
             assert rows(locked, query) == [("2024-03-31 00:00:00+00",)]
+
+
+def test_asof_sees_versions_through_a_view(database):
+    rows(database, "CREATE VIEW stocks (id, stock, _timestamp) AS SELECT id, stock, _timestamp FROM items")
+    query = f"SELECT seq, stock FROM bids ASOF {AS_OF} ORDER BY seq"
+    assert rows(database, query.replace("items", "stocks")) == rows(database, query)
+
+
+def test_first_follows_the_event_time_and_a_dropped_table_is_a_topic_again(database):
+    rows(database, "CREATE TABLE prices (since BIGINT, cents INT) WITH (timestamp = 'since')")
+    assert rows(database, "SELECT first(cents), last(cents) FROM prices") == [(1, 3)]
+    assert rows(database, 'DROP TABLE "Prices"; SELECT count(*) FROM prices') == [(6,)]
+    with pytest.raises(QueryError, match="SQL does not change"):
+        rows(database, "DROP TABLE prices")

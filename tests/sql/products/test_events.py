@@ -51,6 +51,7 @@ def test_events_lack_deleted_streams_receipts_and_personal_data(database: Databa
             for event in store.read_all()
             if event.stream != "gone"
         ]
+        store.forget("ann")
     columns = "_stream, _version, _id, _correlation_id, _causation_id, epoch_ms(_timestamp)"
     result = database.query(f"SELECT {columns} FROM events('club') ORDER BY ALL")
     assert (result.rows(), result.warnings) == (sorted(expected), [])

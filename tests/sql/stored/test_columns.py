@@ -33,6 +33,17 @@ def test_late_fields_and_wider_types_give_what_duckdb_reads_from_a_file(topics, 
             "SELECT count(*) FROM {0} WHERE n > 1 AND n < 2",
             "SELECT count(*) FROM {0} WHERE n * 2 = 3",
             "SELECT count(*) FROM {0} WHERE n * 2 = 3 OR tags IS NULL",
+            "SELECT count(*) FROM {0} WHERE n * 2 = 3 OR _offset < 0",
+            "SELECT count(*) FROM {0} WHERE n % 1 > 0",
+            "SELECT count(*) FROM range(1) JOIN {0} ON n * 2 = 3",
+            "SELECT count(*) FROM range(1) ANTI JOIN {0} ON typeof(n) = 'DOUBLE'",
+            "SELECT count(*) FROM {0} WHERE NOT EXISTS (FROM {0} WHERE n * 2 = 3)",
+            "CREATE TABLE halves AS FROM {0} WHERE n * 2 = 3; SELECT n FROM halves",
+            "INSERT INTO halves (n) SELECT n FROM {0} WHERE n * 2 = 3; SELECT n FROM halves",
+            "PIVOT (SELECT n FROM {0} WHERE n * 2 = 3) ON n USING count(*)",
+            "CREATE VIEW half AS FROM {0} WHERE n * 2 = 3; SELECT 1",
+            "SELECT count(*) FROM half",
+            "WITH {0} AS (FROM {0} WHERE n > 1) SELECT count(*) FROM {0}",
             "SELECT max(t.user.age), count(tags[1].k) FROM {0} t",
             "SELECT count(COLUMNS('^(n|trace.*)$')) FROM {0}",
             "SELECT (SELECT count(*) FROM {0} WHERE traceId = 'x') FROM (SELECT 'y' AS traceId)",
@@ -54,8 +65,7 @@ def test_late_fields_and_wider_types_give_what_duckdb_reads_from_a_file(topics, 
         (1, True, ["1", "true"]),
         (1, math.inf, [1.0, math.inf]),
         ("a", {"b": 1}, ['"a"', '{"b":1}']),
-        ({}, {"a": 1, "A": 2}, [{}, {"a": 1, "A": 2}]),
-        ("2026-01-01T00:00:00Z", "2026-01-01T00:00:00.123456789Z", None),
+        ({}, {"a": 1, "A": 2}, [{"a": None, "A_1": None}, {"a": 1, "A_1": 2}]),
         ("2026-01-01", "2026-02-30", None),
     ],
 )
@@ -98,3 +108,39 @@ def test_values_that_are_no_objects_are_one_column(topics, database) -> None:
     assert rows == [*((text, None) for text in ("one", '"two"', "1.50", "null", "x", "y")), ('{"n": 1}', 1)]
     assert database.query(f"SELECT sum(_value) FROM {numbers}").rows() == [(3,)]
     assert database.query(f"SELECT count(*) FROM {topics.new()}").rows() == [(0,)]
+
+
+@pytest.mark.parametrize(
+    ("usual", "late", "condition", "count", "warning"),
+    [
+        (
+            {"t": "2026-01-01T10:00:00Z"},
+            {"t": "2026-01-01T13:00:00.123456789Z"},
+            "t > '2026-01-01 12:00:00'",
+            1,
+            "micro",
+        ),
+        ({"t": "2026-01-01T10:00:00Z"}, {"t": "2026-01-02"}, "t >= '2026-01-02'", 1, "t is compared as text"),
+        ({"cost": "9.50"}, {"cost": "100.00"}, "cost > '99'", 0, "cost is compared as text"),
+        ({"cost": "9.50"}, {"cost": "100.00"}, "cost::DECIMAL > 99", 1, "[]"),
+        ({"u": {"age": 9}}, {"u": []}, "u.age::INT > 9", 0, "u is JSON"),
+        ({"h": {"A": 1}}, {"h": {"Host": 2, "a": 1}}, "h.host = 2 AND h.a IS NULL", 1, "in the column h.a_1"),
+        ({"userId": 1}, {"userid": 2}, "userid = 2", 0, "in the column userid_1"),
+    ],
+)
+def test_a_column_that_may_mislead_has_a_warning(topics, database, usual, late, condition, count, warning) -> None:
+    for values in (amid(usual, late), [usual, late]):
+        result = database.query(f"SELECT 1 FROM {topics.new(values)} WHERE {condition}")
+        assert result.row_count == count
+        assert warning in str(result.warnings)
+
+
+def test_an_error_names_the_columns_without_values(topics, database) -> None:
+    for values, advice in ([], "has no values yet"), ([{"n": None}], "n::DOUBLE"):
+        with pytest.raises(sql.QueryError, match=advice):
+            database.query(f"SELECT sum(n) FROM {topics.new(values)}")
+
+
+def test_fields_that_only_resemble_an_envelope_are_kept(topics, database) -> None:
+    topic = topics.new([Sent({"schema": {"type": "order"}, "payload": 1}, "a"), Sent({"op": "d", "source": {}}, "b")])
+    assert database.query(f"SELECT payload, op FROM latest('{topic}')").rows() == [(1, None), (None, "d")]

@@ -125,3 +125,8 @@ assert "pandas" not in sys.modules
 assert result.to_arrow().to_pandas()["n"].tolist() == [1]
 """
     subprocess.run([sys.executable, "-c", program], check=True)
+
+
+def test_pandas_gets_exact_numbers(database) -> None:
+    result = database.query(f"SELECT {2**64 + 1} a, sum({2**53 + 1}) b, 10.5::DECIMAL(38, 30) c")
+    assert list(result.to_pandas().itertuples(index=False)) == result.rows()

@@ -9,7 +9,7 @@ import pytest
 from moldau.serialization.schemas import exact_json
 from moldau.sql.documents import scalars
 from moldau.sql.documents.flat_json import flat_columns
-from moldau.sql.documents.shapes import arrow_array, caveats, widened
+from moldau.sql.documents.shapes import StructShape, arrow_array, caveats, widened
 from moldau.streams.columnar.records import from_lists
 
 pytestmark = pytest.mark.slow
@@ -23,8 +23,9 @@ TEXTS = (
 
 def test_the_kernel_accepts_only_what_fits_without_a_warning() -> None:
     shapes = [shape for shape in vars(scalars).values() if isinstance(shape, scalars.Scalar)]
+    shapes += [StructShape({"a": shape}) for shape in shapes]
     accepted = 0
-    for shape, text in itertools.product(shapes, TEXTS):
+    for shape, text in itertools.product(shapes, [*TEXTS, *(f'{{"a":{text}}}' for text in TEXTS)]):
         lines = [f'{{"v":{text}}}'.encode(), b'{"w":[{}]}'] * 128
         spans = from_lists([None] * 256, lines, [0] * 256, range(256)).spans
         if (columns := flat_columns(spans, {"v": shape, "w": scalars.UNKNOWN}, ["v"])) is not None:
@@ -33,4 +34,4 @@ def test_the_kernel_accepts_only_what_fits_without_a_warning() -> None:
             assert "new" not in text
             assert (widened(shape, values), list(caveats("v", shape, values))) == (shape, []), text
             assert columns == [arrow_array(shape, values)], text
-    assert accepted >= 20
+    assert accepted >= 80

@@ -58,4 +58,14 @@ def test_a_finished_snapshot_removes_the_rows_that_it_lacks(topics, database, st
     topic = topics.new([Sent({"n": 1}, key, timestamp=1) for key in ("gone", "kept")])
     mark = json.dumps({"id": 5, "topic": topic, "state": state, "rows": 1})
     topics.append(topic, [Sent({"n": 2}, "kept", headers={"moldau.snapshot": mark})])
-    assert database.query(f"SELECT list(_key) FROM latest('{topic}')").rows() == [(keys,)]
+    assert database.query(f"SELECT list(_key ORDER BY _key) FROM latest('{topic}')").rows() == [(keys,)]
+
+
+def test_incomplete_captured_rows_have_a_warning_until_they_are_replaced(topics, database) -> None:
+    renamed = {"moldau.renames": '[["old", "new", "1"]]'}
+    topic = topics.new([Sent({"old": "x"}, "a"), Sent({"new": "__debezium_unavailable_value"}, "b", headers=renamed)])
+    omitted, outdated = database.query(f"FROM latest('{topic}')").warnings
+    assert "placeholder" in omitted
+    assert "renamed" in outdated
+    topics.append(topic, [Sent(None, "a"), Sent({"new": "y"}, "b", headers=renamed)])
+    assert database.query(f"FROM latest('{topic}')").warnings == []

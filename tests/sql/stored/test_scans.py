@@ -5,6 +5,7 @@ from __future__ import annotations
 from random import Random
 
 import pytest
+from confluent_kafka import Producer
 
 from moldau import sql
 from moldau.client.admin.admin_client import Admin
@@ -12,6 +13,7 @@ from moldau.sql.report import ScanReport
 from moldau.sql.topics.log import TopicLog
 from tests.support.scale import amount
 from tests.support.stored_topics import Sent
+from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
 
@@ -83,3 +85,23 @@ def test_a_recreated_topic_fails_the_scan(topics, database) -> None:
     type(topics)(topics.bootstrap).new([2], name=topic)
     with pytest.raises(sql.QueryError, match="created again"):
         list(log.read())
+
+
+@pytest.mark.parametrize(("kind", "rows", "read"), [("LogAppendTime", 0, 0), ("CreateTime", 1, 2)])
+def test_a_latest_time_ends_a_scan_only_if_the_broker_sets_timestamps(topics, database, kind, rows, read) -> None:
+    make_topic(topics.bootstrap, kind, 1, {"message.timestamp.type": kind})
+    topics.append(kind, [Sent(1), Sent(2, timestamp=1)])
+    result = database.query(f"FROM {kind} WHERE _timestamp < now() - INTERVAL 1 HOUR")
+    assert (result.row_count, result.records_read) == (rows, read)
+    assert database.query(f"FROM {kind} WHERE _timestamp <= now()").row_count == 2
+
+
+def test_an_open_transaction_is_reported(topics, database) -> None:
+    topic, producer = topics.new([1]), Producer({"bootstrap.servers": topics.bootstrap, "transactional.id": "open"})
+    producer.list_topics(topic, 30)
+    producer.init_transactions()
+    producer.begin_transaction()
+    producer.produce(topic, "2")
+    producer.flush()
+    assert "offset 1 of partition 0" in database.query(f"FROM {topic}").warnings[0]
+    producer.abort_transaction()

@@ -100,3 +100,29 @@ def test_the_schema_inside_a_record_is_used(topics, database) -> None:
     day = {"field": "day", "type": "int32", "name": "org.apache.kafka.connect.data.Date"}
     topic = topics.new([{"schema": {"type": "struct", "fields": [day]}, "payload": {"day": 1}}])
     assert database.query(f"SELECT day FROM {topic}").rows() == [(date(1970, 1, 2),)]
+
+
+def test_older_records_get_the_defaults_and_aliases_of_the_newest_schema(topics, registry, database) -> None:
+    def schema(*fields) -> str:
+        children = {"name": "children", "type": ["null", {"type": "array", "items": "Row"}], "default": None}
+        return json.dumps({"type": "record", "name": "Row", "fields": [*fields, children]})
+
+    topic, value = topics.new(), {"cost": 19.99, "children": [{"cost": 1}]}
+    topics.append(
+        topic, [encoded(registry, f"{topic}-value", "AVRO", schema({"name": "cost", "type": "float"}), value)]
+    )
+    day = {"name": "day", "type": {"type": "int", "logicalType": "date"}, "default": 1}
+    registry.register(f"{topic}-value", schema({"name": "price", "type": "float", "aliases": ["cost"]}, day))
+    rows = database.query(f"SELECT day, children[1].price FROM {topic} WHERE price = 19.99 AND cost = price").rows()
+    assert rows == [(date(1970, 1, 2), 1)]
+
+
+def test_only_the_timestamps_of_debezium_have_no_zone(topics, database) -> None:
+    names = {
+        "a": "io.debezium.time.Timestamp",
+        "b": "org.apache.kafka.connect.data.Timestamp",
+        "c": "io.debezium.time.NanoTimestamp",
+    }
+    fields = [{"field": field, "type": "int64", "name": name} for field, name in names.items()]
+    topic = topics.new([{"schema": {"type": "struct", "fields": fields}, "payload": dict.fromkeys(names, 1)}])
+    assert database.query(f"FROM {topic}").types[:3] == ["TIMESTAMP", "TIMESTAMP WITH TIME ZONE", "TIMESTAMP"]

@@ -1,0 +1,82 @@
+"""Reduces subqueries and views that only compute and filter a table's rows to expressions of its columns."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from sqlglot import exp
+
+from moldau.streams.sql.syntax.errors import SqlError
+from moldau.streams.sql.syntax.window_calls import function_name
+from moldau.streams.sql.topics.tables import DeclaredTable
+
+VERSIONS = "versions"  # the table's name in the expressions
+
+_TOO_COMPLEX = "ASOF JOIN cannot see the versions of a keyed table through this: compute it after the join"
+
+
+class Projection(NamedTuple):
+    """`*` has the `columns`, but not the `hidden` ones."""
+
+    columns: Mapping[str, exp.Expr]
+    hidden: Mapping[str, exp.Expr]
+    conditions: Sequence[exp.Expr] = ()
+
+    @classmethod
+    def of(cls, table: DeclaredTable) -> Projection:
+        columns, hidden = (
+            {name: exp.column(name, VERSIONS, quoted=True) for name in names}
+            for names in (table.columns, table.hidden_columns)
+        )
+        return cls(columns, hidden)
+
+    @property
+    def values(self) -> dict[str, exp.Expr]:
+        """By their names in lower case."""
+        return {name.lower(): value for name, value in {**self.hidden, **self.columns}.items()}
+
+    def renamed(self, names: Sequence[str]) -> Projection:
+        names = [*names, *list(self.columns)[len(names) :]]
+        return self._replace(columns=dict(zip(names, self.columns.values(), strict=False)))
+
+    def selected(self, select: exp.Select) -> Projection:
+        """Apply a query that has this projection in FROM. Raises SqlError."""
+        table, scope, columns = select.args["from_"].this.alias_or_name.lower(), self.values, dict[str, exp.Expr]()
+        for item in select.expressions:
+            for name, value in self._expanded(item):
+                if not name or name.lower() in map(str.lower, columns):
+                    raise SqlError("give each column a name of its own, with AS", item)
+                columns[name] = _inlined(value, table, scope)
+                scope.setdefault(name.lower(), columns[name])
+        conditions = [_inlined(where.this, table, scope)] if (where := select.args.get("where")) else []
+        return Projection(columns, {}, [*self.conditions, *conditions])
+
+    def _expanded(self, item: exp.Expr) -> Iterator[tuple[str, exp.Expr]]:
+        if not item.is_star or (star := item.find(exp.Star)) is None:
+            yield item.alias_or_name if isinstance(item, exp.Alias | exp.Column) else "", item.unalias()
+            return
+        if item.text("table").lower() in self.values:
+            raise SqlError(_TOO_COMPLEX, item)
+        excluded = {column.name.lower() for column in star.args.get("except_") or ()}
+        replaced = {alias.alias.lower(): alias.this for alias in star.args.get("replace") or ()}
+        renamed = {alias.this.name.lower(): alias.alias for alias in star.args.get("rename") or ()}
+        for name in self.columns:
+            if name.lower() not in excluded:
+                yield renamed.get(name.lower(), name), replaced.get(name.lower()) or exp.column(name)
+
+
+def _inlined(value: exp.Expr, table: str, scope: Mapping[str, exp.Expr]) -> exp.Expr:
+    def inline(node: exp.Expr) -> exp.Expr:
+        if isinstance(node, exp.Query | exp.Star) or function_name(node) == "columns":
+            raise SqlError(_TOO_COMPLEX, value)
+        if not isinstance(node, exp.Column):
+            return node
+        parts = node.parts
+        name, *fields = parts[1:] if len(parts) > 1 and parts[0].name.lower() == table else parts
+        if name.name.lower() not in scope:
+            raise SqlError(f"there is no column {name.name}", value)
+        column = exp.paren(scope[name.name.lower()])
+        return exp.Dot.build([column, *fields]) if fields else column
+
+    return value.transform(inline)

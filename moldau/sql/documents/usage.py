@@ -1,0 +1,53 @@
+"""Guesses from a query's text which fields it uses, and whether their inferred types could mislead it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+
+import pyarrow as pa
+
+from moldau.sql.documents.scalars import Scalar
+from moldau.sql.documents.shapes import MapShape, Shape, StructShape
+
+# With these, a query may use a column that it does not name, although it does not read all columns.
+_PATTERNS = re.compile(r"(?i)\b(COLUMNS|EXCLUDE|REPLACE|NATURAL|UNPIVOT)\b|\*\s*(EXCEPT|NOT|I?LIKE|GLOB|SIMILAR)\b")
+
+
+class FieldUsage:
+    def __init__(self, text: str) -> None:
+        self._text = text.lower().replace('""', '"')
+        self._has_patterns = bool(_PATTERNS.search(text))
+
+    def may_use(self, field: str) -> bool:
+        return self._has_patterns or self.names(field)
+
+    def names(self, field: str, before: str = "", after: str = "") -> bool:
+        """Whether the text has the field's name between these two regular expressions."""
+        name = field.lower()
+        return name in self._text and bool(
+            re.search(rf'{before}(?<!\w){re.escape(name)}(?!\w)"?\s*{after}', self._text)
+        )
+
+    def type_warnings(self, field: str, shape: Shape, prefix: str = "") -> Iterator[str]:
+        path = prefix + field
+        if isinstance(shape, Scalar):
+            if shape.caveat and (shape.arrow != pa.string() or self._uses_unconverted(field)):
+                yield f"{path} {shape.caveat}"
+        elif isinstance(shape, StructShape):
+            yield from self.name_warnings(shape.sql_names, f"{path}.")
+            for name, sql_name in shape.sql_names.items():
+                yield from self.type_warnings(sql_name, shape.fields[name], f"{path}.")
+        else:
+            if isinstance(shape, MapShape) and self.names(field, after=r"\."):
+                yield f"{path} is a MAP, whose keys are case-sensitive; write {path}['KEY']"
+            yield from self.type_warnings(field, shape.item, prefix)
+
+    def name_warnings(self, sql_names: Mapping[str, str], prefix: str = "") -> Iterator[str]:
+        for field, name in sql_names.items():
+            if field and field != name and self.names(field) and not self.names(name):
+                yield f"the field {prefix}{field} is in the column {prefix}{name}, because its name is taken"
+
+    def _uses_unconverted(self, field: str) -> bool:
+        is_converted = self.names(field, after="(::|->)") or self.names(field, r"cast\s*\([^()]*", r"as\b")
+        return self.names(field) and not is_converted

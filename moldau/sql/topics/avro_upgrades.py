@@ -1,0 +1,86 @@
+"""Gives the decoded value of an older Avro schema the fields of the newest one, from their aliases and defaults.
+
+Unlike Avro's resolution, it keeps the fields that the newest schema has dropped, and never rejects a value.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from moldau.serialization.changes.column_types import from_avro
+from moldau.serialization.schemas.avro.codec import AvroCodec, AvroValueMismatch, default_bytes, is_unambiguous
+from moldau.serialization.schemas.avro.types import AvroArray, AvroField, AvroMap, AvroRecord, AvroType, AvroUnion
+from moldau.sql.topics.captured import restored, restorer
+
+Upgrade = Callable[[Any], None]  # changes a value in place; a masked one may have any type
+_Records = dict[tuple[AvroType, AvroType], Upgrade]  # a record may contain itself
+
+
+def upgrade_of(old: AvroType, new: AvroType, records: _Records) -> Upgrade | None:
+    """Return None if the values of `old` cannot lack anything."""
+    match old, new:
+        case AvroUnion(), _:
+            branches = {branch.label: step for branch in old.branches if (step := upgrade_of(branch, new, records))}
+            return (
+                partial(_upgrade_branches if is_unambiguous(old) else _upgrade_fields, branches) if branches else None
+            )
+        case _, AvroUnion():
+            closest = sorted(new.branches, key=lambda branch: branch.label != old.label)
+            return next(filter(None, (upgrade_of(old, branch, records) for branch in closest)), None)
+        case (AvroArray(items=before), AvroArray(items=after)) | (AvroMap(values=before), AvroMap(values=after)):
+            item = upgrade_of(before, after, records)
+            return item and partial(_upgrade_items, list if old.kind == "array" else dict, item)
+    if not isinstance(old, AvroRecord) or not isinstance(new, AvroRecord):
+        return None
+    if old.name.short not in (name.short for name in (new.name, *new.aliases)):
+        return None
+    return records.get((old, new)) or _RecordUpgrade(old, new, records)
+
+
+class _RecordUpgrade:
+    def __init__(self, old: AvroRecord, new: AvroRecord, records: _Records) -> None:
+        records[old, new] = self
+        self._old_names: dict[str, str] = {}
+        self._defaults: dict[str, Any] = {}
+        self._nested: dict[str, Upgrade] = {}
+        written = {field.name: field.type for field in old.fields}
+        for field in new.fields:
+            name = next((name for name in (field.name, *field.aliases) if name in written), None)
+            if name is None:
+                self._defaults[field.name] = _default(field)
+                continue
+            if name != field.name:
+                self._old_names[field.name] = name
+            if nested := upgrade_of(written[name], field.type, records):
+                self._nested[name] = nested
+
+    def __call__(self, row: Any) -> None:
+        if type(row) is dict:
+            _upgrade_fields(self._nested, row)
+            row.update(self._defaults | {name: row.get(old) for name, old in self._old_names.items()})
+
+
+def _default(field: AvroField) -> Any:
+    with suppress(AvroValueMismatch):  # registries accept defaults that do not fit
+        if field.has_default:
+            return restored(restorer(from_avro(field.type), True), AvroCodec(field.type).decode(default_bytes(field)))
+    return None
+
+
+def _upgrade_fields(fields: dict[str, Upgrade], row: Any) -> None:
+    for name, upgrade in fields.items() if type(row) is dict else ():
+        upgrade(row.get(name))
+
+
+def _upgrade_branches(branches: dict[str, Upgrade], value: Any) -> None:
+    for upgrade in branches.values():
+        upgrade(value)
+
+
+def _upgrade_items(container: type, upgrade: Upgrade, items: Any) -> None:
+    if type(items) is container:
+        for item in items.values() if container is dict else items:
+            upgrade(item)
