@@ -21,6 +21,7 @@ from moldau.streams.dsl.table_lookups import GlobalTable, table_source
 from moldau.streams.dsl.tables import read_table
 from moldau.streams.dsl.topology import (
     AHEAD,
+    ERRORS,
     HISTORY,
     HISTORY_ROWS,
     IDLE,
@@ -46,7 +47,6 @@ if TYPE_CHECKING:
     from moldau.streams.sql.program import SqlProgram
 
 DEFAULT_SERVERS = "localhost:9092"
-ERRORS = ("stop", "skip")
 
 
 class App:

@@ -29,6 +29,7 @@ REDUCED = "\0reduced"  # the only column of a reduce: encoded values
 JSON = "json"
 REGISTRY_FORMATS = {"avro": "AVRO", "protobuf": "PROTOBUF", "json-schema": "JSON"}  # with their schema types
 FORMATS = (JSON, "msgpack", *REGISTRY_FORMATS)
+ERRORS = ("stop", "skip")
 
 IDLE = timedelta(seconds=5)
 AHEAD = timedelta(hours=1)

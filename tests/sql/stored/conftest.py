@@ -1,3 +1,5 @@
+"""Fixtures for queries over stored records."""
+
 from __future__ import annotations
 
 from collections.abc import Iterator

@@ -11,10 +11,9 @@ from typing import Any
 import msgspec
 
 from moldau.serialization.changes.renames import DeclaredRename, checked_renames
-from moldau.streams.dsl.app import ERRORS
 from moldau.streams.dsl.captured_tables import DEBEZIUM
 from moldau.streams.dsl.key_formats import KEY_FORMATS
-from moldau.streams.dsl.topology import FORMATS, checked_name
+from moldau.streams.dsl.topology import ERRORS, FORMATS, checked_name
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.statements import CreateTable, CreateView
 from moldau.streams.sql.topics.intervals import parse_interval

@@ -1,3 +1,5 @@
+"""`map_columns` calls a function with whole columns."""
+
 from typing import Any
 
 import polars as pl
