@@ -17,6 +17,7 @@ from moldau.streams.sql.binding.queries import Binder, NamedQuery
 from moldau.streams.sql.relations import Relation, Source
 from moldau.streams.sql.steps.builder import build
 from moldau.streams.sql.syntax.errors import SqlError, UnboundedStateWarning, located
+from moldau.streams.sql.syntax.misreadings import check_columns_kept
 from moldau.streams.sql.syntax.script import parse_query, parse_script
 from moldau.streams.sql.syntax.statements import CreateFunction, CreateTable, CreateView, SetTimeZone, Statement
 from moldau.streams.sql.topics.streams import StreamSource, as_stream
@@ -108,7 +109,7 @@ class SqlProgram:
             raise SqlError(f"there is already a table or view named {name}: choose another name")
 
     def _view(self, statement: CreateView) -> Source | NamedQuery:
-        query = parse_query(statement.query)
+        query = self._parsed(statement.query)
         translation = Translation(statement.name, self._scalars, build)
         if not statement.is_materialized:
             if statement.options:
@@ -123,7 +124,7 @@ class SqlProgram:
         return ViewSource(relation, columns, translation.types)
 
     def _query(self, statement: Statement, name: str, *, is_file: bool) -> Stream:
-        query = parse_query(statement)
+        query = self._parsed(statement)
         if is_file or not isinstance(query, exp.Query):
             kinds = "CREATE TABLE, CREATE VIEW, CREATE FUNCTION and SET TimeZone"
             raise SqlError(f"this statement is not supported: a program consists of {kinds}; {_AS_VIEW}")
@@ -133,6 +134,11 @@ class SqlProgram:
         stream = as_stream(*self._translated(query, (), translation), translation)
         self._keep_warnings(translation)
         return stream
+
+    def _parsed(self, statement: Statement) -> exp.Expr:
+        query = parse_query(statement)
+        check_columns_kept(statement.text, query, self._scalars.connection)
+        return query
 
     def _translated(
         self, query: exp.Expr, names: Sequence[str], translation: Translation

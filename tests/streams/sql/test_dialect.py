@@ -8,6 +8,7 @@ from sqlglot import exp
 
 from moldau.streams import SqlError
 from moldau.streams.sql.syntax.dialect import needs_parentheses, parse, sql_of
+from moldau.streams.sql.syntax.misreadings import check_columns_kept
 
 INFIX = "OR, AND, =, <>, <, IS DISTINCT FROM, LIKE, BETWEEN x AND, +, -, *, /, //, %, **, &, |, <<, ||, ->, ->>"
 SUFFIXES = [f"{each} y" for each in INFIX.split(", ")] + ["IS NULL", "IS NOT NULL", "IN (y)", "AT TIME ZONE y", "::INT"]
@@ -60,6 +61,11 @@ def test_text_is_not_translated(text):
 def test_a_name_that_is_also_a_type_can_be_indexed(value, index):
     tree = parse(value + index)
     assert (type(tree), sql_of(tree)) == (exp.Bracket, value + index)
+
+
+def test_a_tree_that_has_lost_a_column_is_rejected():
+    with duckdb.connect() as db, pytest.raises(SqlError, match="with price cannot"):
+        check_columns_kept("SELECT price, list(price)[1] FROM t", parse("SELECT price, [1] FROM t"), db)
 
 
 def test_lists_and_their_types_are_still_parsed():

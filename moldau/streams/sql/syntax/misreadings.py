@@ -1,0 +1,36 @@
+"""Finds queries of which sqlglot has lost a part, by comparing DuckDB's reading of the text and of our tree."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from typing import Any
+
+from duckdb import DuckDBPyConnection
+from sqlglot import exp
+
+from moldau.streams.sql.syntax.dialect import sql_of
+from moldau.streams.sql.syntax.errors import SqlError
+
+
+def check_columns_kept(text: str, query: exp.Expr, connection: DuckDBPyConnection) -> None:
+    """Raise SqlError if `text` uses a column more often than `query`, which was parsed from it."""
+    written, kept = _column_uses(text, connection), _column_uses(sql_of(query), connection)
+    if written is not None and kept is not None and (lost := written - kept):
+        raise SqlError(
+            f"an expression with {min(lost)} cannot be translated as it is written: quote the name, or add parentheses",
+            query,
+        )
+
+
+def _column_uses(text: str, connection: DuckDBPyConnection) -> Counter[str] | None:
+    """Return None for text that DuckDB cannot parse, such as Flink's `tumble(TABLE bids, ...)`."""
+    uses: Counter[str] = Counter()
+
+    def count(node: dict[str, Any]) -> dict[str, Any]:
+        if node.get("class") == "COLUMN_REF":
+            uses[".".join(node["column_names"]).lower()] += 1
+        return node
+
+    [(tree,)] = connection.execute("SELECT json_serialize_sql(?)", [text]).fetchall()
+    return None if json.loads(tree, object_hook=count)["error"] else uses
