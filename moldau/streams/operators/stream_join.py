@@ -125,6 +125,7 @@ class StreamJoinOperator:
             if (stored := msgspec.msgpack.encode(self._state)) != self._kept:
                 self._kept = stored
                 self._context.store.put(_STATE_KEY, stored)
+        time = time._replace(idle=time.idle and not self._holds_results(time.closing))
         time = time._replace(shown=self._output_time(time.shown), closing=self._output_time(time.closing))
         return self._output.limited(time)
 
@@ -444,6 +445,13 @@ class StreamJoinOperator:
         first = self._bound.first_open(time)
         stamping = [side for side in _SIDES if self._is_outer(side) or side == self._node.time_side]
         return min([first, *(int(self._bound.earliest(1 - side, first)) for side in stamping)])
+
+    def _holds_results(self, closing: int) -> bool:
+        """Whether a stored row may still give a result with its own time. A later step must then wait for this one."""
+        side = self._node.time_side if self._has_pairs else LEFT
+        if side is None or self._bound.grace_ms == FOREVER:
+            return False
+        return any(self._bound.closing(side, chunk.last_time) >= closing for chunk in self._rows[side].chunks.values())
 
     def _is_awaited(self, side: int) -> bool:
         """Whether a row of the other side looks for its partners again, until it closes."""

@@ -269,6 +269,19 @@ def test_an_asof_join_keeps_partners_for_rows_that_an_earlier_join_delays() -> N
     assert (len(results(driver)), driver.dropped) == (4, {})
 
 
+def test_a_window_after_a_merge_waits_for_the_rows_that_a_join_holds() -> None:
+    def join(left: Stream, right: Stream) -> Stream:
+        unpaid = left.join(right, "k", how="anti", prefix="r_", within=72 * HOUR).select("k")
+        merged = unpaid.merge(left.select("k"), ordered=False)
+        return merged.group_by("k").window(tumbling(SECOND)).aggregate("rows", n=count())
+
+    driver = TestDriver(program(join), now_ms=START)
+    driver.send("l", Row(1, 0))
+    for _ in range(8):
+        driver.advance(24 * HOUR)
+    assert (results(driver), driver.dropped) == ({(1, START, START + 1000, 2): 1}, {})
+
+
 def test_an_anti_join_reports_a_failing_partner_that_arrives_later() -> None:
     def join(left: Stream, right: Stream) -> Stream:
         return left.join(right, "k", how="anti", where=col("n") * col("r_n") > 0, prefix="r_", within=SECOND)
