@@ -7,7 +7,8 @@ from collections.abc import Callable, Sequence
 from datetime import datetime, timedelta
 from typing import Any
 
-from moldau.serialization.structs.shapes import EPOCH, epoch_milliseconds
+from moldau.serialization.schemas.values import EPOCH
+from moldau.serialization.structs.shapes import epoch_milliseconds
 from moldau.streams.dsl.values.schema import FieldType, ValueType
 from moldau.worker.user_code import error_text, require_sync
 

@@ -130,5 +130,8 @@ def _warn_of_growth(node: Aggregation, source: Relation, columns: AggregateColum
     stores_values = any(aggregate.grows for aggregate in columns.aggregates.values())
     if source.grows and (has_many_groups or stores_values):
         stored = "an aggregate keeps all its values" if stores_values else "it keeps a row for each group"
-        advice = "to limit that, group by the window_start of tumble or hop over the table's timestamp column"
+        advice = (
+            "to limit that, group by the window_start of tumble or hop over the table's timestamp column. An "
+            "expression of it is not enough, and after a join only one side's time counts, usually the left"
+        )
         translation.warn_of_growth(f"{stored}; {advice}", node.at)

@@ -34,6 +34,7 @@ _ONLY_CURRENT_ROWS = (
     "this ASOF JOIN sees only the current rows of its right side, so an update changes earlier results, and its state "
     "grows without bound. To see earlier versions, join the declared table itself"
 )
+_LATEST_ROWS = "it keeps the latest right row of each key; with a PRIMARY KEY on that table, tombstones delete rows"
 _AS_STREAM = "or declare the table without PRIMARY KEY, so that each record is a row"
 
 
@@ -102,6 +103,8 @@ def build_asof_join(node: Join, needed: set[str], translation: Translation) -> R
         history=ASOF_HISTORY + left.grace,
     )
     if is_timed:
+        if match.equalities:
+            translation.warn_of_growth(_LATEST_ROWS, node.at)
         return replace(left, stream=stream, changes=Changes.CORRECTIONS)
     if scan is None and right.changes is Changes.UPDATES and offset is not None:
         translation.warnings.insert(0, (_ONLY_CURRENT_ROWS, node.at))  # only a view's first warning is shown

@@ -91,7 +91,7 @@ def _follows_time(node: Over, functions: Collection[WindowFunction], source: Rel
 
 def _growth(node: Over, functions: Collection[WindowFunction], *, keeps_few: bool, is_ordered_by_time: bool) -> str:
     """Return the advice for a step without windows whose input grows, or "" if its state does not."""
-    by_window = "add the window_start of tumble(...) to PARTITION BY"
+    by_window = "add the window_start of tumble(...), or of an aggregated hop(...), to PARTITION BY"
     if not keeps_few and not is_ordered_by_time:
         by_time = "" if node.limit else "order by the table's timestamp and read only earlier rows, or "
         return f"OVER keeps every row; to limit that, {by_time}{by_window}"
