@@ -63,8 +63,9 @@ class Execution:
                 self._run.check()
                 if self._resolve(str(error)):
                     continue
-                if advice := [line for inference in self._inferences() for line in inference.advice()]:
-                    raise QueryError("\n".join([str(error), *advice])) from None
+                advice = [line for inference in self._inferences() for line in inference.advice()]
+                if _OF_COLUMNS.match(str(error)) and (notes := dict.fromkeys([*advice, *self._run.warnings()])):
+                    raise QueryError("\n".join([str(error), *notes])) from None
                 raise
 
     def _attempt(self) -> Result:

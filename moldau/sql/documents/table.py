@@ -81,7 +81,7 @@ class DocumentTable:
             if shape == UNKNOWN and self._usage.names(column):
                 yield f"{column} is NULL in all of {self._name}, so it has no type: cast it, as in {column}::DOUBLE"
             elif self._usage.names(column):
-                yield from self._usage.type_warnings(column, shape)
+                yield from (f"{self._name}: {warning}" for warning in self._usage.type_warnings(column, shape))
 
     def _learn_sample(self) -> None:
         values: list[Any] = []

@@ -19,6 +19,7 @@ from moldau.serialization.schemas import exact_json
 from moldau.serialization.wire_format import KEY_HEADER, VALUE_HEADER, frame, schema_topics
 from moldau.sql.documents.batches import Unreadable
 from moldau.sql.documents.shapes import Shape
+from moldau.sql.documents.usage import FieldUsage
 from moldau.sql.run import QueryRun
 from moldau.sql.topics import captured
 from moldau.sql.topics.avro_upgrades import Upgrade
@@ -57,6 +58,8 @@ class TopicDecoder:
         self.schemas = TopicSchemas(run, topic)
         self._key_schemas = TopicSchemas(run, topic)
         self._topic = topic
+        self._run = run
+        self._is_named = lru_cache(run.limits.columns_max)(FieldUsage(run.text).names)
         self._new_shapes: dict[int, Shape] = {}
 
     def take_shapes(self) -> list[Shape]:
@@ -81,7 +84,7 @@ class TopicDecoder:
         if captured.is_wrapped(value):
             with suppress(*UNREADABLE):
                 types = captured.wrapped_types(exact_json.dumps(value["schema"]))
-            value = self._masked(value["payload"], is_key=False)  # a rule may name the field with or without `payload`
+            value = value["payload"]
         described = tuple(header for header in headers if header[0] in _ROW_HEADERS)
         if not described:
             return captured.restored(captured.restorer(types, is_avro), value)
@@ -97,7 +100,7 @@ class TopicDecoder:
         payload = self._payload(data, headers, is_key=is_key).value
         value = self._masked(payload, is_key=is_key)
         if is_key and captured.is_wrapped(value):
-            return self._masked(value["payload"], is_key=True)
+            return value["payload"]
         if frame(data, headers, is_key=is_key) is not None or value != payload:
             return value
         # Bytes may hold more than a mask has seen: an object can have a name twice.
@@ -109,9 +112,21 @@ class TopicDecoder:
     def _masked(self, value: Any, *, is_key: bool) -> Any:
         if self.mask is None or value is None:
             return value
-        if is_key:
-            return self.mask(DecodedRecord(value, None, [])).key
-        return self.mask(DecodedRecord(None, value, [])).value
+        record = self.mask(DecodedRecord(value, None, []) if is_key else DecodedRecord(None, value, []))
+        masked = record.key if is_key else record.value
+        self._warn_if_used("_key" if is_key else "_value", value, masked)
+        if captured.is_wrapped(masked):  # a rule may name a field with or without `payload`
+            return {**masked, "payload": self._masked(masked["payload"], is_key=is_key)}
+        return masked
+
+    def _warn_if_used(self, name: str, value: Any, masked: Any) -> None:
+        if value == masked:
+            return
+        if name != "_key" and type(value) is dict and type(masked) is dict:
+            for field, inner in masked.items():
+                self._warn_if_used(field, value.get(field), inner)
+        elif self._is_named(name):
+            self._run.warn(f"{self._topic}: {name} is masked, so conditions, joins and aggregates see the mask")
 
     def _described(self, value: Any, types: ColumnType, is_avro: bool, headers: RowHeaders) -> Any:
         row = value.get("after") if captured.is_envelope(value) else value

@@ -130,3 +130,15 @@ assert result.to_arrow().to_pandas()["n"].tolist() == [1]
 def test_pandas_gets_exact_numbers(database) -> None:
     result = database.query(f"SELECT {2**64 + 1} a, sum({2**53 + 1}) b, 10.5::DECIMAL(38, 30) c")
     assert list(result.to_pandas().itertuples(index=False)) == result.rows()
+
+
+def test_a_mask_reaches_into_an_envelope_and_its_use_has_a_warning(topics, database) -> None:
+    def mask(record: DecodedRecord) -> DecodedRecord:
+        return record._replace(value={"card": "*"}) if "card" in (record.value or ()) else record
+
+    topic = topics.new([{"schema": None, "payload": {"card": "secret"}}])
+    with sql.Database(database.connection, masks=lambda _: mask) as masked:
+        assert "secret" not in repr(masked.query(f"FROM records('{topic}')").rows())
+        assert "card is masked" in masked.query(f"SELECT count(DISTINCT card) FROM {topic}").warnings[0]
+        with pytest.raises(sql.QueryError, match="card is masked"):
+            masked.query(f"SELECT sum(card) FROM {topic}")
