@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from decimal import Decimal
-from typing import Any, Protocol
+from typing import Any
 
 import msgspec
 import numpy as np
@@ -50,16 +50,6 @@ class Broken(Exception):
     def __init__(self, index: int, reason: str) -> None:
         super().__init__(reason)
         self.index = index
-
-
-class ValueDecoder(Protocol):
-    """Reads the values of one type in one format."""
-
-    def decode_batch(self, records: RecordColumns) -> list[Any] | None:
-        """All values, if there is a faster way than `decode`. None if there is not, or if one is invalid or null."""
-
-    def decode(self, values: Sequence[bytes]) -> list[Any]:
-        """Raises Broken."""
 
 
 class ValueSerde:

@@ -40,13 +40,13 @@ from moldau.streams.columnar.headers import unpack_headers
 from moldau.streams.columnar.model_hooks import read_typed, write_typed
 from moldau.streams.columnar.projection import needed_fields, projection_of
 from moldau.streams.columnar.records import RecordColumns
-from moldau.streams.columnar.serde import ValueDecoder, ValueSerde, format_hint, to_json
+from moldau.streams.columnar.serde import ValueSerde, format_hint, to_json
 from moldau.streams.columnar.struct_mirror import StructMirror
 from moldau.streams.columnar.value_decoders import KERNEL_RECORDS, RecordDecoder, schema_guids, schema_ids
 from moldau.streams.dsl.key_formats import JAVA_NUMBERS
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS, SinkNode, SourceNode, Step, TableSource
-from moldau.streams.dsl.values.row_formats import RowFormat, row_format
+from moldau.streams.dsl.values.row_formats import RowFormat, ValueDecoder, row_format
 from moldau.streams.dsl.values.schema import ValueType, value_type
 from moldau.streams.engine.key_codecs import (
     KeyEncoder,

@@ -10,12 +10,10 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Literal, NamedTuple
+from typing import Literal, NamedTuple, Protocol
 
+from duckdb.sqltypes import DuckDBPyType
 from sqlglot import exp
-
-if TYPE_CHECKING:
-    from moldau.streams.sql.relations import Source
 
 JoinKind = Literal["inner", "left", "right", "outer", "semi", "anti"]
 
@@ -26,6 +24,18 @@ def field(name: str) -> exp.Column:
 
 def fields_in(*expressions: exp.Expr | None) -> set[str]:
     return {column.name for each in expressions if each is not None for column in each.find_all(exp.Column)}
+
+
+class NamedTable(Protocol):
+    """What FROM can name: a declared table, a materialized view, or a stream of the Python program."""
+
+    @property
+    def columns(self) -> Mapping[str, DuckDBPyType]:
+        """The columns of `SELECT *`."""
+
+    @property
+    def hidden_columns(self) -> Mapping[str, DuckDBPyType]:
+        """Those that must be named, such as `_timestamp`."""
 
 
 class Ordering(NamedTuple):
@@ -66,7 +76,7 @@ class Node(ABC):
 class Scan(Node):
     """`columns` has the source's column for each field."""
 
-    source: Source
+    source: NamedTable
     columns: Mapping[str, str]
 
     @property

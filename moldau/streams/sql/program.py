@@ -6,7 +6,7 @@ import pkgutil
 import warnings
 from collections.abc import Callable, Mapping, Sequence
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from sqlglot import exp
 
@@ -14,22 +14,19 @@ from moldau.streams.dsl.stream import Stream
 from moldau.streams.dsl.topology import checked_name
 from moldau.streams.dsl.windows import milliseconds
 from moldau.streams.sql.binding.queries import Binder, NamedQuery
-from moldau.streams.sql.relations import Relation, Source
+from moldau.streams.sql.relations import Relation
 from moldau.streams.sql.steps.builder import build
 from moldau.streams.sql.syntax.errors import SqlError, UnboundedStateWarning, located
 from moldau.streams.sql.syntax.misreadings import check_columns_kept
 from moldau.streams.sql.syntax.script import parse_query, parse_script
 from moldau.streams.sql.syntax.statements import CreateFunction, CreateTable, CreateView, SetTimeZone, Statement
 from moldau.streams.sql.topics.streams import StreamSource, as_stream
-from moldau.streams.sql.topics.tables import DeclaredTable
+from moldau.streams.sql.topics.tables import DeclaredTable, TopicReader
 from moldau.streams.sql.topics.views import WrittenTopics, write_view
-from moldau.streams.sql.translation import Translation
+from moldau.streams.sql.translation import Source, Translation
 from moldau.streams.sql.values.scalars import Scalars
 from moldau.streams.sql.view_sources import ViewSource
 from moldau.worker.user_code import describe_user_error
-
-if TYPE_CHECKING:
-    from moldau.streams.dsl.app import App
 
 _AS_VIEW = "to write a query's rows to a topic, use CREATE MATERIALIZED VIEW name AS SELECT ..."
 
@@ -37,7 +34,7 @@ _AS_VIEW = "to write a query's rows to a topic, use CREATE MATERIALIZED VIEW nam
 class SqlProgram:
     """The tables, views and functions that an app's scripts have declared so far."""
 
-    def __init__(self, app: App) -> None:
+    def __init__(self, app: TopicReader) -> None:
         self._app = app
         self._scalars = Scalars()
         self._tables: dict[str, Source | NamedQuery] = {}

@@ -6,14 +6,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
 from enum import IntEnum
-from typing import TYPE_CHECKING, NamedTuple, Protocol
-
-from duckdb.sqltypes import DuckDBPyType
+from typing import NamedTuple
 
 from moldau.streams.dsl.stream import Stream
-
-if TYPE_CHECKING:
-    from moldau.streams.sql.translation import Translation
 
 
 class Changes(IntEnum):
@@ -64,18 +59,3 @@ class Relation:
             times={new: self.times[old] for new, old in passed.items() if old in self.times},
             windows={new: self.windows[old] for new, old in passed.items() if old in self.windows},
         )
-
-
-class Source(Protocol):
-    """What FROM can name: a declared table, a materialized view, or a stream of the Python program."""
-
-    @property
-    def columns(self) -> Mapping[str, DuckDBPyType]:
-        """The columns of `SELECT *`."""
-
-    @property
-    def hidden_columns(self) -> Mapping[str, DuckDBPyType]:
-        """Those that must be named, such as `_timestamp`."""
-
-    def read(self, columns: Mapping[str, str], needed: set[str], translation: Translation) -> Relation:
-        """Return a relation with at least the `needed` fields. `columns` has the column of every field."""

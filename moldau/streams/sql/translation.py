@@ -9,17 +9,22 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from itertools import count
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from duckdb.sqltypes import DuckDBPyType
 from sqlglot import exp
 
 from moldau.streams.dsl.values.expressions import Expr, FieldExpr
-from moldau.streams.sql.nodes import Node, field
+from moldau.streams.sql.nodes import NamedTable, Node, field
 from moldau.streams.sql.relations import Relation
+from moldau.streams.sql.values.scalars import Scalars
 
-if TYPE_CHECKING:
-    from moldau.streams.sql.values.scalars import Scalars
+
+class Source(NamedTable, Protocol):
+    """The table of every `Scan`."""
+
+    def read(self, columns: Mapping[str, str], needed: set[str], translation: Translation) -> Relation:
+        """Return a relation with at least the `needed` fields. `columns` has the column of every field."""
 
 
 class Translation:

@@ -15,9 +15,18 @@ if TYPE_CHECKING:
     from moldau.serialization.changes.payloads import Payload, PayloadReader
     from moldau.serialization.schema_cache import CachedSchema
     from moldau.streams.columnar.records import RecordColumns
-    from moldau.streams.columnar.serde import ValueDecoder
 
 ROW_FORMAT = "__row_format__"  # the attribute of the class
+
+
+class ValueDecoder(Protocol):
+    """Reads the values of one type in one format."""
+
+    def decode_batch(self, records: RecordColumns) -> list[Any] | None:
+        """All values, if there is a faster way than `decode`. None if there is not, or if one is invalid or null."""
+
+    def decode(self, values: Sequence[bytes]) -> list[Any]:
+        """Raises Broken."""
 
 
 class RowFormat(Protocol):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, NamedTuple
 
 from duckdb.sqltypes import TIMESTAMP_TZ
 from sqlglot import exp
@@ -12,7 +11,7 @@ from moldau.streams.dsl.topology import WINDOW_END, WINDOW_START
 from moldau.streams.sql.binding.calls import reject_calls
 from moldau.streams.sql.binding.names import Names
 from moldau.streams.sql.binding.placement import as_fields, filtered, joined
-from moldau.streams.sql.binding.scopes import Column, Scope, renamed, unknown
+from moldau.streams.sql.binding.scopes import Column, QueryBinder, Rows, Scope, renamed, unknown
 from moldau.streams.sql.binding.subqueries import as_condition
 from moldau.streams.sql.binding.trees import (
     ALTERNATIVES,
@@ -29,19 +28,11 @@ from moldau.streams.sql.syntax.statements import WindowCall
 from moldau.streams.sql.syntax.window_calls import function_name, window_call
 from moldau.streams.sql.translation import Translation
 
-if TYPE_CHECKING:
-    from moldau.streams.sql.binding.queries import Binder
-
 _KINDS: dict[str, JoinKind] = {"": "inner", "INNER": "inner", "CROSS": "inner", "SEMI": "semi", "ANTI": "anti"}
 _KINDS |= {"LEFT": "left", "RIGHT": "right", "FULL": "outer", "LEFT SEMI": "semi", "LEFT ANTI": "anti"}
 
 
-class Rows(NamedTuple):
-    node: Node
-    columns: list[Column]
-
-
-def bind_from(binder: Binder, select: exp.Select) -> Rows:
+def bind_from(binder: QueryBinder, select: exp.Select) -> Rows:
     if not select.args.get("from_"):
         raise unsupported("SELECT without FROM", select, "a view reads tables")
     return _with_joins(binder, _table(binder, select.args["from_"].this), select)
@@ -54,7 +45,7 @@ def unnested(node: Node, arguments: Sequence[exp.Expr], like: str, at: exp.Expr,
     return Unnest(node, bare(arguments[0]), translation.new_field(like, kind))
 
 
-def _table(binder: Binder, given: exp.Expr) -> Rows:
+def _table(binder: QueryBinder, given: exp.Expr) -> Rows:
     if not isinstance(given, exp.Table | exp.Subquery):
         advice = ALTERNATIVES.get(given.key.upper(), "read a table, or use CASE or a join")
         raise unsupported(f"{given.key.upper()} at this place", given, advice)
@@ -88,7 +79,7 @@ def _aliased(columns: list[Column], given: exp.Expr) -> list[Column]:
     return [*(Column(name, each, given.alias) for name, each in names.items()), *hidden]
 
 
-def _time_windows(binder: Binder, call: WindowCall, at: exp.Expr) -> Rows:
+def _time_windows(binder: QueryBinder, call: WindowCall, at: exp.Expr) -> Rows:
     node, columns = _table(binder, call.source)
     names, translation = Names(binder, Scope(columns)), binder.translation
     time = None if call.time is None else bare(names.resolved(call.time))
@@ -99,7 +90,7 @@ def _time_windows(binder: Binder, call: WindowCall, at: exp.Expr) -> Rows:
     return Rows(windows, [*(each for each in columns if each.name.lower() not in (WINDOW_START, WINDOW_END)), *bounds])
 
 
-def _with_joins(binder: Binder, rows: Rows, owner: exp.Expr) -> Rows:
+def _with_joins(binder: QueryBinder, rows: Rows, owner: exp.Expr) -> Rows:
     follows_comma = False
     for join in owner.args.get("joins") or ():
         reject_other_clauses(join, ("this", "on", "using", "side", "kind", "method"))
@@ -117,7 +108,7 @@ def _with_joins(binder: Binder, rows: Rows, owner: exp.Expr) -> Rows:
     return rows
 
 
-def _join(binder: Binder, left: Rows, join: exp.Join, kind: JoinKind) -> Rows:
+def _join(binder: QueryBinder, left: Rows, join: exp.Join, kind: JoinKind) -> Rows:
     given = join.this.this if isinstance(join.this, exp.Lateral) else join.this
     if isinstance(given, exp.Unnest):
         return _join_items(binder, left, join, given)
@@ -144,7 +135,7 @@ def _join(binder: Binder, left: Rows, join: exp.Join, kind: JoinKind) -> Rows:
     return Rows(node, columns)
 
 
-def _on(binder: Binder, join: exp.Join, columns: Sequence[Column]) -> list[exp.Expr]:
+def _on(binder: QueryBinder, join: exp.Join, columns: Sequence[Column]) -> list[exp.Expr]:
     if not join.args.get("on"):
         return []
     condition = Names(binder, Scope(columns)).resolved(join.args["on"])
@@ -167,7 +158,7 @@ def _using(join: exp.Join, left: Scope, right: Scope) -> list[tuple[Column, Colu
     return list(dict.fromkeys(pairs))
 
 
-def _join_items(binder: Binder, left: Rows, join: exp.Join, unnest: exp.Unnest) -> Rows:
+def _join_items(binder: QueryBinder, left: Rows, join: exp.Join, unnest: exp.Unnest) -> Rows:
     if join.side or join.method or join.kind in ("SEMI", "ANTI") or join.args.get("using"):
         raise unsupported("this join with unnest", join, "write FROM t, unnest(if(len(items) > 0, items, [NULL]))")
     if unnest.args.get("offset") or join.this.args.get("ordinality"):

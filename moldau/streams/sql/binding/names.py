@@ -3,21 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
-from typing import TYPE_CHECKING
 
 from sqlglot import exp
 
 from moldau.streams.sql.binding.calls import is_aggregate
-from moldau.streams.sql.binding.scopes import Column, Scope, unknown
+from moldau.streams.sql.binding.scopes import Column, QueryBinder, Scope, unknown
 from moldau.streams.sql.binding.subqueries import EXISTS, VALUE, Subqueries
 from moldau.streams.sql.binding.trees import operand, placed, unsupported
 from moldau.streams.sql.nodes import field
 from moldau.streams.sql.syntax.dialect import dotted, needs_parentheses, sql_of
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.window_calls import function_name
-
-if TYPE_CHECKING:
-    from moldau.streams.sql.binding.queries import Binder
 
 # Each with its opposite.
 _COMPARISONS: dict[type, tuple[str, str]] = {exp.EQ: ("=", "<>"), exp.NEQ: ("<>", "="), exp.LT: ("<", ">=")}
@@ -31,7 +27,7 @@ _MISPLACED["proctime"] = "proctime() is allowed only as the time of tumble, hop 
 class Names:
     """A name is a column of `scope`, or else one of `aliases`, or else a column of an outer query."""
 
-    def __init__(self, binder: Binder, scope: Scope, subqueries: Subqueries | None = None) -> None:
+    def __init__(self, binder: QueryBinder, scope: Scope, subqueries: Subqueries | None = None) -> None:
         self.aliases: dict[str, exp.Expr] = {}
         self.windows: dict[str, exp.Window] = {}
         self._binder = binder

@@ -9,14 +9,12 @@ from duckdb import Error as DuckDBError
 from duckdb.sqltypes import DuckDBPyType
 from sqlglot import exp
 
-from moldau.streams.sql.binding.from_clause import Rows
-from moldau.streams.sql.binding.scopes import BoundQuery, Column, Scope, renamed, unknown
+from moldau.streams.sql.binding.scopes import BoundQuery, Column, Rows, Scope, renamed, unknown
 from moldau.streams.sql.binding.selects import SelectBinder
 from moldau.streams.sql.binding.trees import ALTERNATIVES, cast, filled, reject_other_clauses, unsupported
 from moldau.streams.sql.nodes import Aggregation, Computation, Join, Node, Scan, Union, field
-from moldau.streams.sql.relations import Source
 from moldau.streams.sql.syntax.errors import SqlError
-from moldau.streams.sql.translation import Translation
+from moldau.streams.sql.translation import Source, Translation
 
 _ROW_CLAUSES = ("order", "limit", "offset")
 

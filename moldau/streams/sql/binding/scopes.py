@@ -6,12 +6,13 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from difflib import get_close_matches
 from itertools import count
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from sqlglot import exp
 
 from moldau.streams.sql.nodes import Node
 from moldau.streams.sql.syntax.errors import SqlError
+from moldau.streams.sql.translation import Translation
 
 _NAMES_SHOWN = 30
 
@@ -59,6 +60,24 @@ class BoundQuery:
     correlations: Sequence[exp.Expr] = ()
     is_single: bool = False
     when_empty: exp.Expr | None = None
+
+
+class Rows(NamedTuple):
+    node: Node
+    columns: list[Column]
+
+
+class QueryBinder(Protocol):
+    """What a clause needs for the queries and tables inside it."""
+
+    @property
+    def translation(self) -> Translation: ...
+
+    def query(self, query: exp.Expr, outer: Scope | None = None) -> BoundQuery: ...
+
+    def derived_table(self, query: exp.Expr) -> Rows: ...
+
+    def table(self, name: str, at: exp.Expr) -> Rows: ...
 
 
 def named(names: Iterable[str], fields: Iterable[str]) -> dict[str, str]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
 from duckdb.sqltypes import BIGINT
 from sqlglot import exp
@@ -20,7 +19,7 @@ from moldau.streams.sql.binding.calls import (
 from moldau.streams.sql.binding.from_clause import bind_from, unnested
 from moldau.streams.sql.binding.names import Names
 from moldau.streams.sql.binding.placement import as_fields
-from moldau.streams.sql.binding.scopes import BoundQuery, Scope, named
+from moldau.streams.sql.binding.scopes import BoundQuery, QueryBinder, Scope, named
 from moldau.streams.sql.binding.select_list import Item, select_items
 from moldau.streams.sql.binding.subqueries import Subqueries, SubqueryUse, correlation_keys
 from moldau.streams.sql.binding.trees import bare, cast, conjuncts, identity, reject_other_clauses, unsupported
@@ -28,15 +27,12 @@ from moldau.streams.sql.nodes import Aggregation, Call, Filter, Ordering, Over, 
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.window_calls import function_name
 
-if TYPE_CHECKING:
-    from moldau.streams.sql.binding.queries import Binder
-
 _CLAUSES = ("with_", "expressions", "from_", "joins", "where", "group", "having", "windows", "qualify", "distinct")
 _ZERO_IF_EMPTY = ("count", "approx_count_distinct", "regr_count", "entropy")
 
 
 class SelectBinder:
-    def __init__(self, binder: Binder, select: exp.Select, outer: Scope | None) -> None:
+    def __init__(self, binder: QueryBinder, select: exp.Select, outer: Scope | None) -> None:
         reject_other_clauses(select, (*_CLAUSES, "order", "limit", "offset"))
         self._select, self._translation = select, binder.translation
         node, columns = bind_from(binder, select)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 from sqlglot import exp
@@ -13,12 +13,12 @@ from moldau.streams.dsl.values.value_classes import ValueField
 from moldau.streams.sql.nodes import Computation, Filter, Lookup, Scan, Unnest, field, fields_in
 from moldau.streams.sql.relations import Relation
 from moldau.streams.sql.syntax.errors import SqlError
-from moldau.streams.sql.translation import Translation
+from moldau.streams.sql.translation import Source, Translation
 from moldau.streams.sql.values.types import field_type
 
 
 def build_scan(node: Scan, needed: set[str], translation: Translation) -> Relation:
-    return node.source.read(node.columns, needed, translation)
+    return cast(Source, node.source).read(node.columns, needed, translation)
 
 
 def build_filter(node: Filter, needed: set[str], translation: Translation) -> Relation:

@@ -2,27 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 import msgspec
 import polars as pl
 from duckdb.sqltypes import DuckDBPyType
 
-from moldau.serialization.changes.payloads import UNREADABLE, PayloadReader, json_payload
+from moldau.serialization.changes.payloads import UNREADABLE, Payload, PayloadReader, json_payload
 from moldau.streams.columnar.columns import DTYPES
 from moldau.streams.columnar.projection import MAX_FIELDS, JsonProjection
 from moldau.streams.columnar.records import RecordColumns, load_kernels
 from moldau.streams.columnar.serde import ValueSerde, format_hint
 from moldau.streams.columnar.value_decoders import RecordDecoder
-from moldau.streams.dsl.values.schema import FieldType, value_type
+from moldau.streams.dsl.values.schema import FieldType, ValueType, value_type
+from moldau.streams.sql.topics.field_check import FieldCheck
 from moldau.streams.sql.topics.value_readers import INT64, integer_range, is_json
 from moldau.streams.sql.values.types import INTEGERS, TIMESTAMPTZ, field_type, precision_and_scale
-
-if TYPE_CHECKING:
-    from moldau.streams.sql.topics.rows import SqlRows
 
 _TIMESTAMPS = ("timestamp", TIMESTAMPTZ)
 _FROM_TEXT: dict[str, Any] = {"decimal": float, "date": str, "uuid": str}  # with their types in JSON
@@ -30,21 +28,36 @@ _EPOCH_MS = range(-62_135_596_800_000, 253_402_300_800_000)  # the years 1 to 99
 _ENVELOPE = ("schema", "payload")  # what Kafka Connect's JsonConverter may put around a row
 
 
+class DeclaredRows(Protocol):
+    """See `SqlRows`."""
+
+    columns: Mapping[str, DuckDBPyType]
+    attributes: Mapping[str, str]
+    required: Sequence[str]
+    text_column: str | None
+    value: ValueType
+    check_fields: FieldCheck
+    has_plain_names: bool
+    is_plain: bool
+
+    def row(self, payload: Payload) -> Any: ...
+
+
 def is_plain(kind: DuckDBPyType) -> bool:
     """Whether the DSL carries a type as JSON has it."""
     return kind.id in (*INTEGERS, "double", "boolean", "varchar") and not is_json(kind)
 
 
-def _integer_ranges(rows: SqlRows) -> dict[str, range]:
+def _integer_ranges(rows: DeclaredRows) -> dict[str, range]:
     return {rows.attributes[name]: integer_range(kind) for name, kind in rows.columns.items() if kind.id in INTEGERS}
 
 
-def _has_batch_names(rows: SqlRows) -> bool:
+def _has_batch_names(rows: DeclaredRows) -> bool:
     return rows.has_plain_names and not {column.lower() for column in rows.columns} >= set(_ENVELOPE)
 
 
 class RowDecoder(RecordDecoder):
-    def __init__(self, rows: SqlRows, read: PayloadReader) -> None:
+    def __init__(self, rows: DeclaredRows, read: PayloadReader) -> None:
         super().__init__(self._row)
         self._rows = rows
         self._read_payload = read
@@ -74,7 +87,7 @@ class RowDecoder(RecordDecoder):
 class ColumnProjection:
     """It tries the timestamps as text, and then as epoch milliseconds."""
 
-    def __init__(self, rows: SqlRows, needed: Sequence[str]) -> None:
+    def __init__(self, rows: DeclaredRows, needed: Sequence[str]) -> None:
         self._needed = needed
         self._check_fields = rows.check_fields
         self._times = [rows.attributes[column] for column, kind in rows.columns.items() if kind.id in _TIMESTAMPS]
@@ -147,7 +160,7 @@ def _notation(kind: DuckDBPyType) -> str:
     return "[1-9][0-9]{3}-[0-9]{2}-[0-9]{2}" if kind.id == "date" else "[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 
 
-def _flat_struct(rows: SqlRows, time: type) -> type:
+def _flat_struct(rows: DeclaredRows, time: type) -> type:
     fields: list[Any] = []
     for column, kind in rows.columns.items():
         name = rows.attributes[column]

@@ -20,9 +20,8 @@ from moldau.serialization.changes.column_values import dump_json
 from moldau.serialization.changes.payloads import Payload, PayloadReader, json_payload
 from moldau.streams.columnar.keys import plain_key
 from moldau.streams.columnar.records import RecordColumns
-from moldau.streams.columnar.serde import ValueDecoder
 from moldau.streams.dsl.topology import JSON
-from moldau.streams.dsl.values.row_formats import ROW_FORMAT
+from moldau.streams.dsl.values.row_formats import ROW_FORMAT, ValueDecoder
 from moldau.streams.sql.topics.field_check import FieldCheck
 from moldau.streams.sql.topics.json_batches import ColumnProjection, RowDecoder, is_plain
 from moldau.streams.sql.topics.options import TEXT

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 import duckdb
 from duckdb.sqltypes import DuckDBPyType
@@ -28,11 +28,22 @@ from moldau.streams.sql.values.types import field_type
 
 if TYPE_CHECKING:
     from moldau.serialization.schema_cache import CachedSchema, SchemaCache
-    from moldau.streams.dsl.app import App
 
 _COMPUTED_TIME = "To compute a time, write a materialized view, and declare its topic as another table"
 
 logger = logging.getLogger("moldau.streams")
+
+
+class TopicReader(Protocol):
+    """The part of `App` that declared tables use."""
+
+    settings: dict[str, str]
+
+    @property
+    def stream(self) -> Callable[..., Stream]: ...
+
+    @property
+    def table(self) -> Callable[..., Stream]: ...
 
 
 class DeclaredTable:
@@ -42,7 +53,9 @@ class DeclaredTable:
     `schemas` replaces the registry of the app's settings.
     """
 
-    def __init__(self, statement: CreateTable, app: App, scalars: Scalars, schemas: SchemaCache | None = None) -> None:
+    def __init__(
+        self, statement: CreateTable, app: TopicReader, scalars: Scalars, schemas: SchemaCache | None = None
+    ) -> None:
         self._statement = statement
         self._app = app
         self._streams: dict[str | None, Stream] = {}  # by the column with their time

@@ -10,7 +10,7 @@ import operator
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta
 from functools import reduce
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from duckdb.sqltypes import DOUBLE, DuckDBPyType
 from sqlglot import exp
@@ -20,9 +20,6 @@ from moldau.streams.sql.nodes import fields_in
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.values.evaluation import may_fail
 from moldau.streams.sql.values.types import SIGNED_INTEGERS, TIMESTAMPTZ, precision_and_scale
-
-if TYPE_CHECKING:
-    from moldau.streams.sql.values.scalars import Scalars
 
 Operators = dict[type[exp.Expr], Callable[[Any, Any], Expr]]
 
@@ -53,7 +50,19 @@ class _NotNative(Exception):
     pass
 
 
-def native(value: exp.Expr, types: Mapping[str, DuckDBPyType], scalars: Scalars) -> Expr | None:
+class Constants(Protocol):
+    """What DuckDB knows before any record is read; see `Scalars`."""
+
+    time_zone: str
+
+    def type_of(self, value: exp.Expr, types: Mapping[str, DuckDBPyType]) -> DuckDBPyType: ...
+
+    def literal(self, value: exp.Expr, kind: DuckDBPyType) -> LiteralExpr: ...
+
+    def constant(self, value: exp.Expr) -> Any: ...
+
+
+def native(value: exp.Expr, types: Mapping[str, DuckDBPyType], scalars: Constants) -> Expr | None:
     """Return None if DuckDB has to evaluate the expression, which must be valid."""
     if sum(1 for _ in value.walk()) > _NODES_MAX or value.find(exp.Collate):
         return None
@@ -74,7 +83,7 @@ def _is_untyped(value: exp.Expr) -> bool:
 
 
 class _Translator:
-    def __init__(self, types: Mapping[str, DuckDBPyType], scalars: Scalars) -> None:
+    def __init__(self, types: Mapping[str, DuckDBPyType], scalars: Constants) -> None:
         self._types = types
         self._scalars = scalars
         self._branches = 0
