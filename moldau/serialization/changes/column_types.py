@@ -90,7 +90,7 @@ def from_types_header(packed: Any) -> ColumnType:
         packed.get("scale", 0),
         {name: from_types_header(column) for name, column in packed.get("fields", {}).items()},
         from_types_header(packed.get("items")),
-        _is_local(packed.get("name")),
+        _is_local(packed.get("name")) or label.endswith("Timestamp"),  # the header abbreviates Debezium's names
     )
 
 

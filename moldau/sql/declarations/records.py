@@ -41,7 +41,7 @@ class RowReader:
         self._run = run
         self._table = table
         self._source = plan.stream_of(root)
-        self._formats = TopicFormats(plan, schemas and StructRegistry(schemas))
+        self._formats = TopicFormats(plan, None if schemas is None else StructRegistry(schemas))
         self._decoder = self._formats.row_decoder(self._source, table.rows.value)
         is_timed = table.time_column and not table.primary_key
         self._required_time = table.rows.attributes[table.time_column or ""] if is_timed else None

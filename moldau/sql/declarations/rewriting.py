@@ -192,8 +192,8 @@ def _name(source: exp.Expr) -> str:
 
 def _ancestors(node: exp.Expr) -> list[exp.Expr]:
     ancestors = []
-    while node.parent is not None:
-        ancestors.append(node := node.parent)
+    while (parent := node.parent) is not None:
+        ancestors.append(node := parent)
     return ancestors
 
 

@@ -39,7 +39,7 @@ class DeclaredSchema:
         self._plain_views: dict[str, CreateView] = {}
         self._functions: dict[str, object] = {}
         self._rewriter = Rewriter(database.duckdb, self._tables, self._plain_views)
-        self._schemas = database.registry and SchemaCache(SerializerSettings(), [database.registry])
+        self._schemas = None if database.registry is None else SchemaCache(SerializerSettings(), [database.registry])
         self.materialized_views: dict[str, str] = {}  # their spellings, by their names in lower case
         database.add_table_function(TABLE_FUNCTION, self._open)
 
@@ -76,7 +76,7 @@ class DeclaredSchema:
 
     def _drop(self, kind: str, condition: str, identifier: str) -> Iterator[str]:
         name = identifier[1:-1].replace('""', '"') if identifier.startswith('"') else identifier
-        if kind == "table" and self._tables.pop(name, None):
+        if kind == "table" and self._tables.pop(name, None) is not None:
             self._database.add_table(name, None)
             return
         yield f"DROP {kind.removeprefix('materialized ')} {condition}{identifier}"

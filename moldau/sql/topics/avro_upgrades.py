@@ -80,7 +80,7 @@ def _upgrade_branches(branches: dict[str, Upgrade], value: Any) -> None:
         upgrade(value)
 
 
-def _upgrade_items(container: type, upgrade: Upgrade, items: Any) -> None:
+def _upgrade_items(container: type[Any], upgrade: Upgrade, items: Any) -> None:
     if type(items) is container:
         for item in items.values() if container is dict else items:
             upgrade(item)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from datetime import date
+from datetime import date, datetime
 from decimal import Decimal
 
 import pytest
@@ -40,17 +40,22 @@ def test_a_table_keeps_its_columns_when_all_rows_are_deleted(topics, database) -
 
 
 def test_a_captured_table_follows_deletes_and_truncates(topics, database) -> None:
-    types = {"value": {"envelope": "x", "row": {"day": "date", "price": {"type": "decimal", "scale": 2}}}}
+    types = {
+        "value": {
+            "envelope": "x",
+            "row": {"day": "date", "at": "MicroTimestamp?", "price": {"type": "decimal", "scale": 2}},
+        }
+    }
 
     def change(time_ms: int, operation: str, key: str | None, partition: int = 0) -> Sent:
-        after = {"day": 1, "price": "BOI="} if operation == "c" else None
+        after = {"day": 1, "at": 0, "price": "BOI="} if operation == "c" else None
         value = {"after": after, "op": operation, "source": {"table": "t"}, "ts_ms": time_ms}
         return Sent(value, key, partition, headers={"moldau.types": json.dumps(types)})
 
     changes = [(1, "c", "a", 1), (2, "t", None), (3, "c", "b"), (4, "c", "c"), (5, "d", "c")]
     topic = topics.new([change(*arguments) for arguments in changes], 2)
     result = database.query(f"SELECT _key, after.* FROM latest('{topic}')")
-    assert (result.rows(), result.warnings) == ([("b", date(1970, 1, 2), Decimal("12.50"))], [])
+    assert (result.rows(), result.warnings) == ([("b", date(1970, 1, 2), datetime(1970, 1, 1), Decimal("12.50"))], [])
 
 
 @pytest.mark.parametrize(("state", "keys"), [("reading", ["gone", "kept"]), ("last", ["kept"])])
