@@ -87,7 +87,7 @@ def _may_read_ahead(topic: str, comparison: Comparison, scope: RebuildScope) -> 
             stage = graph.stages.get(step)
             if isinstance(stage, JoinPlan) and stage.copied and step not in scope.replaced:
                 return False
-        elif not step.is_table or not scope.running.issuperset(filter(_has_effect, graph.after([step]))):
+        elif not step.is_table or any(_has_effect(each) and each not in scope.running for each in graph.after([step])):
             return False
     return True
 
