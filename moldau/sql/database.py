@@ -69,6 +69,8 @@ class Database:
         self._resources = ExitStack()
         self.duckdb = self._resources.enter_context(duckdb.connect(config=self._configuration()))
         self.duckdb.execute("SET TimeZone = 'UTC'; SET python_enable_replacements = 0; SET enable_progress_bar = 0")
+        if self.limits.rows_max is not None:  # or DuckDB computes megabytes of rows ahead
+            self.duckdb.execute("SET streaming_buffer_size = '64KB'")
         mask_of = masks or (lambda _topic: None)
         self.add_table_function("topic", lambda run, topic: topic_table(run, topic, mask_of(topic)))
         self.add_table_function("latest", lambda run, topic: latest_table(run, topic, mask_of(topic)))

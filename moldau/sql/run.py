@@ -35,6 +35,7 @@ class QueryRun(ScanReport):
 
     def topic(self, name: str) -> TopicLog:
         """Return a topic's records. All scans of the query end at the same offsets."""
+        has_limit = self.limits.rows_max is not None or "limit" in self.text.lower()
         return self._logs.get(name) or self._logs.setdefault(
-            name, TopicLog(self.connection, name, self, self.limits.clock_skew_s)
+            name, TopicLog(self.connection, name, self, self.limits.clock_skew_s, has_limit=has_limit)
         )

@@ -92,7 +92,7 @@ class VersionJoin:
         time = self._table.time_column or TIMESTAMP
         if join.side not in ("", "LEFT") or join.kind in ("SEMI", "ANTI"):
             raise SqlError(f"with a keyed table, write ASOF [LEFT] JOIN, {_AS_STREAM}", join)
-        if self._ordered not in ({time}, {TIMESTAMP}) or self._equal != set(key) or self._other - set(key):
+        if self._ordered != {time} or self._equal != set(key) or self._other - set(key):
             raise SqlError(
                 f"an ASOF JOIN with this keyed table needs equalities for {', '.join(key)} and an inequality for "
                 f"{time}: move other conditions to WHERE, {_AS_STREAM}",

@@ -13,7 +13,7 @@ from sqlglot import exp
 
 from moldau.sql.declarations.asof import VersionJoin
 from moldau.sql.declarations.projections import Projection
-from moldau.sql.declarations.tables import Form, StoredTable
+from moldau.sql.declarations.tables import EVENT_TIME, Form, StoredTable
 from moldau.sql.declarations.tokens import literal
 from moldau.sql.declarations.windows import MACROS, windowed
 from moldau.sql.filters import OFFSET, PARTITION, TIMESTAMP
@@ -42,7 +42,7 @@ _EXPLAIN = re.compile(r"(?i)EXPLAIN\s+(ANALY[SZ]E\s+)?|")
 
 
 class Rewriter:
-    """`tables` and `views` are by their names in lower case. `views` has those that are not materialized."""
+    """`tables` and `views` are by their names in lower case."""
 
     def __init__(
         self, engine: duckdb.DuckDBPyConnection, tables: Mapping[str, StoredTable], views: Mapping[str, CreateView]
@@ -76,7 +76,7 @@ class Rewriter:
         stored = self._stored(source, table)
         if stored is None or stored.declared.primary_key or call.find_ancestor(exp.Pivot, exp.Select) is not select:
             return False
-        names = [name for name in (TIMESTAMP, PARTITION, OFFSET) if name in stored.declared.hidden_columns]
+        names = [EVENT_TIME, *(name for name in (PARTITION, OFFSET) if name in stored.declared.hidden_columns)]
         keys = [exp.column(name, table.alias or _name(table), quoted=True) for name in names]
         call.set("expressions", [*call.expressions[:-1], exp.Order(this=call.expressions[-1], expressions=keys)])
         return True
@@ -143,7 +143,7 @@ class Rewriter:
         stored = self._stored(source, table)
         if stored is None:
             return None, []
-        hidden = [name for name in stored.declared.hidden_columns if _mentions(table, name)]
+        hidden = [name for name in (*stored.declared.hidden_columns, EVENT_TIME) if _mentions(table, name)]
         columns = ", ".join(map(quoted, [*stored.declared.columns, *hidden]))
         return f"(SELECT {columns} FROM {_call(stored, Form.WITH_HIDDEN)})" if hidden else None, hidden
 

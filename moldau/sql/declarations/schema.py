@@ -36,9 +36,9 @@ class DeclaredSchema:
     def __init__(self, database: Host) -> None:
         self._database = database
         self._tables: dict[str, StoredTable] = {}
-        self._plain_views: dict[str, CreateView] = {}
+        self._views: dict[str, CreateView] = {}
         self._functions: dict[str, object] = {}
-        self._rewriter = Rewriter(database.duckdb, self._tables, self._plain_views)
+        self._rewriter = Rewriter(database.duckdb, self._tables, self._views)
         self._schemas = None if database.registry is None else SchemaCache(SerializerSettings(), [database.registry])
         self.materialized_views: dict[str, str] = {}  # their spellings, by their names in lower case
         database.add_table_function(TABLE_FUNCTION, self._open)
@@ -57,7 +57,7 @@ class DeclaredSchema:
             raise QueryError(str(located(error, text, default_index=start))) from None
 
     def may_need_rewriting(self, words: str) -> bool:
-        names_table = any(name.replace('"', '""') in words for name in (*self._tables, *self._plain_views))
+        names_table = any(name.replace('"', '""') in words for name in (*self._tables, *self._views))
         return bool(WINDOW_CALL.search(words) or (self._tables and names_table and _OF_DECLARED_TABLES.search(words)))
 
     def _translated(self, statement: Statement) -> Iterator[str]:
@@ -80,7 +80,7 @@ class DeclaredSchema:
             self._database.add_table(name, None)
             return
         yield f"DROP {kind.removeprefix('materialized ')} {condition}{identifier}"
-        self._plain_views.pop(name, None)
+        self._views.pop(name, None)
         self.materialized_views.pop(name, None)
 
     def _query(self, query: Statement) -> str:
@@ -109,12 +109,10 @@ class DeclaredSchema:
         columns = f"({', '.join(map(quoted, view.columns))})" if view.columns else ""
         lines = "\n" * view.text.count("\n", 0, view.query.start - view.start)
         yield f"CREATE OR REPLACE VIEW {quoted(view.name)}{columns} AS{lines or ' '}{self._query(view.query)}"
-        self._plain_views.pop(name, None)
+        self._views[name] = view
         self.materialized_views.pop(name, None)
         if view.is_materialized:
             self.materialized_views[name] = view.name
-        else:
-            self._plain_views[name] = view
 
     def _create_function(self, statement: CreateFunction) -> None:
         name, function = statement.name.lower(), imported_function(statement)

@@ -24,6 +24,7 @@ from moldau.streams.sql.values.scalars import Scalars
 from moldau.streams.sql.values.types import field_type
 
 IS_ROW, POSITION = "moldau:is_row", "moldau:position"
+EVENT_TIME = "moldau:event_time"  # a hidden column, in milliseconds
 
 # Offsets decide within a partition. Timestamps decide for a key that has moved, as after partitions were added.
 _CURRENT = """(
@@ -89,8 +90,7 @@ class StoredTable:
         values = {column: restored(self._scanned[column], kind) for column, kind in table.columns.items()}
         if form is not Form.DECLARED:
             values |= {name: name for name in table.hidden_columns}
-            if TIMESTAMP in table.hidden_columns and table.time_column:
-                values[TIMESTAMP] = f"make_timestamptz({self._field_micros} // 1000 * 1000)"
+            values[EVENT_TIME] = f"{self._field_micros} // 1000" if table.time_column else f"epoch_ms({TIMESTAMP})"
         rows = _CURRENT if table.primary_key else "{}"
         if form is Form.VERSIONS:
             rows = self._versions()

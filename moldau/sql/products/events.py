@@ -16,9 +16,9 @@ import msgspec
 import pyarrow as pa
 
 from moldau.client.events.event_batches import METADATA_HEADER, TYPE_HEADER
-from moldau.core.protocol.event_records import DELETED_VERSION, ID_HEADER, RECEIPT_PREFIX, VERSION_HEADER
+from moldau.core.protocol.event_records import DELETED_VERSION, ID_HEADER, VERSION_HEADER
 from moldau.eventstore.errors import StoreError
-from moldau.eventstore.events.personal import ENVELOPE, FORGOTTEN_TYPE
+from moldau.eventstore.events.personal import ENVELOPE
 from moldau.eventstore.logs.log import IMPORT_KEY, EventLog
 from moldau.eventstore.logs.topic_log import TopicLog
 from moldau.eventstore.records import CAUSATION_ID, CORRELATION_ID
@@ -29,6 +29,7 @@ from moldau.sql.run import QueryRun
 from moldau.sql.tables import Scan, ScannedTable
 from moldau.sql.topics.decoding import DecodedRecord, RecordMask
 from moldau.sql.topics.log import Chunks
+from moldau.sql.topics.table import STORE_PREFIXES
 from moldau.streams.columnar.headers import unpack_headers
 from moldau.streams.columnar.records import RecordColumns
 
@@ -49,7 +50,6 @@ COLUMNS = pa.schema(
 
 _WITH_VALUE = COLUMNS.append(pa.field("_value", pa.large_string()))
 _TYPE, _VERSION, _ID, _METADATA = (name.decode() for name in (TYPE_HEADER, VERSION_HEADER, ID_HEADER, METADATA_HEADER))
-_INTERNAL_STREAMS = (RECEIPT_PREFIX, f"{FORGOTTEN_TYPE}.")
 _ROWS_AT_ONCE = 2048  # exist as Python objects
 _UNREADABLE = (msgspec.MsgspecError, ValueError, RecursionError)
 _members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
@@ -100,7 +100,7 @@ def _event_rows(
     for key, value, cell, time_ms, offset in zip(*columns, strict=True):
         try:
             stream = (key or b"").decode()
-            if stream.startswith(_INTERNAL_STREAMS) or stream in deleted:
+            if stream.startswith(STORE_PREFIXES) or stream in deleted:
                 continue
             headers = dict(unpack_headers(cell))
             if not 0 < int(headers.get(_VERSION) or 0) < DELETED_VERSION:

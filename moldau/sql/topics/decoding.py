@@ -28,6 +28,8 @@ from moldau.streams.columnar.headers import Header
 
 _ROW_HEADERS = (TYPES_HEADER, VALUES_HEADER, TEXTS_HEADER)
 DECODING_HEADERS = (KEY_HEADER, VALUE_HEADER, *_ROW_HEADERS)  # they change what a record's bytes mean
+# These parts of an event repeat the names of streams, which are keys.
+_STREAM_HEADERS, _PERSONAL_ENVELOPE = ("moldau.metadata", "moldau.expect"), "moldau.personal"
 _MSGPACK_MAPS = frozenset({*range(0x81, 0x90), 0xDE, 0xDF})  # first bytes
 
 _row_headers = lru_cache(CACHED_SCHEMAS)(RowHeaders)
@@ -107,7 +109,10 @@ class TopicDecoder:
         return value if self.mask is not None and isinstance(value, dict | list) else data
 
     def headers(self, headers: list[Header]) -> list[Header]:
-        return headers if self.mask is None else self.mask(DecodedRecord(None, None, headers)).headers
+        if self.mask is None:
+            return headers
+        key, _, masked = self.mask(DecodedRecord("stream", None, headers))
+        return masked if key == "stream" else [header for header in masked if header[0] not in _STREAM_HEADERS]
 
     def _masked(self, value: Any, *, is_key: bool) -> Any:
         if self.mask is None or value is None:
@@ -115,6 +120,8 @@ class TopicDecoder:
         record = self.mask(DecodedRecord(value, None, []) if is_key else DecodedRecord(None, value, []))
         masked = record.key if is_key else record.value
         self._warn_if_used("_key" if is_key else "_value", value, masked)
+        if type(masked) is dict and _PERSONAL_ENVELOPE in masked:
+            masked = {**masked, _PERSONAL_ENVELOPE: None}
         if captured.is_wrapped(masked):  # a rule may name a field with or without `payload`
             return {**masked, "payload": self._masked(masked["payload"], is_key=is_key)}
         return masked

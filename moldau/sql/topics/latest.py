@@ -7,9 +7,11 @@ then decode only these records, so replaced values affect neither the conditions
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
+from typing import Any
 
+import duckdb
 import numpy as np
 import pyarrow as pa
 
@@ -29,14 +31,15 @@ _RETRACTION = "moldau.retraction"
 _DECODED_AT_ONCE = 2048
 _KEY_COLUMNS = pa.schema(map(RECORD_COLUMNS.field, (KEY, TIMESTAMP, PARTITION, OFFSET)))
 # Offsets decide within a partition. Timestamps decide for a key that has moved, as after partitions were added.
+# Digests and numbers need a fraction of the memory of texts and structs.
 _NEWEST = """
-SELECT newest._partition, newest._offset FROM (
-    SELECT max({'time': coalesce(time, '-infinity'), '_partition': _partition, '_offset': _offset}) AS newest FROM (
-        SELECT _key, _partition, max(_offset) AS _offset, arg_max_null(_timestamp, _offset) AS time
-        FROM "keys of latest" GROUP BY _key, _partition
-    ) GROUP BY _key
-)
+SELECT arg_max(_partition, rank) AS partitions, arg_max(last_offset, rank) AS offsets FROM (
+    SELECT md5_number(_key) AS digest, _partition, max(_offset) AS last_offset,
+        arg_max(coalesce(epoch_ms(_timestamp), -1), _offset)::HUGEINT * 4294967296 + _partition AS rank
+    FROM "keys of latest" WHERE hash(_key) % $passes = $number GROUP BY digest, _partition
+) GROUP BY digest
 """
+_PASSES_MAX = 64
 
 
 def latest_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedTable:
@@ -46,7 +49,7 @@ def latest_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedT
         is_empty = True
         for batch in newest.batches(scan):
             is_empty = False
-            yield replace(batch, reader=reader)
+            yield from reader.visible(batch.partition, batch.records)
         if is_empty and scan.is_sample:  # a table keeps its columns when all rows are deleted
             yield from reader.batches(scan)
 
@@ -76,10 +79,20 @@ class _NewestRecords:
             self._reader.run.warn(f"{self._topic}: compaction or retention removed rows during the query; run it again")
 
     def _find_offsets(self) -> dict[int, Numbers]:
-        engine = self._reader.run.engine
-        with registered(engine, "keys of latest", ScannedTable(_KEY_COLUMNS, self._keys)):
-            partitions, offsets = map(np.asarray, engine.execute(_NEWEST).fetchnumpy().values())
+        partitions, offsets = map(np.concatenate, zip(*self._newest_positions(), strict=True))
         return {partition: np.sort(offsets[partitions == partition]) for partition in self._reader.log.ranges}
+
+    def _newest_positions(self, passes: int = 1) -> list[Iterable[Any]]:
+        """If the keys do not fit in memory and cannot spill, each of several passes takes a part of them."""
+        engine = self._reader.run.engine
+        try:
+            with registered(engine, "keys of latest", ScannedTable(_KEY_COLUMNS, self._keys)):
+                parts = ({"passes": passes, "number": number} for number in range(passes))
+                return [engine.execute(_NEWEST, part).fetchnumpy().values() for part in parts]
+        except duckdb.OutOfMemoryException:
+            if passes >= _PASSES_MAX:
+                raise
+        return self._newest_positions(4 * passes)
 
     def _keys(self, scan: Scan) -> Iterator[pa.Table]:
         keyless = 0

@@ -31,6 +31,7 @@ _STALL_TIMEOUTS = 3  # of the connection: an election may take longer than one
 _SAMPLE_PARTITIONS, _SAMPLE_RECORDS = 16, 100
 # A scan starts with small fetches and without the kernels, which take a second to load: a LIMIT may end it at once.
 _START_RECORDS, _START_FETCH_BYTES = 4000, 128 << 10
+_START_RECORDS_WITH_LIMIT = 30_000
 _LONG_SCAN_RECORDS = 50_000
 _CHUNKS_AHEAD = 2
 _FETCH_BYTES = 4 << 20
@@ -49,8 +50,15 @@ class TopicLog:
     """`ranges` has the offsets of each partition."""
 
     def __init__(
-        self, connection: Connection, name: str, report: ScanReport, clock_skew_s: float | None = None
+        self,
+        connection: Connection,
+        name: str,
+        report: ScanReport,
+        clock_skew_s: float | None = None,
+        *,
+        has_limit: bool = False,
     ) -> None:
+        self._start_records = _START_RECORDS_WITH_LIMIT if has_limit else _START_RECORDS
         self._clock_skew_s = clock_skew_s
         self.name = name
         self._connection = connection
@@ -139,7 +147,7 @@ class TopicLog:
             for part in self._parts(left, _START_FETCH_BYTES, progress):
                 yield from _chunks([part], ranges, columns_without_kernels)
                 count += sum(batch.count for batch in part.batches)
-                if count >= _START_RECORDS and total >= _LONG_SCAN_RECORDS:
+                if count >= self._start_records and total >= _LONG_SCAN_RECORDS:
                     break
             if any(left.values()):
                 yield from self._read_ahead(_chunks(self._parts(left, _FETCH_BYTES, progress), ranges, columns))

@@ -12,6 +12,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from moldau.core.protocol.event_records import RECEIPT_PREFIX
 from moldau.serialization.changes.payloads import UNREADABLE
 from moldau.serialization.schemas import exact_json
 from moldau.sql.documents.batches import Decoded
@@ -23,7 +24,7 @@ from moldau.sql.run import QueryRun
 from moldau.sql.tables import Scan, ScannedTable
 from moldau.sql.topics.captured import is_wrapped
 from moldau.sql.topics.decoding import DECODING_HEADERS, RecordMask, TopicDecoder
-from moldau.sql.topics.log import positions
+from moldau.sql.topics.log import positions, selected
 from moldau.streams.columnar.headers import Header, unpack_headers
 from moldau.streams.columnar.records import RecordColumns, ValueSpans
 
@@ -38,6 +39,8 @@ RECORD_COLUMNS = pa.schema(
     }
 )
 
+STORE_PREFIXES = (RECEIPT_PREFIX, "moldau.forgotten.")  # of the keys of an event store's own records
+
 _CORRECTION_HEADERS = ("moldau.retraction", "moldau.revision")
 _NEEDS_DECODING = r'^\x01|\x00|"payload"'
 
@@ -48,14 +51,25 @@ class TopicReader:
         self.log = run.topic(topic)
         self.decoder = TopicDecoder(run, topic, mask)
 
+    def visible(self, partition: int, records: RecordColumns) -> Iterator[TopicBatch]:
+        """An event store's own records repeat stream names and fields where no masking rule expects them."""
+        if self.decoder.mask is not None:
+            prefixes = tuple(map(str.encode, STORE_PREFIXES))
+            are_own = [key is not None and key.startswith(prefixes) for key in records.keys.to_list()]
+            if any(are_own):
+                self.run.warn(f"{self.log.name}: the event store's own records are left out, because it is masked")
+                records = selected(records, ~np.array(are_own))
+        if len(records):
+            yield TopicBatch(self, partition, records)
+
     def batches(self, scan: Scan) -> Iterator[TopicBatch]:
         has_values = False
         for partition, records in self.log.sample() if scan.is_sample else ():
             has_values = has_values or any(records.values)
-            yield TopicBatch(self, partition, records)
+            yield from self.visible(partition, records)
         if not has_values:  # a sample may have only tombstones, or offsets without committed records
             for partition, records in self.log.read(scan.filter):
-                yield TopicBatch(self, partition, records)
+                yield from self.visible(partition, records)
 
 
 @dataclass(frozen=True)

@@ -166,8 +166,9 @@ def test_a_locked_database_has_windows_over_topics_but_no_declarations(connectio
             assert rows(locked, query) == [("2024-03-31 00:00:00+00",)]
 
 
-def test_asof_sees_versions_through_a_view(database):
-    rows(database, "CREATE VIEW stocks (id, stock, _timestamp) AS SELECT id, stock, _timestamp FROM items")
+@pytest.mark.parametrize("kind", ["VIEW", "MATERIALIZED VIEW"])
+def test_asof_sees_versions_through_a_view(database, kind):
+    rows(database, f"CREATE {kind} stocks (id, stock, _timestamp) AS SELECT id, stock, _timestamp FROM items")
     query = f"SELECT seq, stock FROM bids ASOF {AS_OF} ORDER BY seq"
     assert rows(database, query.replace("items", "stocks")) == rows(database, query)
 

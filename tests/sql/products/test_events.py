@@ -64,6 +64,12 @@ def test_events_lack_deleted_streams_receipts_and_personal_data(database: Databa
     ]
     assert "moldau.personal" not in database.query("FROM events('club')").columns
     assert database.query("FROM events('club') WHERE _offset = 0 AND amount = 1").rows() == []
+    with Database(database.connection, masks=lambda _: lambda record: record._replace(key="*")) as masked:
+        for table in ("topic", "latest", "records"):
+            shown = repr(masked.query(f"FROM {table}('club')").rows())
+            assert "gone" not in shown
+            assert "campaign" not in shown
+            assert "subject" not in shown
 
 
 def test_an_ordinary_topic_is_rejected(database: Database) -> None:

@@ -53,6 +53,7 @@ def long_topic(topics) -> str:
         ("WHERE _timestamp >= TIMESTAMP '1970-01-01 22:13:11'", 10, 11),
         ("WHERE _timestamp >= current_date", 0, 0),
         ("WHERE _partition = 1 AND _offset BETWEEN 5 AND 7", 3, 3),
+        ("LIMIT 10000", 10_000, 40_000),
         ("LIMIT 5", 5, 20_000),
         ("WHERE n % 7 = 3 LIMIT 5", 5, 20_000),
     ],
