@@ -2,10 +2,14 @@
 
 If `close` finds a rebalance that was not polled yet, librdkafka may end the group before it has applied the result, and
 then never returns. confluent-kafka holds the GIL meanwhile, so all threads stop.
+
+If it finds an incremental unassignment in progress, librdkafka sends no LeaveGroup, and the member stays in the group
+until its session times out.
 """
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -14,6 +18,8 @@ from typing import Any
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 
 RebalanceCallback = Callable[[Consumer, list[TopicPartition]], None]
+
+_LEAVE_S, _LEAVE_POLL_S = 2.0, 0.005
 
 
 def rebalances_incrementally(settings: Mapping[str, Any]) -> bool:
@@ -29,6 +35,7 @@ class GroupConsumer(Consumer):
         super().__init__(settings)
         self._is_static = bool(settings.get("group.instance.id"))
         self._is_incremental = rebalances_incrementally(settings)
+        self._is_classic = settings.get("group.protocol") != "consumer"
         self._is_subscribed = self._is_closing = False
         self._unannounced: list[TopicPartition] = []
 
@@ -54,8 +61,16 @@ class GroupConsumer(Consumer):
             if is_member and self._stop_reading():
                 while self.poll(0) is not None:  # errors, which may be queued before a rebalance
                     pass
+                if self._is_classic and self._is_incremental and not self._is_static:
+                    self._await_leave()
         finally:
             super().close()
+
+    def _await_leave(self) -> None:
+        """librdkafka clears the member id when it sends LeaveGroup, also if the coordinator is unreachable."""
+        deadline_s = time.monotonic() + _LEAVE_S
+        while self.memberid() and time.monotonic() < deadline_s:
+            self.poll(_LEAVE_POLL_S)
 
     def _stop_reading(self) -> bool:
         """Whether it is certain that a poll returns no record, whose offset would be stored and committed."""

@@ -26,9 +26,11 @@ class FinalClose(Consumer):
     """Stands between `GroupConsumer` and the library, whose `close` may hang at a pending rebalance."""
 
     assignment_at_close: list[TopicPartition] | None = None
+    member_at_close: str | None = None
 
     def close(self) -> None:
         self.assignment_at_close = self.assignment()
+        self.member_at_close = self.memberid()
         super().close()
 
 
@@ -80,3 +82,12 @@ def test_closing_commits_only_the_records_that_were_returned(connection: Connect
     consumer.close()
     assert Admin(connection).committed("g") == {("t", 0): 1}
     assert revoked == [TopicPartition("t", 0)]
+
+
+def test_a_cooperative_member_leaves_before_the_close(connection: Connection) -> None:
+    consumer = WatchedConsumer({"bootstrap.servers": connection.bootstrap, **QUICK, **COOPERATIVE})
+    consumer.subscribe(["t"])
+    wait_until("it has read one record", lambda: consumer.poll(0.1) is not None)
+    consumer.close()
+    assert not consumer.member_at_close
+    assert states(connection) == ["empty"]
