@@ -320,7 +320,7 @@ class StreamEngine:
             elif join.root is root:
                 later = [step.what.group for _, step in steps([join.step]) if isinstance(step.what, AggregationNode)]
                 targets = self.partitions[join.repartition]
-                flow.attach(join.step, JoinRepartitioner(join, place, targets, self.write, later))
+                flow.attach(join.step, JoinRepartitioner(join, place, targets, self.write, later, self.clock))
         for operator in self.plan.operators.values():
             for each in operator.inputs.values():
                 if each.root is root:

@@ -18,7 +18,7 @@ from moldau.streams.dsl.plan import JoinPlan, TablePlan
 from moldau.streams.dsl.topology import Grouping, InputNode, steps
 from moldau.streams.engine.error_handling import NULL_KEY, DroppedRecords, ErrorPolicy, RecordWriter, reported_row
 from moldau.streams.engine.joins import join_keys
-from moldau.streams.engine.stream_time import TimeProgress
+from moldau.streams.engine.stream_time import REPEAT_MS, EngineClock, TimeProgress
 from moldau.streams.errors import Unwritable
 from moldau.streams.state.formats import part_chunks
 from moldau.streams.state.formats.internal_formats import (
@@ -29,16 +29,9 @@ from moldau.streams.state.formats.internal_formats import (
     encode_time,
 )
 
-# Stream time is repeated at this interval, for targets that have restarted.
-REPEAT_MS = 10_000
 IDLE_STEP_MS = 1000  # each broadcast is a transaction, and the time of an idle partition never stops
 _HISTORY_STEP_MS = 3_600_000  # idleness does not prune the history of a joined table
 _IDLE_STEPS = 16
-
-
-def is_repeat_due(sent_ms: int, now_ms: int) -> bool:
-    """All tasks repeat in the same commit. Else a program with many steps is never quiet, and --once never ends."""
-    return now_ms // REPEAT_MS != sent_ms // REPEAT_MS
 
 
 def idle_step_ms(progress: TimeProgress) -> int:
@@ -59,6 +52,7 @@ class StreamTimeBroadcaster:
         targets: int,
         groups: Iterable[Grouping],
         write: RecordWriter,
+        clock: EngineClock,
         *,
         step_ms: int = 0,
     ) -> None:
@@ -70,7 +64,7 @@ class StreamTimeBroadcaster:
         self._groups = [group for group in groups if group.window is not None and not group.window.by_clock]
         self._write = write
         self._sent: object = None
-        self._sent_ms = 0
+        self._clock = clock
 
     def broadcast(self, progress: TimeProgress, now_ms: int) -> None:
         """Windows wait for a partition until it reports a time, or that it is idle."""
@@ -79,9 +73,10 @@ class StreamTimeBroadcaster:
         closing = [progress.idle, *(group.closed_before(time) for group in self._groups for time in progress[:2])]
         if self._step_ms:
             closing += [progress.shown, progress.closing // max(self._step_ms, idle_step_ms(progress))]
-        if closing == self._sent and not is_repeat_due(self._sent_ms, now_ms):
+        news = closing, progress.ended, self._clock.repeat_round(now_ms)
+        if news == self._sent:
             return
-        self._sent, self._sent_ms = closing, now_ms
+        self._sent = news
         told = encode_time(*self._source, progress)
         for target in range(self._targets):
             self._write(self._topic, None, told, None, target)
@@ -110,7 +105,7 @@ class AggregateRepartitioner:
         is_awaited = any(isinstance(step.what, InputNode) and step.what.awaits_table for _, step in steps([plan.step]))
         step_ms = IDLE_STEP_MS if is_awaited else 0
         self._times = StreamTimeBroadcaster(
-            plan.repartition, source, targets, [plan.what.group], write, step_ms=step_ms
+            plan.repartition, source, targets, [plan.what.group], write, policy.clock, step_ms=step_ms
         )
         self._new: list[pl.DataFrame] = []
 
@@ -162,13 +157,14 @@ class JoinRepartitioner:
         targets: int,
         write: RecordWriter,
         groups: Iterable[Grouping],
+        clock: EngineClock,
     ) -> None:
         self._plan = plan
         self._write = write
         self._partition = source[0] % targets
         has_operators = any(isinstance(step.what, InputNode) for _, step in steps([plan.step]))
         step_ms = IDLE_STEP_MS if has_operators else _HISTORY_STEP_MS
-        self._times = StreamTimeBroadcaster(plan.repartition, source, targets, groups, write, step_ms=step_ms)
+        self._times = StreamTimeBroadcaster(plan.repartition, source, targets, groups, write, clock, step_ms=step_ms)
 
     def add(self, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         form, without_key = ValueSerde(batch.value), []

@@ -48,7 +48,7 @@ from moldau.streams.engine.error_handling import (
     RecordWriter,
     reported_row,
 )
-from moldau.streams.engine.repartition import idle_step_ms, is_repeat_due
+from moldau.streams.engine.repartition import idle_step_ms
 from moldau.streams.engine.source_offsets import Offsets
 from moldau.streams.engine.stream_time import FUTURE, ClockMode, EngineClock, TimeProgress
 from moldau.streams.errors import Unwritable
@@ -97,7 +97,7 @@ class ShuffleWriter:
             isinstance(table, AggregationNode) and table.group.window is None and not plan.what.awaits_table
         )
         self._sent: TimeProgress | None = None
-        self._sent_ms = 0
+        self._sent_round = 0
         operator = plan.what.operator
         self.operator_name = operator.label
         self.is_relay = isinstance(operator.what, TopicVersionsNode) and operator.what.is_relayed
@@ -148,7 +148,7 @@ class ShuffleWriter:
             frame = self._take_new()
             self._send(frame if self._ranks is None else self._ranks.candidates(frame, self._sent, progress))
         if self._has_rows or self._offsets != self._sent_offsets or self._is_news(progress, now_ms):
-            self._sent, self._sent_ms, self._has_rows = progress, now_ms, False
+            self._sent, self._sent_round, self._has_rows = progress, self._clock.repeat_round(now_ms), False
             self._sent_offsets = self._offsets
             offsets = [(*place, offset) for place, offset in self._offsets.items()]
             told = ShuffleProgress(self._what.index, self._partition, self._partitions, progress, offsets)
@@ -213,7 +213,8 @@ class ShuffleWriter:
         sent = self._sent
         if sent is None:
             return progress != TimeProgress()
-        if is_repeat_due(self._sent_ms, now_ms) or progress._replace(closing=0) != sent._replace(closing=0):
+        is_repeat_due = self._sent_round != self._clock.repeat_round(now_ms)
+        if is_repeat_due or progress._replace(closing=0) != sent._replace(closing=0):
             return True
         step_ms = idle_step_ms(progress) if self._clock.follows is ClockMode.NONE else 1  # a test's clock costs nothing
         return abs(progress.closing - sent.closing) >= step_ms

@@ -34,6 +34,7 @@ from moldau.streams.state.size_limit import SizeLimit
 
 Timestamps = npt.NDArray[np.int64]
 
+REPEAT_MS = 10_000
 UNKNOWN = -(1 << 62)  # below every timestamp
 FUTURE = 1 << 62  # replaces the stream time of a record that is too far ahead of the clock
 
@@ -57,6 +58,14 @@ class EngineClock:
     budget: WorkBudget = field(default_factory=WorkBudget)
     user_loop: UserLoop = field(default_factory=UserLoop)
     size_limit: SizeLimit = field(default_factory=SizeLimit)
+    rebalances: int = 0
+
+    def repeat_round(self, now_ms: int) -> int:
+        """Whenever this changes, all tasks send their stream times again, for targets that have restarted.
+
+        With `once`, only a rebalance changes it: a slow program that repeats them at intervals would never be idle.
+        """
+        return self.rebalances if self.once else now_ms // REPEAT_MS
 
 
 class TimeProgress(NamedTuple):

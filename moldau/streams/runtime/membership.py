@@ -215,6 +215,7 @@ class GroupMembership:
         joined_before, self._joined_as = self._joined_as, self.member
         self._identity.joined(self._joined_as)
         self.problem = ""
+        self._engine.clock.rebalances += 1
         consumer.pause(partitions)  # the bulk reader fetches them
         assigned = self._tasks(partitions)
         if self.is_cooperative:

@@ -178,7 +178,7 @@ class WorkerSession:
             self._end(clean=clean)
 
     def _interval_s(self) -> float:
-        """Stream times are sent again every ten seconds. With long intervals, `once` would never see an idle commit."""
+        """`once` needs a commit for each step that a record passes, and then idle ones."""
         return min(self._commit_interval_s, ONCE_IDLE_S) if self.once else self._commit_interval_s
 
     def _has_read_own_writes(self) -> bool:
