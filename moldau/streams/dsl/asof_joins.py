@@ -9,8 +9,9 @@ rebuild may write them all again.
 
 With `grace`, the state is bounded, and a result has the timestamp of its left record:
 
-- A left record waits until both sides have passed its time plus `grace`, are idle, or have ended with `--once`. In the
-  last two cases its result can be corrected for 24 hours, for up to `revise_bytes` in each partition.
+- A left record waits until both sides have passed its time plus `grace`, or are idle. If `grace` is zero, the end of
+  the input with `--once` releases it too. After idleness or that end, its result can be corrected for 24 hours, for up
+  to `revise_bytes` in each partition.
 - A right record is counted as `late` if it arrives after a later result became final. Other results still use it.
 - Each key's latest right record stays, and a replaced one stays for `history`. A left record is dropped as `expired` if
   its partner may have been deleted.

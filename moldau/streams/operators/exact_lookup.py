@@ -2,7 +2,7 @@
 
 - Times are compared in microseconds. An int stands for the end of its millisecond.
 - A key has no row before its first one. A row whose `timestamp=` is null is never found.
-- With `grace`, a record waits until its stream has passed its time plus `grace`, or has ended with `--once`.
+- With `grace`, a record waits until its stream has passed its time plus `grace`, also with `--once`.
 - A row or a tombstone is counted as `late` if its key was already looked up as of its time or later. Earlier results
   are not corrected, but further records find it.
 - A record is dropped as `expired` if its row may have left the `history`.
@@ -72,7 +72,7 @@ class ExactLookup(TableLookupOperator):
 
     def _has_passed(self, table: TimeProgress, offsets: Offsets, frame: pl.DataFrame) -> npt.NDArray[np.bool_]:
         has_passed = super()._has_passed(table, offsets, frame)
-        if self._grace_ms and not self._reached.ended:
+        if self._grace_ms:
             times = np.minimum(frame[TIME].to_numpy(), frame[STREAM_TIME].to_numpy())
             has_passed &= times + self._grace_ms < self._reached.closing
         return has_passed

@@ -3,9 +3,14 @@
 from __future__ import annotations
 
 import logging
+from itertools import chain
 
+from moldau.streams.dsl.asof_joins import AsofJoinNode
+from moldau.streams.dsl.over.step import OverNode
+from moldau.streams.dsl.table_lookups import ExactLookupNode
+from moldau.streams.dsl.topology import Step
 from moldau.streams.editing.program_graph import ProgramGraph
-from moldau.streams.engine.engine import StreamEngine
+from moldau.streams.engine.engine import Partition, StreamEngine
 from moldau.streams.engine.frontiers import grouping_of
 
 logger = logging.getLogger("moldau.streams")
@@ -15,14 +20,28 @@ _LAG_MINUTES = 10  # partitions always end at slightly different times
 
 def warn_of_held_windows(engine: StreamEngine) -> None:
     graph, times = ProgramGraph(engine.plan), engine.partition_times()
-    windows = (
-        step for step in graph.stages if (group := grouping_of(step)) and group.window and not group.window.by_clock
-    )
-    for source in graph.before(windows).intersection(times):
-        oldest, place = min(times[source])
-        if not source.is_table and (minutes := (max(times[source])[0] - oldest) // 60_000) >= _LAG_MINUTES:
+    lags: dict[Partition, int] = {}
+    for step in filter(_waits_for_event_time, graph.stages):
+        sources = [times[source] for source in graph.before([step]).intersection(times) if not source.is_table]
+        if isinstance(step.what, AsofJoinNode):  # each side waits for the other
+            sources = [list(chain.from_iterable(sources))]
+        for partitions in filter(None, sources):
+            oldest, place = min(partitions)
+            lags[place] = max(lags.get(place, 0), (max(partitions)[0] - oldest) // 60_000)
+    for place, minutes in sorted(lags.items()):
+        if minutes >= _LAG_MINUTES:
             logger.warning(
-                "%s-%d ends %d minutes before another partition, and keeps the later windows open. To close them, run "
+                "%s-%d ends %d minutes before another partition, so the later results wait for it. To get them, run "
                 "without --once, or write a newer record to it",
                 *(*place, minutes),
             )
+
+
+def _waits_for_event_time(step: Step) -> bool:
+    match step.what:
+        case OverNode(window=window, grace_ms=grace_ms):
+            return window is not None or bool(grace_ms)
+        case AsofJoinNode(grace_ms=waits_ms) | ExactLookupNode(grace_ms=waits_ms):
+            return bool(waits_ms)
+    group = grouping_of(step)
+    return group is not None and group.window is not None and not group.window.by_clock

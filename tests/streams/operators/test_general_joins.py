@@ -172,13 +172,14 @@ def test_joins_continue_the_work_that_a_commit_had_no_time_for(monkeypatch: pyte
     assert results(driver) == nested_loops(left, right, "outer")
 
 
-def test_an_asof_join_does_not_wait_after_its_input_has_ended() -> None:
-    driver = TestDriver(program(latest))
+@pytest.mark.parametrize("grace", [0 * SECOND, SECOND])
+def test_after_its_input_has_ended_an_asof_join_waits_only_for_its_grace(grace: timedelta) -> None:
+    driver = TestDriver(program(lambda left, right: left.join_asof(right, "k", prefix="r_", grace=grace)))
     driver._clock.once = True
     for topic in "lr":
         driver.put(topic, Row(1, 2))
     driver.run()
-    assert results(driver) == {(1, 2, START, 1, 2, START): 1}
+    assert results(driver) == ({} if grace else {(1, 2, START, 1, 2, START): 1})
 
 
 def stored(driver: TestDriver) -> dict[bytes, bytes]:

@@ -3,6 +3,7 @@
 import math
 import random
 from collections import Counter
+from contextlib import closing
 from datetime import timedelta
 from pathlib import Path
 
@@ -128,10 +129,49 @@ def test_a_deleted_row_makes_room_for_the_next_one(memory_bytes):
 
 
 def test_the_end_of_the_input_releases_rows_that_are_ordered_by_time():
-    driver = TestDriver(program(TOTAL, grace=MINUTE, **BY_TIME), now_ms=10_000)
+    driver = TestDriver(program(TOTAL, **BY_TIME), now_ms=10_000)
     driver._clock.once = True
     driver.send("bids", Bid(1), at=2000)
     assert results(driver) == [(2000, 1)]
+
+
+@pytest.mark.parametrize("rebuild", [False, True])
+def test_rows_within_the_grace_period_wait_for_a_later_run(rebuild):
+    driver = TestDriver(program(TOTAL, grace=SECOND, **BY_TIME), now_ms=10_000)
+    driver._clock.once = True
+    for time in 500, 2000:
+        driver.send("bids", Bid(1), at=time)
+    assert results(driver) == [(500, 1)]
+    driver.restart(program(TOTAL | ({"y": rank()} if rebuild else {}), grace=SECOND, **BY_TIME), rebuild=rebuild)
+    for time in 1500, 4000:
+        driver.send("bids", Bid(2), at=time)
+    assert results(driver) == [(1500, 3), (2000, 4)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "options",
+    [BY_TIME | {"grace": 5 * SECOND}, {"order_by": "price"}, {"order_by": "price", "window": streams.tumbling(MINUTE)}],
+)
+def test_spilled_state_gives_the_same_rows(options):
+    def run(memory_bytes):
+        rng, has_spilled = random.Random(1), False
+        app = program(TOTAL | {"y": lag("price", 2), "z": rank()}, group_by="item", **options)
+        with closing(TestDriver(app, now_ms=100_000, memory_bytes=memory_bytes)) as driver:
+            for number in range(90):
+                driver.put("bids", Bid(rng.randrange(20), rng.choice("abc")), at=1000 * number + rng.randrange(3000))
+                if number % 15 == 14:
+                    driver.run()
+                    has_spilled |= bool(driver._engine.memory._disks)
+                if number == 44:
+                    driver.restart()
+            driver.advance(2 * MINUTE)
+            return [(record.key, record.value) for record in driver.read("out")], has_spilled
+
+    rows, has_spilled = run(1)
+    assert has_spilled
+    assert len(rows) > 80
+    assert run(1 << 30) == (rows, False)
 
 
 def test_infinity_and_rounding_errors_leave_a_sum_with_their_rows():

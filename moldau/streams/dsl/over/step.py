@@ -8,7 +8,7 @@
 
 The first two give a stream with the rows' timestamps and the groups' keys. They drop and count late records. If
 idleness has released a row too early, it is retracted and corrected like the result of a window. With `--once`, the
-end of the input releases all rows that are ordered by time.
+end of the input releases the rows that are ordered by time, unless `grace` makes them wait for a later run.
 
 The third gives a table. With a limit on `row_number`, its key is the group's key, followed by `#` and the number
 unless the limit is 1. Otherwise `#` is followed by a hash that identifies the row.

@@ -223,7 +223,8 @@ class AsofJoin:
     # Event time. Each method returns how many entries it has handled.
 
     def _release(self, time: TimeProgress, most: int) -> int:
-        due = list(islice(self._before(_WAITING, FUTURE if time.ended else time.closing), most))
+        released = FUTURE if time.ended and not self._node.grace_ms else time.closing
+        due = list(islice(self._before(_WAITING, released), most))
         for entry, stored in due:
             self._store.delete(entry)
             self._join(entry[_ID], row := _decode(stored))

@@ -72,7 +72,7 @@ class OverOperator:
             return times if is_done else TimeProgress()
         final, closed = (self._window_start(time - node.grace_ms) for time in (times.shown, times.closing))
         times = times._replace(shown=final, closing=closed)
-        released = FUTURE if times.ended and node.window is None else closed
+        released = FUTURE if times.ended and node.window is None and not node.grace_ms else closed
         self._context.in_pieces(partial(self._apply, released, now_ms))
         for key, _ in self._store.range(_PENDING, _PENDING + time_key(released)):
             return held_back(times, self._window_start(key_time(key[1:])))
