@@ -3,13 +3,18 @@
 from datetime import timedelta
 
 import pytest
+from confluent_kafka import Producer
 
+from moldau.cli.main import run
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.core.base.errors import ConfigError
 from moldau.streams import App
+from moldau.streams.engine.user_loop import UserLoop
 from moldau.streams.runtime.internal_topics import require_inputs
 from moldau.streams.runtime.output_topics import prepare_outputs
+from moldau.streams.runtime.worker import StreamWorker
+from moldau.worker.shutdown import ShutdownFlag
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.wire.topic_admin import make_topic
 
@@ -38,3 +43,34 @@ def test_outputs_are_created_and_a_policy_that_loses_results_is_rejected(tmp_pat
             prepare_outputs(cluster, plan("events", "other"))
         with pytest.raises(ConfigError, match=r"topic alter rows --set cleanup\.policy=delete"):
             prepare_outputs(cluster, plan("other", "rows"))
+
+
+@pytest.mark.slow
+def test_diff_rejects_the_policy_that_would_stop_the_program(tmp_path, capsys):
+    script = tmp_path / "shop.sql"
+    script.write_text("CREATE TABLE items (n INT); CREATE MATERIALIZED VIEW events AS FROM items")
+    with InProcessBroker(tmp_path / "broker") as broker:
+        address = f"127.0.0.1:{broker.port}"
+        make_topic(address, "items", 1)
+        assert run(["streams", "diff", str(script), "-b", address]) == 0
+        Admin(Connection.build(address, "")).create_topic("events", 1, 1, {"cleanup.policy": "compact"})
+        assert run(["streams", "diff", str(script), "-b", address]) != 0
+    assert "topic alter events --set cleanup.policy=delete" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+def test_only_the_first_start_warns_of_rows_that_an_output_already_has(tmp_path, caplog):
+    with InProcessBroker(tmp_path / "broker") as broker:
+        address = f"127.0.0.1:{broker.port}"
+        make_topic(address, "items", 1)
+        connection = Connection.build(address, "", overrides={"state.dir": str(tmp_path / "state")})
+        cluster, producer = Admin(Connection.build(address, "")), Producer({"bootstrap.servers": address})
+        prepare_outputs(cluster, plan("rows", "events"))
+        producer.produce("rows", "{}", "old")
+        assert producer.flush(30) == 0
+        for _ in range(2):
+            worker = StreamWorker(plan("rows", "events"), connection, ShutdownFlag())
+            assert worker.edits.prepare(cluster, UserLoop(), worker.delayed)
+    (warning,) = [text for text in caplog.messages if "from before this program's first start" in text]
+    assert "'rows'" in warning
+    assert "--rebuild-all" in warning
