@@ -16,7 +16,7 @@ from moldau.sql.declarations.projections import Projection
 from moldau.sql.declarations.tables import EVENT_TIME, Form, StoredTable
 from moldau.sql.declarations.tokens import literal
 from moldau.sql.declarations.windows import MACROS, windowed
-from moldau.sql.filters import OFFSET, PARTITION, TIMESTAMP
+from moldau.sql.filters import OFFSET, PARTITION
 from moldau.sql.tables import quoted
 from moldau.streams.sql.syntax.dialect import sql_of
 from moldau.streams.sql.syntax.errors import SqlError

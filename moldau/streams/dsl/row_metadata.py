@@ -41,14 +41,16 @@ EVERYTHING = "*"  # what a function of `map_record` may read
 # Only the steps that directly follow a stream's source can read these.
 SOURCE_PARTITION = RecordExpr(f"{RECORD_MARK}partition{TYPE_MARK}int", "record_partition()")
 SOURCE_OFFSET = RecordExpr(f"{RECORD_MARK}offset{TYPE_MARK}int", "record_offset()")
+SOURCE_TIMESTAMP = RecordExpr(f"{RECORD_MARK}source timestamp{TYPE_MARK}int", "source_timestamp()")  # not event time
 PACKED_HEADERS = RecordExpr(f"{RECORD_MARK}headers{TYPE_MARK}bytes", "record_headers()")
 
 _STORING = (LatestRowsNode, CapturedRowsNode, KeyedRowsNode, TopicVersionsNode, KeyedVersionsNode)
 _PASSING = (AsyncNode, MergeNode)
 
 
-def reads_position(source: Step) -> bool:
-    return any(_columns_read(step) & _columns_of([SOURCE_PARTITION, SOURCE_OFFSET]) for step in source.next)
+def reads_source_columns(source: Step) -> bool:
+    columns = _columns_of([SOURCE_PARTITION, SOURCE_OFFSET, SOURCE_TIMESTAMP])
+    return any(_columns_read(step) & columns for step in source.next)
 
 
 def stored_metadata(table: Step) -> set[str]:

@@ -47,7 +47,7 @@ from moldau.streams.columnar.projection import passes_json
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.captured_tables import captured_row
-from moldau.streams.dsl.row_metadata import SOURCE_OFFSET, SOURCE_PARTITION, reads_position
+from moldau.streams.dsl.row_metadata import SOURCE_OFFSET, SOURCE_PARTITION, SOURCE_TIMESTAMP, reads_source_columns
 from moldau.streams.dsl.topology import AggregationNode, SinkNode, Step, steps
 from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.timestamps import event_times
@@ -218,7 +218,7 @@ class StreamReader:
         ends = (step.what for _, step in steps([flow.root]))
         self._tombstone_sinks = [each for each in ends if isinstance(each, SinkNode) and each.tombstones]
         self._table_rows = TableRows(*place)
-        self._needs_position = reads_position(flow.root)
+        self._needs_source_columns = reads_source_columns(flow.root)
         self._warned = warned  # topics whose timestamps look like seconds
 
     def feed(self, records: RecordColumns) -> None:
@@ -245,9 +245,13 @@ class StreamReader:
             if (headers := output_headers(records, self.flow.policy, self.flow.root.value)) is not None:
                 batch.frame = batch.frame.with_columns(headers.gather(batch.frame[ORIGIN]).alias(HEADERS))
             partitions = np.broadcast_to(np.int64(self._place[1]), len(records))
-            if self._needs_position:
-                position = pl.DataFrame({SOURCE_PARTITION.name: partitions, SOURCE_OFFSET.name: records.offsets})
-                batch.frame = batch.frame.hstack(position[batch.frame[ORIGIN]])
+            if self._needs_source_columns:
+                columns = {
+                    SOURCE_PARTITION.name: partitions,
+                    SOURCE_OFFSET.name: records.offsets,
+                    SOURCE_TIMESTAMP.name: records.timestamps,
+                }
+                batch.frame = batch.frame.hstack(pl.DataFrame(columns)[batch.frame[ORIGIN]])
             self.flow.run(batch, rejections, partitions, records.offsets)
         self.flow.sinks.flush_tombstones(rejections)
 

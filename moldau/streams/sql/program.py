@@ -14,8 +14,9 @@ from moldau.streams.dsl.stream import Stream
 from moldau.streams.dsl.topology import checked_name
 from moldau.streams.dsl.windows import milliseconds
 from moldau.streams.sql.binding.queries import Binder, NamedQuery
-from moldau.streams.sql.relations import Relation
+from moldau.streams.sql.relations import Changes, Relation
 from moldau.streams.sql.steps.builder import build
+from moldau.streams.sql.steps.joins.asof import has_versions
 from moldau.streams.sql.syntax.errors import SqlError, UnboundedStateWarning, located
 from moldau.streams.sql.syntax.misreadings import check_columns_kept
 from moldau.streams.sql.syntax.script import parse_query, parse_script
@@ -118,7 +119,11 @@ class SqlProgram:
         self._topics.add_view(statement)
         write_view(statement, relation, columns, translation)
         self._keep_warnings(translation)
-        return ViewSource(relation, columns, translation.types)
+        source = ViewSource(relation, columns, translation.types)
+        binder = Binder(Translation(statement.name, self._scalars, build), self._tables, needs_versions=True)
+        if relation.changes is Changes.UPDATES and has_versions(binder.query(query).node):
+            return NamedQuery(query, statement.columns, dict(self._tables), source)
+        return source
 
     def _query(self, statement: Statement, name: str, *, is_file: bool) -> Stream:
         query = self._parsed(statement)

@@ -41,7 +41,6 @@ def billed(driver):
     [
         ("placed >= since", [1, 2, 3, 4]),
         ("placed > since", [1, 1, 3, 4]),
-        ("placed > p._timestamp", [1, 4, 4, 4]),
     ],
 )
 def test_versions_in_one_millisecond_keep_their_order(condition, expected):
@@ -125,3 +124,35 @@ def test_the_windows_of_a_python_stream_are_priced_at_a_bound(bound, expected):
         order(driver, second * SECOND)
     driver.advance(timedelta(minutes=1))
     assert (billed(driver), driver.dropped) == (expected, {})
+
+
+def test_with_once_an_order_within_the_grace_waits_for_a_later_run():
+    driver = shop(", grace = '10 seconds'")
+    driver._clock.once = True
+    order(driver, 2 * SECOND)
+    driver.restart()
+    price(driver, SECOND, 2)
+    order(driver, 20 * SECOND)
+    assert (billed(driver), driver.dropped) == ([2], {})
+
+
+def test_versions_with_a_timestamp_column_are_not_found_by_their_records_timestamps():
+    with pytest.raises(ValueError, match="their times in since"):
+        shop(condition="placed >= p._timestamp")
+
+
+@pytest.mark.parametrize("kind", ["VIEW", "MATERIALIZED VIEW"])
+def test_views_of_a_keyed_table_have_its_versions(kind):
+    app = App("shop")
+    app.sql(f"""
+        CREATE TABLE orders (item TEXT, placed TIMESTAMPTZ) WITH (timestamp = 'placed');
+        CREATE TABLE prices (id TEXT PRIMARY KEY, cents BIGINT, since TIMESTAMPTZ) WITH (timestamp = 'since');
+        CREATE {kind} written AS SELECT id, since, cents + epoch_ms(_timestamp) % 1000 AS cents FROM prices;
+        CREATE {kind} doubled (id, since, cents) AS SELECT id, since, 2 * cents FROM written;
+        CREATE MATERIALIZED VIEW v AS SELECT cents FROM orders ASOF LEFT JOIN doubled ON item = id AND placed >= since;
+    """)
+    driver = TestDriver(app, now_ms=int(START.timestamp() + 100) * 1000 + 500)
+    price(driver, 0, 1)
+    price(driver, 2 * SECOND, 2)
+    order(driver, SECOND)
+    assert billed(driver) == [1002]

@@ -107,8 +107,8 @@ def test_conditions_on_event_time_bound_the_state(condition, zone, bound, recwar
     assert any("grows without bound" in str(warning) for warning in recwarn) == (bound == "at any time")
 
 
-def test_an_asof_join_warns_that_a_materialized_view_has_no_versions():
-    view = "CREATE MATERIALIZED VIEW w AS SELECT id, _timestamp AS since FROM items"
+def test_an_asof_join_warns_that_an_aggregation_has_no_versions():
+    view = "CREATE MATERIALIZED VIEW w AS SELECT id, max(_timestamp) AS since FROM items GROUP BY id"
     with pytest.warns(Warning, match="only the current rows"):
         view_app("SELECT seq FROM bids ASOF JOIN w ON item = id AND placed >= since", view)
 

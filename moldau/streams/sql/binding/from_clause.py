@@ -112,7 +112,7 @@ def _join(binder: QueryBinder, left: Rows, join: exp.Join, kind: JoinKind) -> Ro
     given = join.this.this if isinstance(join.this, exp.Lateral) else join.this
     if isinstance(given, exp.Unnest):
         return _join_items(binder, left, join, given)
-    right = _table(binder, join.this)
+    right = _table(binder.with_versions() if join.method == "ASOF" else binder, join.this)
     if both := {each.table.lower() for each in left.columns} & {each.table.lower() for each in right.columns} - {""}:
         raise SqlError(f"two tables are named {min(both)}: give one an alias with AS", given)
     pairs = _using(join, Scope(left.columns), Scope(right.columns))

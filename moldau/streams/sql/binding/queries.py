@@ -21,11 +21,12 @@ _ROW_CLAUSES = ("order", "limit", "offset")
 
 @dataclass(frozen=True)
 class NamedQuery:
-    """A WITH query, or a view that is not materialized. Each use computes it anew from `tables`."""
+    """A WITH query or a view. Each use computes it anew from `tables`, unless it can read the `materialized` rows."""
 
     query: exp.Expr
     columns: Sequence[str]
     tables: Mapping[str, Source | NamedQuery]
+    materialized: Source | None = None
 
 
 @dataclass(frozen=True)
@@ -34,6 +35,10 @@ class Binder:
 
     translation: Translation
     tables: Mapping[str, Source | NamedQuery]
+    needs_versions: bool = False
+
+    def with_versions(self) -> Binder:
+        return replace(self, needs_versions=True)
 
     def query(self, query: exp.Expr, outer: Scope | None = None) -> BoundQuery:
         if not isinstance(query, exp.Select | exp.Subquery | exp.SetOperation):
@@ -59,7 +64,9 @@ class Binder:
         if found is None:
             raise unknown("table", name, self.tables, at, "declare it with CREATE TABLE before this statement")
         if isinstance(found, NamedQuery):
-            return replace(self, tables=found.tables).derived_table(found.query, name, found.columns)
+            if found.materialized is None or self.needs_versions:
+                return replace(self, tables=found.tables).derived_table(found.query, name, found.columns)
+            found = found.materialized
         shown = set(map(str.lower, found.columns))
         hidden = {column: kind for column, kind in found.hidden_columns.items() if column.lower() not in shown}
         columns = [

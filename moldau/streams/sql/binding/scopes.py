@@ -73,6 +73,9 @@ class QueryBinder(Protocol):
     @property
     def translation(self) -> Translation: ...
 
+    def with_versions(self) -> QueryBinder:
+        """Return the binder for the right side of ASOF JOIN, which sees through materialized views of keyed tables."""
+
     def query(self, query: exp.Expr, outer: Scope | None = None) -> BoundQuery: ...
 
     def derived_table(self, query: exp.Expr) -> Rows: ...

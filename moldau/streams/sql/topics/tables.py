@@ -10,9 +10,10 @@ from typing import TYPE_CHECKING, Protocol
 import duckdb
 from duckdb.sqltypes import DuckDBPyType
 
+from moldau.streams.dsl.row_metadata import SOURCE_TIMESTAMP
 from moldau.streams.dsl.stream import Stream
 from moldau.streams.dsl.topology import JSON
-from moldau.streams.dsl.values.expressions import Expr, col
+from moldau.streams.dsl.values.expressions import Expr
 from moldau.streams.dsl.values.field_types import FieldType
 from moldau.streams.sql.relations import Changes, Relation
 from moldau.streams.sql.syntax.errors import SqlError
@@ -106,7 +107,7 @@ class DeclaredTable:
         """Like `read`, for a lookup of the row as of `time_column`. Return None without a primary key."""
         if not self.primary_key:
             return None
-        stream = self.stream(self._time_column(time_column, None) or self.time_column)
+        stream = self.stream(self._time_column(time_column, None))
         return self._relation(stream, columns, needed, translation)
 
     def stream(self, time_column: str | None) -> Stream:
@@ -131,7 +132,7 @@ class DeclaredTable:
         if key:
             self.rows.significant |= used
             return Relation(stream, Changes.UPDATES, key, grows=False)
-        timed = {self.time_column, *self.hidden_columns.keys() & {TIMESTAMP}}
+        timed = {self.time_column} if self.time_column else self.hidden_columns.keys() & {TIMESTAMP}
         return Relation(
             stream, Changes.NONE, times={name: 0 for name in values if columns[name] in timed}, grace=self.grace
         )
@@ -139,8 +140,10 @@ class DeclaredTable:
     def _value(self, column: str) -> str | Expr:
         if column in self.columns:
             return self.rows.attributes[column]
-        if column == TIMESTAMP and self.primary_key and self.time_column:
-            return col(self.rows.attributes[self.time_column]).cast(int).cast(datetime)
+        if (
+            column == TIMESTAMP and self.time_column and not self.primary_key
+        ):  # a table's rows keep their records' times
+            return SOURCE_TIMESTAMP.cast(datetime)
         return RECORD_COLUMNS[column][1]
 
     def _take_format(self) -> str:

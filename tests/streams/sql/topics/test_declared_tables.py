@@ -39,8 +39,14 @@ def test_views_share_one_read_so_a_bad_record_is_reported_once():
 def test_hidden_columns_describe_the_record():
     _, driver = started("(ms BIGINT) WITH (timestamp = 'MS')", "_key, _timestamp, _partition, _offset, _headers")
     driver.put("t", None, partition=1)
-    driver.send("t", {"ms": 1500}, key="k", partition=1, headers={"h": "x"})
-    assert list(driver.read("v")[0].json().values()) == ["k", "1970-01-01T00:00:01.500000Z", 1, 1, {"h": "x"}]
+    driver.send("t", {"ms": 1500}, key="k", at=2500, partition=1, headers={"h": "x"})
+    assert list(driver.read("v")[0].json().values()) == ["k", "1970-01-01T00:00:02.500000Z", 1, 1, {"h": "x"}]
+
+
+def test_a_keyed_row_has_its_records_timestamp_too():
+    _, driver = started("(id TEXT PRIMARY KEY, ms BIGINT) WITH (timestamp = 'ms')", "epoch_ms(_timestamp) AS written")
+    driver.send("t", {"ms": 1500}, key="k", at=2500)
+    assert driver.read("v")[0].json() == {"written": 2500}
 
 
 @pytest.mark.parametrize(

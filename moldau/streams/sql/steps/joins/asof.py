@@ -140,6 +140,11 @@ def _looks_back(order: Comparison, translation: Translation) -> bool:
     return are_fields and order.operator.startswith(">") and is_same_clock(left.name, right.name, translation)
 
 
+def has_versions(node: Node) -> bool:
+    """Return whether the node only filters and computes the rows of a keyed table."""
+    return _keyed_scan(node) is not None
+
+
 def _keyed_scan(node: Node) -> _KeyedScan | None:
     if isinstance(node, Scan) and isinstance(node.source, DeclaredTable) and node.source.primary_key:
         return _KeyedScan(node.source, node.columns)
@@ -168,6 +173,8 @@ def _version_time(order: Comparison, left: Relation, scan: _KeyedScan, translati
             f"stream's column in WITH (timestamp = '...'), {_AS_STREAM}",
             order.condition,
         )
+    if column in scan.table.hidden_columns and (declared := scan.table.time_column):
+        raise SqlError(f"this table's versions have their times in {declared}: compare that column", order.condition)
     return column
 
 
