@@ -343,7 +343,7 @@ class StreamEngine:
 
     def _table(self, plan: TablePlan, partition: int) -> TablePartition:
         flow = self._flow(plan.step, plan.repartition or plan.source, partition, UNKNOWN, {})
-        policy = self._policy(plan.root)
+        policy = self._policy(plan.step)
         table: TablePartition
 
         def results(frame: pl.DataFrame, headers: bytes | None) -> None:
@@ -385,7 +385,8 @@ class StreamEngine:
 
     def _policy(self, root: Step) -> ErrorPolicy:
         source = self.plan.stream_of(root)
-        return ErrorPolicy(source, self.write, self.dropped, self.clock, self.recent_drops, self.origins)
+        updates = root.label in self.plan.sql_stages and not root.has_event_time
+        return ErrorPolicy(source, self.write, self.dropped, self.clock, self.recent_drops, self.origins, updates)
 
     def _drop(self, reason: str, record: tuple[str, int, int]) -> None:
         self.dropped[reason] += 1

@@ -60,6 +60,9 @@ REPEATED = "repeated"
 RECORD_ERRORS = cast(tuple[type[Exception], ...], (Exception, PanicException, CancelledError))
 
 _HINT = '; errors="skip" skips such records, dead_letters="TOPIC" keeps them'
+_INTERMEDIATE_HINT = (
+    "; a view also computes intermediate answers, even for empty input, so use TRY_CAST, or nullif(n, 0) as a divisor"
+)
 _CHANGES_HINT = '; the record is a change event, so read its topic with changes="debezium"'
 _CAPTURE_HINT = '; if the topic has change events, read it with changes="debezium"'
 _ENVELOPE_FIELDS = (b'"after":', b'"op":', b'"source":')
@@ -114,6 +117,7 @@ class ErrorPolicy:
     clock: EngineClock
     recent: RecentDrops
     origins: OriginMarker | None = None
+    has_intermediate_rows: bool = False  # those of an updating SQL query
 
     def remember(self, reason: str, place: tuple[str, int, int | None], message: str = "") -> None:
         """Keep the topic, partition and offset of a dropped record as an example."""
@@ -123,7 +127,10 @@ class ErrorPolicy:
         """Raises TaskFailed unless the stream tolerates errors."""
         if not self.source.tolerant:
             hint = _changes_hint(record, self.source) if isinstance(error, Broken) and not self.source.changes else ""
-            raise _task_failed(record, describe_failure(error) + hint + _HINT) from error
+            if self.has_intermediate_rows and not isinstance(error, Broken | Unwritable):
+                hint = _INTERMEDIATE_HINT
+            owner = "" if record.topic == self.source.topic else f" (set it on the input {self.source.topic})"
+            raise _task_failed(record, describe_failure(error) + hint + _HINT + owner) from error
         kind, text, stack = type(error).__name__, error_text(error), ""
         example = text if isinstance(error, Broken) else f"{kind}: {text}"
         if failure := user_failure(error):
