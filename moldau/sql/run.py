@@ -6,6 +6,7 @@ import duckdb
 
 from moldau.client.config import Connection
 from moldau.serialization.registry_client import RegistryClient
+from moldau.sql.filters import OFFSET, TIMESTAMP
 from moldau.sql.limits import Limits
 from moldau.sql.report import ScanReport
 from moldau.sql.topics.log import TopicLog
@@ -35,7 +36,15 @@ class QueryRun(ScanReport):
 
     def topic(self, name: str) -> TopicLog:
         """Return a topic's records. All scans of the query end at the same offsets."""
-        has_limit = self.limits.rows_max is not None or "limit" in self.text.lower()
-        return self._logs.get(name) or self._logs.setdefault(
-            name, TopicLog(self.connection, name, self, self.limits.clock_skew_s, has_limit=has_limit)
+        if name in self._logs:
+            return self._logs[name]
+        text = self.text.lower()
+        log = TopicLog(
+            self.connection,
+            name,
+            self,
+            self.limits.clock_skew_s,
+            has_limit=self.limits.rows_max is not None or "limit" in text,
+            has_filter=TIMESTAMP in text or OFFSET in text,
         )
+        return self._logs.setdefault(name, log)

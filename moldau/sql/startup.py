@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import atexit
 import gc
+import os
 import sys
 from importlib import import_module
+
+_YOUNG_OBJECTS_MAX = 50_000  # Numba and decoded records are many objects, and hardly any garbage
 
 
 class _WithoutPandas:
@@ -17,6 +21,7 @@ def import_quickly() -> None:
     """Import what queries need, but not pandas, which pyarrow imports only to test whether a list is a Series."""
     if "pyarrow" in sys.modules or "pandas" in sys.modules:
         return
+    os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # NumPy's idle threads spin
     gc.disable()  # the imports create no garbage
     sys.meta_path.insert(0, finder := _WithoutPandas())
     try:
@@ -25,4 +30,6 @@ def import_quickly() -> None:
         sys.meta_path.remove(finder)
     import_module("moldau.sql.database")
     gc.freeze()
+    gc.set_threshold(_YOUNG_OBJECTS_MAX)
     gc.enable()
+    atexit.register(gc.freeze)  # the last collection would visit all of Numba

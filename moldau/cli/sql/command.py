@@ -133,8 +133,6 @@ def _script(file: str) -> tuple[str, str]:
 
 @contextmanager
 def _database(connection: Connection, url: str | None, programs: Sequence[str]) -> Iterator[Database]:
-    from moldau.cli.records.key_value_formats import registry_login
-    from moldau.cli.services.schema import client_of
     from moldau.serialization.settings import SerializerSettings, is_serializer_setting
     from moldau.sql import Database
 
@@ -149,6 +147,9 @@ def _database(connection: Connection, url: str | None, programs: Sequence[str]) 
             settings = SerializerSettings.parse(own, client, {REGISTRY_VARIABLE: default})
             registry = stack.enter_context(closing(settings.clients()[0]))
         elif chosen:
+            from moldau.cli.records.key_value_formats import registry_login
+            from moldau.cli.services.schema import client_of
+
             registry = stack.enter_context(closing(client_of(registry_login(url))))
         yield stack.enter_context(
             Database(replace(connection, settings=client), registry, programs=_programs(programs, connection))

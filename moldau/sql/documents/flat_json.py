@@ -5,7 +5,8 @@ It gives up on whatever could change a column, cause a warning or be unreadable.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from json.encoder import encode_basestring, encode_basestring_ascii
 from types import ModuleType
 from typing import Any
 
@@ -22,13 +23,32 @@ _EXACT_DIGITS = 15  # a double holds any number with that many
 
 
 def flat_columns(values: ValueSpans, fields: Mapping[str, Shape], wanted: Sequence[str]) -> list[pa.Array] | None:
-    """Return the wanted columns; None unless each value is an object of known `fields`, and fits these columns."""
-    if not 0 < len(fields) <= MAX_FIELDS:
+    """Return the wanted columns; None unless each value is null or an object of known `fields` that fits them."""
+    if not fields or len(wanted) > MAX_FIELDS or (kernels := load_kernels("json_kernels")) is None:
         return None
-    if (kernels := load_kernels("json_kernels")) is None:
-        return None
+    if not (present := values.sizes >= 0).all():
+        columns = flat_columns(values.taken(np.flatnonzero(present)), fields, wanted)
+        return columns and [_with_nulls(column, present) for column in columns]
+    for spans, names in _notations(values, fields):
+        if (columns := _projected(kernels, spans, names, fields, wanted)) is not None:
+            return columns
+    return None
+
+
+def _notations(values: ValueSpans, fields: Mapping[str, Shape]) -> Iterator[tuple[ValueSpans, Sequence[bytes]]]:
+    """Yield the usual notation first. Some writers escape names that are not ASCII, or end a value with a line feed."""
+    spellings = dict.fromkeys(
+        tuple(quote(name)[1:-1].encode() for name in fields) for quote in (encode_basestring, encode_basestring_ascii)
+    )
+    yield from ((values, names) for names in spellings)
+    if (are_lines := values.data[values.begins + values.sizes - 1] == ord("\n")).any():
+        yield from ((values._replace(sizes=values.sizes - are_lines), names) for names in spellings)
+
+
+def _projected(
+    kernels: ModuleType, values: ValueSpans, names: Sequence[bytes], fields: Mapping[str, Shape], wanted: Sequence[str]
+) -> list[pa.Array] | None:
     kinds = [_kind(kernels, fields[name]) if name in wanted else kernels.ANYTHING for name in fields]
-    names = [name.encode() for name in fields]
     size = len(wanted), len(values.sizes)
     cells = np.zeros(size, np.int64), np.zeros(size, np.int64), np.zeros(size, np.bool_)
     escaped = kernels.project(
@@ -39,7 +59,7 @@ def flat_columns(values: ValueSpans, fields: Mapping[str, Shape], wanted: Sequen
         np.asarray(kinds, np.int64),
         np.asarray([wanted.index(name) if name in wanted else -1 for name in fields], np.int64),
         0,  # no field is required
-        (1 << len(fields)) - 1 | kernels.IS_CLOSED,  # each may be null
+        (1 << len(wanted)) - 1 | kernels.IS_CLOSED,  # each may be null
         *cells,
     )
     if escaped < 0:
@@ -67,7 +87,7 @@ def _column(kernels: ModuleType, shape: Shape, data: Any, cells: Sequence[Any], 
         return pa.nulls(len(present), arrow_field("", shape).type)
     if isinstance(shape, StructShape):
         objects = _objects(shape, ValueSpans(data, numbers[present], (ends - numbers)[present]))
-        return objects if present.all() else objects.take(pa.array(np.cumsum(present) - 1, mask=~present))
+        return _with_nulls(objects, present)
     assert isinstance(shape, Scalar)
     validity = None if present.all() else pa.py_buffer(np.packbits(present, bitorder="little"))
     if shape in (BIGINT, BOOLEAN):
@@ -80,6 +100,10 @@ def _column(kernels: ModuleType, shape: Shape, data: Any, cells: Sequence[Any], 
         return shape.parse(texts)
     _require_doubles(texts.filter(ends - numbers > _EXACT_DIGITS))
     return texts.cast(pa.float64())
+
+
+def _with_nulls(values: pa.Array, present: Any) -> pa.Array:
+    return values if present.all() else values.take(pa.array(np.cumsum(present) - 1, mask=~present))
 
 
 def _objects(shape: StructShape, values: ValueSpans) -> pa.Array:

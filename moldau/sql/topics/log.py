@@ -29,9 +29,8 @@ Chunks = Iterator[tuple[int, RecordColumns]]  # each with its partition
 _POLL_S = 0.1
 _STALL_TIMEOUTS = 3  # of the connection: an election may take longer than one
 _SAMPLE_PARTITIONS, _SAMPLE_RECORDS = 16, 100
-# A scan starts with small fetches and without the kernels, which take a second to load: a LIMIT may end it at once.
-_START_RECORDS, _START_FETCH_BYTES = 4000, 128 << 10
-_START_RECORDS_WITH_LIMIT = 30_000
+# Short scans have small fetches, and do not load the kernels. A long one starts like that if a LIMIT may end it at once.
+_START_RECORDS, _START_FETCH_BYTES = 30_000, 128 << 10
 _LONG_SCAN_RECORDS = 50_000
 _CHUNKS_AHEAD = 2
 _FETCH_BYTES = 4 << 20
@@ -47,7 +46,7 @@ _ELECTING = (
 
 
 class TopicLog:
-    """`ranges` has the offsets of each partition."""
+    """`ranges` has the offsets of each partition. `has_limit` and `has_filter` are guesses that affect only speed."""
 
     def __init__(
         self,
@@ -57,8 +56,10 @@ class TopicLog:
         clock_skew_s: float | None = None,
         *,
         has_limit: bool = False,
+        has_filter: bool = False,
     ) -> None:
-        self._start_records = _START_RECORDS_WITH_LIMIT if has_limit else _START_RECORDS
+        self._has_limit = has_limit
+        self._has_filter = has_filter
         self._clock_skew_s = clock_skew_s
         self.name = name
         self._connection = connection
@@ -78,7 +79,7 @@ class TopicLog:
     def read(self, filter: RecordFilter | None = None) -> Chunks:
         """Yield the records that pass a filter, in the order of their offsets within each partition."""
         ranges = self.ranges if filter is None else self._narrowed(filter)
-        for partition, records in self._fetch(ranges, self._report):
+        for partition, records in self._fetch(ranges):
             if filter is not None:
                 records = selected(records, filter.matches(positions(partition, records)))
             if len(records):
@@ -90,8 +91,10 @@ class TopicLog:
         ranges = [(partition, offsets) for partition, offsets in self.ranges.items() if offsets][:_SAMPLE_PARTITIONS]
         heads = {partition: offsets[:_SAMPLE_RECORDS] for partition, offsets in ranges}
         tails = {partition: offsets[_SAMPLE_RECORDS:][-_SAMPLE_RECORDS:] for partition, offsets in ranges}
-        for part in (heads, tails):
-            yield from self._fetch(part, ScanReport())
+        needs_kernels = self.offset_count >= _LONG_SCAN_RECORDS and not (self._has_limit or self._has_filter)
+        for sampled in (heads, tails):
+            parts = self._parts(dict(sampled), _START_FETCH_BYTES, ScanReport())
+            yield from _chunks(parts, sampled, columns if needs_kernels else columns_without_kernels)
 
     def _warn_of_open_transactions(self) -> None:
         """A transaction that has ended during the scan was only in flight."""
@@ -138,16 +141,17 @@ class TopicLog:
             later = {partition: offsets for partition, offsets in later.items() if kinds[partition] == {APPEND_TIME}}
         return {partition: offsets.start for partition, offsets in later.items()}
 
-    def _fetch(self, ranges: Mapping[int, range], progress: ScanReport) -> Chunks:
+    def _fetch(self, ranges: Mapping[int, range]) -> Chunks:
+        progress = self._report
         left = {partition: offsets for partition, offsets in ranges.items() if offsets}
         total = sum(map(len, left.values()))
         progress.expect(total)
-        count = 0
+        count, is_long = 0, total >= _LONG_SCAN_RECORDS
         try:
-            for part in self._parts(left, _START_FETCH_BYTES, progress):
+            for part in self._parts(left, _START_FETCH_BYTES, progress) if self._has_limit or not is_long else ():
                 yield from _chunks([part], ranges, columns_without_kernels)
                 count += sum(batch.count for batch in part.batches)
-                if count >= self._start_records and total >= _LONG_SCAN_RECORDS:
+                if is_long and count >= _START_RECORDS:
                     break
             if any(left.values()):
                 yield from self._read_ahead(_chunks(self._parts(left, _FETCH_BYTES, progress), ranges, columns))

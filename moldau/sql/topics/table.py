@@ -97,7 +97,7 @@ class TopicBatch:
         return pa.array(numbers, mask=numbers == NULL).cast(RECORD_COLUMNS.field(name).type)
 
     def json(self) -> ValueSpans | None:
-        return self.records.spans if self.records.is_from_kernels and self._is_plain else None
+        return self.records.nullable_spans if self._is_plain else None
 
     def decoded(self) -> Decoded:
         values: Sequence[Any] = self.records.values

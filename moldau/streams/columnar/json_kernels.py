@@ -18,7 +18,9 @@ from moldau.streams.columnar.jit import BLOCK, byte_at, scanner, special_bytes, 
 TEXT, INTEGER, FRACTION, LITERAL, NULL, NESTED, ANYTHING = 1, 2, 3, 4, 5, 6, 7
 # Flags among the bits of the nullable fields.
 CHECKS_CASE = 1 << 61  # a name that differs from a field's only in case is not accepted
-IS_CLOSED = 1 << 62  # no name other than those of the fields is accepted
+# No name other than those of the fields is accepted. They are given with their escapes, and may be any number: the bits
+# of `required` and `nullable` stand for columns then.
+IS_CLOSED = 1 << 62
 
 _MAX_DIGITS = 19
 _MAX_TENTH = ((1 << 63) - 10) // 10  # one more digit could overflow a larger number
@@ -345,8 +347,8 @@ def project(
             else:
                 if byte_at(data, at) != _QUOTE:
                     return -1
-                end = _plain_end(data, at + 1)
-                if byte_at(data, end) != _QUOTE or byte_at(data, end + 1) != _COLON:
+                end = _text_end(data, at + 1) if nullable & IS_CLOSED else _plain_end(data, at + 1)
+                if end < 0 or byte_at(data, end) != _QUOTE or byte_at(data, end + 1) != _COLON:
                     return -1
                 field = np.int64(_field(data, at + 1, end, names, name_ends, np.int64(0)))
                 if field < 0 and nullable & IS_CLOSED:
@@ -378,12 +380,14 @@ def project(
             if field >= 0:
                 wanted, column = kinds[np.uint64(field)], places[np.uint64(field)]
                 expected = np.uint64(field + 1)
-                if seen >> field & 1:
+                index = column if nullable & IS_CLOSED else field
+                bit = 1 << index if index >= 0 else 0
+                if seen & bit:
                     return -1
-                seen |= 1 << field  # type: ignore[assignment]
+                seen |= bit
                 if (wanted == FRACTION and INTEGER <= kind <= FRACTION) or wanted == kind == NESTED:
                     number, end = begin, at
-                elif wanted != kind and wanted < ANYTHING and not (kind == NULL and nullable >> field & 1):
+                elif wanted != kind and wanted < ANYTHING and not (kind == NULL and nullable & bit):
                     return -1
                 if column >= 0 and kind != NULL:
                     numbers[column, record], ends[column, record], present[column, record] = number, end, True

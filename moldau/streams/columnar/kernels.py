@@ -35,7 +35,7 @@ def read_records(data: Any, batches: Any, begins: Any, sizes: Any, timestamps: A
 
     `batches` has a row for each: the end of its records in `data`, their count, the base offset, the base timestamp,
     and 1 if the timestamps' deltas apply. `begins` and `sizes` get a row each for keys, values and headers. The size of
-    null is -1, as is that of no headers.
+    null is -1, as is that of no headers. A line feed replaces their count then, directly after the value.
     """
     at, record = 0, 0
     for batch in range(len(batches)):
@@ -58,6 +58,8 @@ def read_records(data: Any, batches: Any, begins: Any, sizes: Any, timestamps: A
                 begins[field, record], sizes[field, record] = at, max(length, -1)
                 at += max(length, 0)
             begins[2, record], sizes[2, record] = at, stop - at if stop - at > 1 else -1
+            if stop - at == 1:
+                data[at] = _LINE
             offsets[record] = batches[batch, 2] + offset
             timestamps[record] = batches[batch, 3] + batches[batch, 4] * time
             record, at = record + 1, stop

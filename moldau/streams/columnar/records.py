@@ -67,11 +67,11 @@ class ValueSpans(NamedTuple):
 class RecordColumns:
     """Records of one partition. `headers` has a cell of `pack_headers` for each record, or is None if none has any."""
 
-    __slots__ = ("_packed", "_spans", "_values", "headers", "keys", "offsets", "timestamps")
+    __slots__ = ("_keys", "_packed", "_spans", "_values", "headers", "offsets", "timestamps")
 
     def __init__(
         self,
-        keys: pl.Series,
+        keys: pl.Series | ValueSpans,
         values: Sequence[bytes | None] | ValueSpans,
         timestamps: Numbers,
         offsets: Numbers,
@@ -79,7 +79,7 @@ class RecordColumns:
         headers: pl.Series | None = None,
     ) -> None:
         self.headers = headers
-        self.keys = keys
+        self._keys = keys
         self._spans = values if isinstance(values, ValueSpans) else None
         self._values: Sequence[bytes | None] | None = None if isinstance(values, ValueSpans) else values
         self._packed: PackedValues | None = None
@@ -88,6 +88,13 @@ class RecordColumns:
 
     def __len__(self) -> int:
         return len(self.offsets)
+
+    @property
+    def keys(self) -> pl.Series:
+        keys = self._keys
+        if isinstance(keys, ValueSpans):
+            keys = self._keys = keys.to_column()
+        return keys
 
     @property
     def values(self) -> Sequence[bytes | None]:
@@ -100,6 +107,11 @@ class RecordColumns:
     def is_from_kernels(self) -> bool:
         """Whether the kernels have decoded the records, so that they are loaded and `spans` copies nothing."""
         return self._spans is not None
+
+    @property
+    def nullable_spans(self) -> ValueSpans | None:
+        """Return the values, null ones included, if the kernels have decoded the records."""
+        return self._spans
 
     @property
     def spans(self) -> ValueSpans | None:
@@ -224,7 +236,8 @@ def _compiled(part: FetchedPartition, kernels: ModuleType) -> RecordColumns:
         raise CorruptData(f"a record of the batch at offset {part.batches[corrupt].base_offset} is corrupt")
     keys, values, headers = (ValueSpans(data, *each) for each in zip(begins, sizes, strict=True))
     cells = headers.to_column() if headers.sizes.max(initial=0) > 0 else None
-    data[headers.begins] = _LINE  # directly after each value
-    records = RecordColumns(keys.to_column(), values, timestamps, offsets, headers=cells)
+    if cells is not None:
+        data[headers.begins] = _LINE  # the kernel has done that for the records without headers
+    records = RecordColumns(keys, values, timestamps, offsets, headers=cells)
     new = offsets >= part.position
     return records if new.all() else records.only(np.flatnonzero(new).tolist())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import json
 
 import pytest
 
@@ -35,3 +36,15 @@ def test_the_kernel_accepts_only_what_fits_without_a_warning() -> None:
             assert (widened(shape, values), list(caveats("v", shape, values))) == (shape, []), text
             assert columns == [arrow_array(shape, values)], text
     assert accepted >= 80
+
+
+@pytest.mark.parametrize(("is_ascii", "ending"), [(False, ""), (True, ""), (True, "\n")])
+def test_the_kernel_reads_ordinary_json(is_ascii: bool, ending: str) -> None:
+    row = {f"f{number}": number for number in range(100)} | {"größe": 'ä "\n', "a\\b": {"é": 1}, "tags": [{"a": 1}]}
+    lines = [(json.dumps(row, ensure_ascii=is_ascii) + ending).encode()] * 256
+    spans = from_lists([None] * 256, lines, [0] * 256, range(256)).spans
+    spans.sizes[0] = -1
+    fields, wanted = widened(scalars.UNKNOWN, [row]).fields, ["f1", "f65", "größe", "a\\b"]
+    columns = flat_columns(spans, fields, wanted)
+    assert [column.to_pylist()[:2] for column in columns] == [[None, row[name]] for name in wanted]
+    assert flat_columns(spans.taken(slice(1)), fields, wanted)[0].to_pylist() == [None]
