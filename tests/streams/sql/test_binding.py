@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.sql_views import check_query
+from tests.support.sql_views import check_query, view_app
 
 pytestmark = pytest.mark.slow
 
@@ -65,3 +65,10 @@ def test_a_view_equals_duckdb(query):
 def test_a_view_reads_another_one(kind):
     setup = f"CREATE {kind} counts(n) AS SELECT count(*) FROM bids GROUP BY item"
     assert check_query("SELECT a.n FROM counts a JOIN counts b USING (n)", setup=setup, commit_every=20)
+
+
+@pytest.mark.parametrize(("function", "partition"), [("max", "item"), ("min", "price % 2")])
+def test_a_comparison_with_the_extreme_stores_only_the_winners(function, partition):
+    query = f"SELECT seq, {function}(price) OVER (PARTITION BY {partition}) AS best FROM bids QUALIFY price = best"
+    assert "up to rank 1" in view_app(query).plan().describe()
+    assert check_query(query, commit_every=20)

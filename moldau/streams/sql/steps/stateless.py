@@ -12,6 +12,7 @@ from moldau.streams.dsl.values.schema import struct_type
 from moldau.streams.dsl.values.value_classes import ValueField
 from moldau.streams.sql.nodes import Computation, Filter, Lookup, Scan, Unnest, field, fields_in
 from moldau.streams.sql.relations import Relation
+from moldau.streams.sql.steps.over.extremes import as_top_rows
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.translation import Source, Translation
 from moldau.streams.sql.values.types import field_type
@@ -22,6 +23,8 @@ def build_scan(node: Scan, needed: set[str], translation: Translation) -> Relati
 
 
 def build_filter(node: Filter, needed: set[str], translation: Translation) -> Relation:
+    if (top_rows := as_top_rows(node, translation)) is not None:
+        return translation.build(top_rows, needed)
     return translation.filtered(translation.build(node.input, needed | fields_in(node.condition)), node.condition)
 
 
