@@ -19,7 +19,7 @@ from moldau.serialization.registry_client import RegistryClient
 from moldau.sql.catalog import Catalog, OpenTable, macro_of
 from moldau.sql.declarations.script import Declarations
 from moldau.sql.errors import QueryError
-from moldau.sql.execution import DISABLED_OPTIMIZERS, Execution, own_tables, query_error
+from moldau.sql.execution import DISABLED_OPTIMIZERS, SESSION_FUNCTIONS, Execution, own_tables, query_error
 from moldau.sql.limits import Limits
 from moldau.sql.report import Progress
 from moldau.sql.result import Result, no_rows
@@ -71,6 +71,7 @@ class Database:
         self.duckdb.execute("SET TimeZone = 'UTC'; SET python_enable_replacements = 0; SET enable_progress_bar = 0")
         if self.limits.rows_max is not None:  # or DuckDB computes megabytes of rows ahead
             self.duckdb.execute("SET streaming_buffer_size = '64KB'")
+        self.duckdb.execute(";".join(f"CREATE MACRO {quoted(name)}(hidden) AS NULL" for name in SESSION_FUNCTIONS))
         mask_of = masks or (lambda _topic: None)
         self.add_table_function("topic", lambda run, topic: topic_table(run, topic, mask_of(topic)))
         self.add_table_function("latest", lambda run, topic: latest_table(run, topic, mask_of(topic)))

@@ -9,8 +9,10 @@ Only a scan can prove a type too narrow, and DuckDB omits one whose condition no
 
 from __future__ import annotations
 
+import os
 import re
 from contextlib import ExitStack
+from pathlib import Path
 from typing import Any
 
 import duckdb
@@ -25,6 +27,8 @@ from moldau.sql.tables import Inference, ScannedTable, quoted
 
 # These would remove a scan without leaving an EMPTY_RESULT in the plan.
 DISABLED_OPTIMIZERS = "empty_result_pullup,statistics_propagation"
+# Without parentheses, DuckDB would call these in place of a field that no sampled record has.
+SESSION_FUNCTIONS = ("user", "current_user", "session_user", "current_role")
 
 _MISSING_TABLE = re.compile(r"Catalog Error: Table with name \"?(.+?)\"? does not exist!")
 _DOTTED_NAME = re.compile(r'"([\w-]*\.[\w.-]*)"')
@@ -35,6 +39,9 @@ _CONDITION = re.compile(r"(?i)\b(WHERE|HAVING|QUALIFY|JOIN)\b")
 _NO_ROWS = re.compile(r"(?i)\bLIMIT\s+0\s*$")
 _UNORDERED = re.compile(r"(?i)\b(first|last)\s*\((?![^)]*\bORDER\s+BY\b)[^()]*\)(?!\s*OVER\b)")
 _DUCKDB_CATALOG = re.compile(r"(?i)\b(information_schema\.|duckdb_(tables|columns)\b)")
+_COPY_TARGET = re.compile(r"(?i)\bTO\b\s*(?:'([^']*)')?")  # empty unless it is a literal
+_NUMBER_AS_TIME = re.compile(r"(?=.*\b(BIGINT|DOUBLE)\b)(?=.*\b(TIMESTAMP|DATE|INTERVAL)\b)")
+_HIDDEN_FUNCTION = re.compile(rf'(?i)Binder Error: Macro "?({"|".join(SESSION_FUNCTIONS)})"?\(\) does not support')
 # Further fields or wider types may resolve these errors.
 _OF_COLUMNS = re.compile(r"(Binder|Conversion) Error: (?!.*(GROUP BY clause|Ambiguous|cannot contain))")
 
@@ -64,6 +71,10 @@ class Execution:
                 if self._resolve(str(error)):
                     continue
                 advice = [line for inference in self._inferences() for line in inference.advice()]
+                if self._tables and _NUMBER_AS_TIME.match(str(error)):
+                    advice.append("for a number since 1970, write to_timestamp(SECONDS) or to_timestamp(MS / 1000)")
+                if function := _HIDDEN_FUNCTION.match(str(error)):
+                    raise QueryError(f"Binder Error: Referenced column {quoted(function[1])} was not found") from None
                 if _OF_COLUMNS.match(str(error)) and (notes := dict.fromkeys([*advice, *self._run.warnings()])):
                     raise QueryError("\n".join([str(error), *notes])) from None
                 raise
@@ -119,6 +130,17 @@ class Execution:
         table = self._tables[name] = self._catalog.open(self._run, name)
         if table.inference and _DESCRIBES.search(self._text):
             table.inference.complete()
+        if table.inference and self._kind in ("COPY", "MULTI") and _may_write_to_pipe(self._text):
+            table.inference.settle()
+
+
+def _may_write_to_pipe(text: str) -> bool:
+    """Unlike a file, a pipe would keep the rows of a failed attempt."""
+    paths = [os.path.expanduser(path) for path in _COPY_TARGET.findall(text)]
+    return any(
+        not path or path.startswith(("/dev/", "/proc/")) or Path(path).is_fifo() or Path(path).is_char_device()
+        for path in paths
+    )
 
 
 def own_tables(engine: duckdb.DuckDBPyConnection) -> list[str]:

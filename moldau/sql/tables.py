@@ -34,6 +34,9 @@ class Inference(Protocol):
     def complete(self) -> None:
         """Learn all columns, for DESCRIBE."""
 
+    def settle(self) -> None:
+        """Learn from all rows, so that the statement will not start again."""
+
     def advice(self) -> Iterator[str]:
         """Say what about the columns may have failed the query."""
 

@@ -1,8 +1,9 @@
-"""Applies masking rules to records before SQL sees them, with the same result as on a topic's page."""
+"""Applies masking rules to records before SQL sees them, as on a topic's page. A rule also follows renames."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from itertools import product
 from typing import Any
 
 from moldau.console.records.display import OPAQUE_FIELDS, UNDECODED
@@ -19,12 +20,13 @@ def record_mask(mask: TopicMask) -> RecordMask | None:
 
     def masked(record: DecodedRecord) -> DecodedRecord:
         headers = [(name, header(name, value)) for name, value in record.headers]
-        return DecodedRecord(_masked(record.key, mask.key), _masked(record.value, mask.value), headers)
+        key = _masked(record.key, mask.key, record.synonyms)
+        return DecodedRecord(key, _masked(record.value, mask.value, record.synonyms), headers)
 
     return masked if mask else None
 
 
-def _masked(value: Any, rules: Sequence[FieldMask]) -> Any:
+def _masked(value: Any, rules: Sequence[FieldMask], synonyms: Mapping[str, frozenset[str]]) -> Any:
     if value is None or not rules:
         return value
     for rule in rules:
@@ -34,7 +36,8 @@ def _masked(value: Any, rules: Sequence[FieldMask]) -> Any:
         return UNDECODED
     try:
         for rule in rules:
-            value = mask_fields(value, (*rule.fields, *OPAQUE_FIELDS), rule.text)
+            paths = (path for field in rule.fields for path in product(*(synonyms.get(name, [name]) for name in field)))
+            value = mask_fields(value, (*paths, *OPAQUE_FIELDS), rule.text)
     except RecursionError:
         return UNDECODED
     return value

@@ -109,6 +109,14 @@ def _times_of_day(texts: pa.Array) -> pa.Array:
     return moments.cast(pa.timestamp("us")).cast(pa.time64("us"))
 
 
+def _durations(texts: pa.Array) -> pa.Array:
+    """Parse Protobuf's form, such as 1.5s."""
+    if pc.match_substring_regex(texts, r"^-?\d{1,12}(\.\d{1,9})?s$").false_count:
+        raise ValueError("INTERVAL")
+    micros = pc.replace_substring(texts, "s", "e6").cast(pa.decimal128(DIGITS_MAX, 0))
+    return micros.cast(pa.int64()).cast(pa.duration("us"))
+
+
 def decimal_type(precision: int, scale: int) -> Scalar:
     """Return the type for a schema's decimals, which Avro's JSON form has as text."""
     arrow = pa.decimal128(min(precision, DIGITS_MAX), min(scale, DIGITS_MAX))
@@ -128,6 +136,7 @@ DATE = _time_type("DATE", pa.date32(), _DATE)
 TIMESTAMP = _time_type("TIMESTAMP", pa.timestamp("us"), _DATE_TIME)
 TIMESTAMPTZ = _time_type("TIMESTAMPTZ", pa.timestamp("us", "UTC"), _DATE_TIME)
 TIME = Scalar("TIME", pa.time64("us"), (str,), parse=_times_of_day)
+INTERVAL = Scalar("INTERVAL", pa.duration("us"), (str,), parse=_durations)
 BLOB = Scalar("BLOB", pa.binary(), (bytes,))
 LATIN_1 = Scalar("LATIN_1", pa.binary(), (str,), _each(lambda text: text.encode("latin-1")))
 BASE_64 = Scalar("BASE_64", pa.binary(), (str,), _each(partial(base64.b64decode, validate=True)))
@@ -143,8 +152,9 @@ TIME_TEXT = replace(VARCHAR, caveat="is compared as text, because its times diff
 NUMBER_TEXT = replace(
     VARCHAR, caveat="is compared as text, because its numbers are in quotes; cast it to DECIMAL(38, 9)"
 )
+INTEGER_TEXT = replace(VARCHAR, caveat="is compared as text, because its numbers are in quotes; cast it to BIGINT")
 
-_TRUNCATING = {scalar: _truncating(scalar) for scalar in (TIMESTAMPTZ, TIMESTAMP)}
+_TRUNCATING = {scalar: _truncating(scalar) for scalar in (TIMESTAMPTZ, TIMESTAMP, TIME, INTERVAL)}
 
 
 def widened_scalar(scalar: Scalar, values: Sequence[Any]) -> Scalar:
@@ -166,7 +176,7 @@ def _candidates(scalar: Scalar, values: Sequence[Any]) -> Iterator[Scalar]:
         scales = (-int(value.as_tuple().exponent) for value in values if type(value) is Decimal and value.is_finite())
         yield decimal_type(DIGITS_MAX, max([getattr(scalar.arrow, "scale", 0), *scales]))
     if scalar == UNKNOWN and classes == {str}:
-        yield from (TIMESTAMPTZ, TIMESTAMP, DATE, *_TRUNCATING.values())
+        yield from (TIMESTAMPTZ, TIMESTAMP, DATE, _TRUNCATING[TIMESTAMPTZ], _TRUNCATING[TIMESTAMP])
         yield _text_type(pa.array(values, pa.string()))
     if scalar == UNKNOWN:
         yield from (BOOLEAN, BIGINT, BLOB)
@@ -188,5 +198,6 @@ def _text_type(texts: pa.Array) -> Scalar:
 
     if are_most(_WHOLE_TIME):
         return TIME_TEXT
-    has_fractions = pc.match_substring(texts, ".").true_count  # quoted integers are usually ids
-    return NUMBER_TEXT if has_fractions and are_most(r"^-?\d+(\.\d+)?$") else VARCHAR
+    if not are_most(r"^-?\d+(\.\d+)?$"):
+        return VARCHAR
+    return NUMBER_TEXT if pc.match_substring(texts, ".").true_count else INTEGER_TEXT

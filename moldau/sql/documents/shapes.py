@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Container, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from decimal import Decimal
 from itertools import accumulate, chain, count
 from types import NoneType
@@ -16,6 +16,7 @@ from moldau.sql.documents.scalars import (
     DOUBLE,
     DOUBLE_DIGITS,
     JSON,
+    MISFIT,
     MIXED,
     UNKNOWN,
     Scalar,
@@ -46,6 +47,7 @@ class ListShape:
 @dataclass(frozen=True)
 class MapShape:
     item: Shape
+    key: pa.DataType = UNKNOWN.arrow  # the values have their keys as text
 
 
 Shape = Scalar | StructShape | ListShape | MapShape
@@ -71,8 +73,13 @@ def widened(shape: Shape, values: Sequence[Any], depth: int = 0) -> Shape:
         return widened_scalar(shape, values)
     if classes != {list if isinstance(shape, ListShape) else dict}:
         return JSON
+    if isinstance(shape, MapShape) and shape.key != pa.string():
+        try:
+            _keys(shape, values)
+        except MISFIT:
+            shape = MapShape(shape.item)
     if not isinstance(shape, StructShape):
-        return type(shape)(widened(shape.item, _items(shape, values), depth + 1))
+        return replace(shape, item=widened(shape.item, _items(shape, values), depth + 1))
     names = dict.fromkeys(chain(shape.fields, *filter(None, values)))
     if len(names) > max(_FIELDS_MAX, len(shape.fields)):
         return widened(MapShape(UNKNOWN), values, depth)
@@ -89,8 +96,8 @@ def with_declared(shape: Shape, declared: Shape) -> Shape:
             return StructShape({**known, **added})
         case ListShape(item), ListShape(other):
             return ListShape(with_declared(item, other))
-        case MapShape(item), MapShape(other):
-            return MapShape(with_declared(item, other))
+        case MapShape(item, key), MapShape(other):
+            return MapShape(with_declared(item, other), key)
         case Scalar("DECIMAL", first), Scalar("DECIMAL", second):
             scale = max(first.scale, second.scale)
             return decimal_type(max(first.precision - first.scale, second.precision - second.scale) + scale, scale)
@@ -101,8 +108,8 @@ def arrow_field(name: str, shape: Shape) -> pa.Field:
     match shape:
         case ListShape(item):
             return pa.field(name, pa.list_(arrow_field("item", item)))
-        case MapShape(item):
-            return pa.field(name, pa.map_(pa.string(), arrow_field("value", item)))
+        case MapShape(item, key):
+            return pa.field(name, pa.map_(key, arrow_field("value", item)))
         case StructShape(fields) if fields:
             return pa.field(
                 name, pa.struct([arrow_field(inner, fields[field]) for field, inner in shape.sql_names.items()])
@@ -126,8 +133,7 @@ def arrow_array(shape: Shape, values: Sequence[Any]) -> pa.Array:
     offsets = pa.array(accumulate((len(value or ()) for value in values), initial=0), pa.int32()).buffers()[1]
     items = arrow_array(shape.item, _items(shape, values))
     if isinstance(shape, MapShape):
-        keys = pa.array(chain(*filter(None, values)), pa.string())
-        items = pa.StructArray.from_arrays([keys, items], fields=[kind.key_field, kind.item_field])
+        items = pa.StructArray.from_arrays([_keys(shape, values), items], fields=[kind.key_field, kind.item_field])
     return pa.Array.from_buffers(kind, len(values), [validity, offsets], children=[items])
 
 
@@ -147,6 +153,10 @@ def caveats(path: str, shape: Shape, values: Sequence[Any]) -> Iterator[str]:
 
 def field_values(objects: Sequence[Any], name: str) -> list[Any]:
     return [value.get(name) if value else None for value in objects]
+
+
+def _keys(shape: MapShape, values: Sequence[Any]) -> pa.Array:
+    return pa.array(chain(*filter(None, values)), pa.string()).cast(shape.key)
 
 
 def _items(shape: ListShape | MapShape, values: Sequence[Any]) -> list[Any]:

@@ -6,6 +6,7 @@ or a field appears that the query may use, the columns change and the statement 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from types import NoneType
@@ -23,7 +24,7 @@ from moldau.sql.documents.shapes import Shape, arrow_array, caveats
 from moldau.sql.documents.usage import FieldUsage
 from moldau.sql.errors import ColumnsChanged, QueryError
 from moldau.sql.run import QueryRun
-from moldau.sql.tables import Scan, ScannedTable
+from moldau.sql.tables import Scan, ScannedTable, quoted
 
 _SAMPLE_ROWS = 4000
 _SLICE_ROWS = 2048  # exist as Python objects at a time
@@ -74,10 +75,20 @@ class DocumentTable:
                 return
             count += sum(size for size, _ in self._converted(batch, list(self._columns.shapes)))
 
+    def settle(self) -> None:
+        before = None
+        while before != self._columns.shapes:  # a wider type may not hold the earlier values
+            before = dict(self._columns.shapes)
+            for batch in self._read(Scan(self._fixed.names)):
+                for _ in self._converted(batch, list(self._columns.shapes)):
+                    pass
+
     def advice(self) -> Iterator[str]:
         if self._bound == {VALUE: UNKNOWN}:
             yield f"{self._name} has no values yet, so its columns are unknown: declare them with CREATE TABLE"
         for column, shape in self._bound.items():
+            if re.search(r"\W", column) and self._usage.names(column, before='(?<!")'):
+                yield f"write the column {column} of {self._name} in double quotes: {quoted(column)}"
             if shape == UNKNOWN and self._usage.names(column):
                 yield f"{column} is NULL in all of {self._name}, so it has no type: cast it, as in {column}::DOUBLE"
             elif self._usage.names(column):

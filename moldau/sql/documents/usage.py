@@ -7,11 +7,17 @@ from collections.abc import Iterator, Mapping
 
 import pyarrow as pa
 
-from moldau.sql.documents.scalars import Scalar
+from moldau.sql.documents.scalars import INTEGER_TEXT, Scalar
 from moldau.sql.documents.shapes import MapShape, Shape, StructShape
 
 # With these, a query may use a column that it does not name, although it does not read all columns.
 _PATTERNS = re.compile(r"(?i)\b(COLUMNS|EXCLUDE|REPLACE|NATURAL|UNPIVOT)\b|\*\s*(EXCEPT|NOT|I?LIKE|GLOB|SIMILAR)\b")
+
+_BEFORE_ORDERED = (
+    r"((min|max|_by|median|quantile|greatest|least|sum|avg)\w*\s*\([^()]*"
+    r"|order\s+by\b[^;]*|(<|(?<![<>-])>)=?\s*[\w.\"]*)"
+)
+_ORDER_WITHOUT_NAME = re.compile(r"\border\s+by\s+([^;()]*,\s*)?(all\b|\d)")
 
 
 class FieldUsage:
@@ -31,6 +37,8 @@ class FieldUsage:
 
     def type_warnings(self, field: str, shape: Shape, prefix: str = "") -> Iterator[str]:
         path = prefix + field
+        if shape == INTEGER_TEXT and not self._may_order_by(field):  # quoted integers are usually ids
+            return
         if isinstance(shape, Scalar):
             if shape.caveat and (shape.arrow != pa.string() or self._uses_unconverted(field)):
                 yield f"{path} {shape.caveat}"
@@ -47,6 +55,16 @@ class FieldUsage:
         for field, name in sql_names.items():
             if field and field != name and self.names(field) and not self.names(name):
                 yield f"the field {prefix}{field} is in the column {prefix}{name}, because its name is taken"
+
+    def _may_order_by(self, field: str) -> bool:
+        is_compared = self.names(field, after=r"(<(?!>)|>|(not\s+)?between\b)")
+        is_renamed = self.names(field, after=r"as\b[^;]*\border\s+by\b")
+        return (
+            is_compared
+            or is_renamed
+            or self.names(field, _BEFORE_ORDERED)
+            or bool(_ORDER_WITHOUT_NAME.search(self._text))
+        )
 
     def _uses_unconverted(self, field: str) -> bool:
         is_converted = self.names(field, after="(::|->)") or self.names(field, r"cast\s*\([^()]*", r"as\b")

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache
+from itertools import chain
 from typing import Any, NamedTuple
 
 import msgspec
@@ -36,11 +37,15 @@ _row_headers = lru_cache(CACHED_SCHEMAS)(RowHeaders)
 
 
 class DecodedRecord(NamedTuple):
-    """A key or value is None, a JSON value, plain text, or the bytes that could not be decoded."""
+    """A key or value is None, a JSON value, plain text, or the bytes that could not be decoded.
+
+    `synonyms` has all names for each name of a renamed field. A rule for one of them must hide the others too.
+    """
 
     key: Any
     value: Any
     headers: list[Header]
+    synonyms: Mapping[str, frozenset[str]] = {}
 
 
 RecordMask = Callable[[DecodedRecord], DecodedRecord]
@@ -52,22 +57,23 @@ class _Payload(NamedTuple):
     is_avro: bool = False
     problem: Unreadable | None = None  # `value` has the bytes then
     upgrade: Upgrade | None = None
+    message: str = ""  # the only name in `value`, for a Protobuf message that is not the first of its file
 
 
 class TopicDecoder:
     def __init__(self, run: QueryRun, topic: str, mask: RecordMask | None) -> None:
         self.mask = mask
-        self.schemas = TopicSchemas(run, topic)
-        self._key_schemas = TopicSchemas(run, topic)
+        self.schemas = TopicSchemas(run, topic, "value", is_masked=mask is not None)
+        self._key_schemas = TopicSchemas(run, topic, "key", is_masked=mask is not None)
         self._topic = topic
         self._run = run
         self._is_named = lru_cache(run.limits.columns_max)(FieldUsage(run.text).names)
-        self._new_shapes: dict[int, Shape] = {}
+        self._new_shapes: dict[int, Sequence[Shape]] = {}
 
     def take_shapes(self) -> list[Shape]:
         """Return what the schemas of the values since the last call declare."""
-        shapes, self._new_shapes = list(self._new_shapes.values()), {}
-        return [self.schemas.latest_shape(), *shapes] if shapes else []
+        shapes, self._new_shapes = self._new_shapes, {}
+        return list(chain.from_iterable(shapes.values()))
 
     def value(self, data: bytes | None, headers: list[Header]) -> Any:
         """Return the value of a row, or an Unreadable."""
@@ -76,13 +82,15 @@ class TopicDecoder:
         if payload.upgrade is None or type(value) is Unreadable:
             return value
         payload.upgrade(value)
-        return self._masked(value, is_key=False)  # a rule may have the old or the new name of a field
+        return self._masked(value, is_key=False)  # defaults are masked too
 
     def _restored(self, payload: _Payload, headers: list[Header]) -> Any:
-        value, types, is_avro, problem, _ = payload
+        value, types, is_avro, problem, *_ = payload
         if problem is not None:
             return problem if self.mask is None else Unreadable("it cannot be decoded with a registered schema")
-        value = self._masked(value, is_key=False)
+        value = self._masked_payload(payload, is_key=False)
+        if payload.message and type(value) is dict:
+            value = value[payload.message]
         if captured.is_wrapped(value):
             with suppress(*UNREADABLE):
                 types = captured.wrapped_types(exact_json.dumps(value["schema"]))
@@ -99,11 +107,11 @@ class TopicDecoder:
         """Return a key or value to show as text. JSON and text keep their bytes, unless they are masked."""
         if data is None or (self.mask is None and not headers and data[:1] > b"\1" and b'"payload"' not in data):
             return data
-        payload = self._payload(data, headers, is_key=is_key).value
-        value = self._masked(payload, is_key=is_key)
+        payload = self._payload(data, headers, is_key=is_key)
+        value = self._masked_payload(payload, is_key=is_key)
         if is_key and captured.is_wrapped(value):
             return value["payload"]
-        if frame(data, headers, is_key=is_key) is not None or value != payload:
+        if frame(data, headers, is_key=is_key) is not None or value != payload.value:
             return value
         # Bytes may hold more than a mask has seen: an object can have a name twice.
         return value if self.mask is not None and isinstance(value, dict | list) else data
@@ -111,14 +119,23 @@ class TopicDecoder:
     def headers(self, headers: list[Header]) -> list[Header]:
         if self.mask is None:
             return headers
-        key, _, masked = self.mask(DecodedRecord("stream", None, headers))
+        key, _, masked, _ = self.mask(DecodedRecord("stream", None, headers))
         return masked if key == "stream" else [header for header in masked if header[0] not in _STREAM_HEADERS]
+
+    def _masked_payload(self, payload: _Payload, *, is_key: bool) -> Any:
+        """A rule may name a field with or without its Protobuf message."""
+        value = payload.value
+        if payload.message:
+            value = {payload.message: self._masked(value[payload.message], is_key=is_key)}
+        return self._masked(value, is_key=is_key)
 
     def _masked(self, value: Any, *, is_key: bool) -> Any:
         if self.mask is None or value is None:
             return value
-        record = self.mask(DecodedRecord(value, None, []) if is_key else DecodedRecord(None, value, []))
-        masked = record.key if is_key else record.value
+        if is_key:
+            masked = self.mask(DecodedRecord(value, None, [], self._key_schemas.renames.synonyms)).key
+        else:
+            masked = self.mask(DecodedRecord(None, value, [], self.schemas.renames.synonyms)).value
         self._warn_if_used("_key" if is_key else "_value", value, masked)
         if type(masked) is dict and _PERSONAL_ENVELOPE in masked:
             masked = {**masked, _PERSONAL_ENVELOPE: None}
@@ -154,15 +171,18 @@ class TopicDecoder:
         schema = schemas.get(framed.schema, schema_topics(self._topic, headers, data, is_key))
         if isinstance(schema, Unreadable):
             return _Payload(data, problem=schema)
-        if not is_key:
-            self._new_shapes[id(schema)] = schema.shape
-        upgrade = None if is_key else schemas.upgrade(schema.parsed)
+        parsed: Any = schema.parsed
         try:
-            return _Payload(
-                schema.parsed.decode(framed.payload), schema.captured, schema.parsed.kind == "AVRO", upgrade=upgrade
-            )
+            value = parsed.decode(framed.payload)
+            message = parsed.name_in(framed.payload) if parsed.kind == "PROTOBUF" else ""
         except UNREADABLE as error:
             return _Payload(data, problem=Unreadable(f"it does not fit schema {framed.schema}: {error}"))
+        upgrade = None
+        if not is_key:
+            shapes, upgrade = schemas.layout(parsed, message)
+            self._new_shapes[id(shapes)] = shapes
+        is_named = message and type(value) is dict and message in value and message != parsed.name
+        return _Payload(value, schema.captured, parsed.kind == "AVRO", None, upgrade, message if is_named else "")
 
 
 def _without_schema(data: bytes) -> _Payload:

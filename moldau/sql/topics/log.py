@@ -29,9 +29,10 @@ Chunks = Iterator[tuple[int, RecordColumns]]  # each with its partition
 _POLL_S = 0.1
 _STALL_TIMEOUTS = 3  # of the connection: an election may take longer than one
 _SAMPLE_PARTITIONS, _SAMPLE_RECORDS = 16, 100
-# Short scans have small fetches, and do not load the kernels. A long one starts like that if a LIMIT may end it at once.
+# Short scans use small fetches and no kernels. A long one starts like that if a LIMIT may end it at once.
 _START_RECORDS, _START_FETCH_BYTES = 30_000, 128 << 10
 _LONG_SCAN_RECORDS = 50_000
+_COMPACTION_MIN_S = 2.0  # for a new record to replace an older one, its segment must be rolled and cleaned
 _CHUNKS_AHEAD = 2
 _FETCH_BYTES = 4 << 20
 _CHUNK_RECORDS = 65_536  # bounds the memory for batches that compress well
@@ -64,6 +65,7 @@ class TopicLog:
         self.name = name
         self._connection = connection
         self._report = report
+        self._opened_s = time.monotonic()
         with BulkReader(connection) as reader:
             partitions = list(range(self._with_retries(lambda: reader.partitions(name))))
             self._id = reader.topic_id(name)
@@ -172,13 +174,21 @@ class TopicLog:
         with BulkReader(
             self._connection, max_bytes=2 * fetch_bytes, partition_max_bytes=fetch_bytes, max_wait_ms=50
         ) as reader:
+            reader.finds_gaps = True
             reader.seek({(self.name, partition): offsets.start for partition, offsets in left.items()})
             while reader.forget_finished(ends):
                 for part in self._next_parts(reader):
+                    self._warn_of_compaction(part, progress)
                     before = left[part.partition]
                     after = left[part.partition] = range(part.next_position, before.stop)
                     progress.advance(len(before) - len(after), sum(batch.size for batch in part.batches))
                     yield part._replace(batches=[batch for batch in part.batches if batch.base_offset < before.stop])
+
+    def _warn_of_compaction(self, part: FetchedPartition, report: ScanReport) -> None:
+        """A broker does not tell when a gap has formed. A record after the query's end may have caused it."""
+        is_suspect = part.first_gap is not None and part.first_gap < self.ranges[part.partition].stop < part.end
+        if is_suspect and time.monotonic() - self._opened_s >= _COMPACTION_MIN_S:
+            report.warn(f"{self.name}: if compaction has run during the query, keys updated meanwhile may be missing")
 
     def _next_parts(self, reader: BulkReader) -> list[FetchedPartition]:
         deadline_s = time.monotonic() + _STALL_TIMEOUTS * self._connection.timeout_s

@@ -11,7 +11,7 @@ from moldau.serialization.schemas.avro.types import AvroArray, AvroMap, AvroReco
 from moldau.serialization.structs.connect_json import only_branch
 from moldau.sql.documents import scalars
 from moldau.sql.documents.scalars import UNKNOWN
-from moldau.sql.documents.shapes import ListShape, MapShape, Shape, StructShape
+from moldau.sql.documents.shapes import ListShape, MapShape, Shape, StructShape, arrow_field
 
 _DEPTH_MAX = 8
 _PLAIN = {
@@ -29,6 +29,21 @@ _LOGICAL = {
     **dict.fromkeys(("timestamp-millis", "timestamp-micros", "timestamp-nanos", "date-time"), scalars.TIMESTAMPTZ),
     **dict.fromkeys(("local-timestamp-millis", "local-timestamp-micros", "local-timestamp-nanos"), scalars.TIMESTAMP),
 }
+_WELL_KNOWN = {
+    "google.protobuf.Timestamp": scalars.TIMESTAMPTZ,
+    "google.protobuf.Duration": scalars.INTERVAL,
+    "google.protobuf.BoolValue": scalars.BOOLEAN,
+    "google.protobuf.StringValue": scalars.VARCHAR,
+    "google.protobuf.BytesValue": scalars.BASE_64,
+    **dict.fromkeys(("google.protobuf.FloatValue", "google.protobuf.DoubleValue"), scalars.DOUBLE),
+    **dict.fromkeys(("google.protobuf.Int32Value", "google.protobuf.UInt32Value"), scalars.BIGINT),
+    # Their JSON form is text.
+    **dict.fromkeys(("google.protobuf.Int64Value", "google.protobuf.UInt64Value"), scalars.decimal_type(20, 0)),
+    # See `protobuf_upgrades`. Each decimal has its own scale.
+    "google.type.Date": scalars.DATE,
+    "google.type.TimeOfDay": scalars.TIME,
+    "confluent.type.Decimal": scalars.decimal_type(scalars.DIGITS_MAX, 0),
+}
 _CONVERTED = ("io.debezium.time.", "io.debezium.data.VariableScale", "org.apache.kafka.connect.data.")  # see `captured`
 
 
@@ -38,7 +53,7 @@ def declared_shape(schema: Any) -> Shape:
         return _avro(schema.type, ())
     if schema.kind == "JSON":
         return _json(schema.document.root, ())
-    return _message(schema.linked.paths.candidates([0])[0], ()) if schema.name else UNKNOWN
+    return message_shape(schema.linked.paths.candidates([0])[0]) if schema.name else UNKNOWN
 
 
 def _avro(kind: AvroType, outer: tuple[AvroType, ...]) -> Shape:
@@ -81,12 +96,10 @@ def _json(node: Any, outer: tuple[int, ...]) -> Shape:
     return UNKNOWN
 
 
-def _message(message: Any, outer: tuple[str, ...]) -> Shape:
-    name = message.full_name
-    if name == "google.protobuf.Timestamp":
-        return scalars.TIMESTAMPTZ
-    if name in ("google.protobuf.Int64Value", "google.protobuf.UInt64Value"):  # their JSON form is text
-        return scalars.decimal_type(20, 0)
+def message_shape(message: Any, outer: tuple[str, ...] = ()) -> Shape:
+    """`message` is a Protobuf descriptor."""
+    if (name := message.full_name) in _WELL_KNOWN:
+        return _WELL_KNOWN[name]
     if name.startswith("google.protobuf.") or name in outer or len(outer) > _DEPTH_MAX:
         return UNKNOWN
     return StructShape({field.name: _field(field, (*outer, name)) for field in message.fields})
@@ -95,13 +108,14 @@ def _message(message: Any, outer: tuple[str, ...]) -> Shape:
 def _field(field: Any, outer: tuple[str, ...]) -> Shape:
     message = field.message_type
     if message is not None and message.GetOptions().map_entry:
-        return MapShape(_field(message.fields_by_name["value"], outer))
+        key, value = (_field(message.fields_by_name[name], outer) for name in ("key", "value"))
+        return MapShape(value, arrow_field("key", key).type)
     plain = {
         field.TYPE_BOOL: scalars.BOOLEAN,
         field.TYPE_BYTES: scalars.BASE_64,
         **dict.fromkeys((field.TYPE_FLOAT, field.TYPE_DOUBLE), scalars.DOUBLE),
         **dict.fromkeys((field.TYPE_STRING, field.TYPE_ENUM), scalars.VARCHAR),
     }
-    item = plain.get(field.type, scalars.BIGINT) if message is None else _message(message, outer)
+    item = plain.get(field.type, scalars.BIGINT) if message is None else message_shape(message, outer)
     is_repeated = field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED
     return ListShape(item) if is_repeated else item

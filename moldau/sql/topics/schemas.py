@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from functools import cached_property
+from http import HTTPStatus
 from typing import Any, NamedTuple
 
 from moldau.serialization.changes import column_types
@@ -20,7 +22,8 @@ from moldau.sql.documents.shapes import Shape
 from moldau.sql.errors import QueryError
 from moldau.sql.run import QueryRun
 from moldau.sql.topics.avro_upgrades import Upgrade, upgrade_of
-from moldau.sql.topics.schema_shapes import declared_shape
+from moldau.sql.topics.renames import Renames
+from moldau.sql.topics.schema_shapes import declared_shape, message_shape
 
 _LOOKUPS_MAX = 1000  # binary data can look like any number of ids
 _NO_REGISTRY = "it has a schema id, but no registry is set; use MOLDAU_REGISTRY or schema.registry.url"
@@ -28,38 +31,48 @@ _NO_REGISTRY = "it has a schema id, but no registry is set; use MOLDAU_REGISTRY 
 
 class TopicSchema(NamedTuple):
     parsed: ParsedSchema
-    shape: Shape
     captured: ColumnType
 
 
-class TopicSchemas:
-    """Of either the keys or the values."""
+class Layout(NamedTuple):
+    """What the newest schema and a value's own declare, and what adds the fields of the newest to the value."""
 
-    def __init__(self, run: QueryRun, topic: str) -> None:
+    shapes: Sequence[Shape]
+    upgrade: Upgrade | None
+
+
+class TopicSchemas:
+    """Of either the keys or the values. If they are masked, `renames` covers all versions of each schema in use."""
+
+    def __init__(self, run: QueryRun, topic: str, part: str, *, is_masked: bool) -> None:
+        self.renames = Renames()
+        self._is_masked = is_masked
+        self._subject = f"{topic}-{part}"
+        self._searched_subjects: set[str] = set()
         self._run = run
         self._topic = topic
         self._schemas: dict[tuple[int | str, str], TopicSchema | Unreadable] = {}
-        self._upgrades: dict[ParsedSchema, Upgrade | None] = {}
+        self._layouts: dict[tuple[ParsedSchema, str], Layout] = {}
         self._outage: Unreadable | None = None
 
     def latest_shape(self) -> Shape:
         """Return the columns of the newest schema for the topic's values, which no record may have yet."""
-        return UNKNOWN if self._latest is None else self._latest.shape
+        return UNKNOWN if self._latest is None else declared_shape(self._latest.parsed)
 
-    def upgrade(self, schema: ParsedSchema) -> Upgrade | None:
-        """Return what adds the fields of the newest schema to a value of this one."""
-        if schema not in self._upgrades:
-            self._upgrades[schema], latest = None, self._latest and self._latest.parsed
-            if isinstance(schema, AvroSchema) and isinstance(latest, AvroSchema):
-                is_latest = schema.formatted("resolved") == latest.formatted("resolved")
-                self._upgrades[schema] = None if is_latest else upgrade_of(schema.type, latest.type, {})
-        return self._upgrades[schema]
+    def layout(self, schema: ParsedSchema, message: str) -> Layout:
+        """Return how to read the values of a schema. `message` is the full name of their type in Protobuf."""
+        if (schema, message) not in self._layouts:
+            latest = self._latest.parsed if self._latest else schema
+            self._layouts[schema, message] = (
+                _message_layout(schema, latest, message) if message else _layout(schema, latest)
+            )
+        return self._layouts[schema, message]
 
     @cached_property
     def _latest(self) -> TopicSchema | None:
         if (registry := self._run.registry) is not None:
             with suppress(RegistryRejected, RegistryUnreachable, SchemaError):
-                return self._parsed(registry, registry.version(f"{self._topic}-value"))
+                return self._parsed(registry, registry.version(self._subject))
         return None
 
     def get(self, name: int | str, topics: str) -> TopicSchema | Unreadable:
@@ -76,16 +89,35 @@ class TopicSchemas:
             return Unreadable(_NO_REGISTRY)
         try:
             if isinstance(name, int):
-                return self._parsed(registry, registry.schema(name, topic=topics))
-            return self._parsed(registry, registry.schema_by_guid(name, topic=topics))
+                registered = registry.schema(name, topic=topics)
+            else:
+                registered = registry.schema_by_guid(name, topic=topics)
+            schema = self._parsed(registry, registered)
+            if self._is_masked and registered.kind != "JSON":
+                self.renames.add(schema.parsed)
+                self._find_renames(registry, registered.id, topics)
+            return schema
         except RegistryUnreachable as error:
             # In a topic without schemas, a damaged record that looks like it has an id must not fail the query.
-            if any(isinstance(schema, TopicSchema) for schema in self._schemas.values()):
+            if any(isinstance(known, TopicSchema) for known in self._schemas.values()):
                 raise QueryError(f"{self._topic} cannot be read: {error}") from None
             self._outage = Unreadable(str(error))
             return self._outage
         except (RegistryRejected, SchemaError) as error:
             return Unreadable(f"schema {name}: {error}")
+
+    def _find_renames(self, registry: RegistryClient, schema_id: int, topics: str) -> None:
+        """If this fails, the records of the schema must not be decoded."""
+        subjects = {self._subject}
+        with _unless_invisible():
+            uses = registry.uses(schema_id, deleted=True, topic=topics) if schema_id >= 0 else []
+            subjects.update(subject for subject, _ in uses)
+        for subject in sorted(subjects - self._searched_subjects):
+            with _unless_invisible():
+                for version in registry.versions(subject, deleted=True):
+                    self._run.check()
+                    self.renames.add(self._parsed(registry, registry.version(subject, version, deleted=True)).parsed)
+            self._searched_subjects.add(subject)
 
     def _parsed(self, registry: RegistryClient, schema: RegisteredSchema) -> TopicSchema:
         if warning := schema.fields.get("warning"):
@@ -97,4 +129,32 @@ class TopicSchemas:
                 captured = column_types.from_avro(parsed.type)
             elif schema.kind == "JSON" and "connect." in schema.text:
                 captured = column_types.from_json_schema(parsed.document.root)
-        return TopicSchema(parsed, declared_shape(parsed), captured)
+        return TopicSchema(parsed, captured)
+
+
+@contextmanager
+def _unless_invisible() -> Iterator[None]:
+    try:
+        yield
+    except RegistryRejected as error:
+        if error.status not in (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND):
+            raise
+
+
+def _layout(schema: ParsedSchema, latest: ParsedSchema) -> Layout:
+    upgrade = None
+    if isinstance(schema, AvroSchema) and isinstance(latest, AvroSchema):
+        is_latest = schema.formatted("resolved") == latest.formatted("resolved")
+        upgrade = None if is_latest else upgrade_of(schema.type, latest.type, {})
+    return Layout([declared_shape(latest), declared_shape(schema)], upgrade)
+
+
+def _message_layout(schema: Any, latest: Any, name: str) -> Layout:
+    from moldau.sql.topics.protobuf_upgrades import MessageUpgrade  # it needs the extra `schema`
+
+    old = new = schema.linked.pool.FindMessageTypeByName(name)
+    if latest.kind == "PROTOBUF":
+        with suppress(KeyError):
+            new = latest.linked.pool.FindMessageTypeByName(name)
+    is_well_known = name.startswith("google.protobuf.")
+    return Layout([message_shape(new), message_shape(old)], None if is_well_known else MessageUpgrade(old, new, {}))

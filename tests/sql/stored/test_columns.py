@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+import os
 from decimal import Decimal
 
 import duckdb
@@ -144,3 +145,34 @@ def test_an_error_names_the_columns_without_values(topics, database) -> None:
 def test_fields_that_only_resemble_an_envelope_are_kept(topics, database) -> None:
     topic = topics.new([Sent({"schema": {"type": "order"}, "payload": 1}, "a"), Sent({"op": "d", "source": {}}, "b")])
     assert database.query(f"SELECT payload, op FROM latest('{topic}')").rows() == [(1, None), (None, "d")]
+
+
+def test_quoted_integers_warn_only_where_their_order_matters(topics, database) -> None:
+    topic = topics.new([{"took": "95"}, {"took": "1200"}])
+    for query in ("SELECT max(took)", "WHERE took > '100'", "ORDER BY took", "SELECT took ORDER BY 1"):
+        assert "took is compared as text" in database.query(f"FROM {topic} {query}").warnings[0]
+    for query in ("SELECT max(took::BIGINT)", "WHERE took <> '95'"):
+        assert not database.query(f"FROM {topic} {query}").warnings
+
+
+def test_errors_advise_on_epoch_numbers_and_dotted_names(topics, database) -> None:
+    topic = topics.new([{"t": 1, "db.ms": 8}])
+    for query, advice in (("WHERE t > now()", "to_timestamp"), ("SELECT db.ms", '"db.ms"')):
+        with pytest.raises(sql.QueryError, match=advice):
+            database.query(f"FROM {topic} {query}")
+
+
+def test_user_is_a_field_and_never_the_user_of_duckdb(topics, database) -> None:
+    topic = topics.new(amid({"n": 1}, {"user": "ann"}))
+    assert database.query(f"SELECT user FROM {topic} WHERE user IS NOT NULL LIMIT 1").rows() == [("ann",)]
+    with pytest.raises(sql.QueryError, match='column "current_user" was not found'):
+        database.query(f"SELECT current_user FROM {topic}")
+
+
+def test_a_late_field_does_not_repeat_what_copy_writes_to_a_pipe(topics, database) -> None:
+    topic = topics.new(amid({"n": 1}, {"late": 1}))
+    reading, writing = os.pipe()
+    with open(reading) as pipe:
+        with open(writing, "w"):
+            database.query(f"COPY (SELECT COLUMNS('^[a-z]') FROM {topic}) TO '/dev/fd/{writing}' (FORMAT csv)")
+        assert pipe.read().split() == ["n,late", *amid("1,", ",1")]

@@ -106,3 +106,14 @@ def test_an_open_transaction_is_reported(topics, database) -> None:
     producer.flush()
     assert "offset 1 of partition 0" in database.query(f"FROM {topic}").warnings[0]
     producer.abort_transaction()
+
+
+@pytest.mark.parametrize("is_updated", [False, True])
+def test_gaps_cause_a_warning_only_if_the_topic_has_grown(topics, database, monkeypatch, is_updated: bool) -> None:
+    monkeypatch.setattr("moldau.sql.topics.log._COMPACTION_MIN_S", 0)
+    monkeypatch.setattr("moldau.client.consumer.bulk_reader._first_gap", lambda position, _: position)
+    topic, report = topics.new([{}]), ScanReport()
+    log = TopicLog(database.connection, topic, report)
+    topics.append(topic, [{}] * is_updated)
+    list(log.read())
+    assert ["compaction" in warning for warning in report.warnings()] == [True] * is_updated

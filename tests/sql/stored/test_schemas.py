@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 from contextlib import closing
-from datetime import UTC, date, datetime, time
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 
 import pytest
 
 from moldau import sql
+from moldau.console.records.masking import HIDDEN, FieldMask, TopicMask
+from moldau.console.sql.record_masks import record_mask
 from moldau.serialization.schemas import parse
 from moldau.serialization.wire_format import VALUE_HEADER, prefix
 from tests.support.registry.memory_registry import MemoryTopic
@@ -126,3 +128,58 @@ def test_only_the_timestamps_of_debezium_have_no_zone(topics, database) -> None:
     fields = [{"field": field, "type": "int64", "name": name} for field, name in names.items()]
     topic = topics.new([{"schema": {"type": "struct", "fields": fields}, "payload": dict.fromkeys(names, 1)}])
     assert database.query(f"FROM {topic}").types[:3] == ["TIMESTAMP", "TIMESTAMP WITH TIME ZONE", "TIMESTAMP"]
+
+
+def proto(fields: str, before: str = "message First {}") -> str:
+    return f'syntax = "proto3"; {before} message Row {{ {fields} }}'
+
+
+def test_older_protobuf_records_are_read_as_with_the_newest_schema(topics, registry, database) -> None:
+    topic = topics.new()
+    old = proto("int32 amt = 1; enum S { A = 0; B = 1; } S state = 2; map<string, Row> parts = 3;")
+    new = proto("int64 amount = 1; enum S { A = 0; C = 1; } S state = 2; map<string, Row> items = 3; bool paid = 4;")
+    value = {"Row": {"amt": 5, "state": "B", "parts": {"a": {"amt": 2}}}}
+    topics.append(topic, [encoded(registry, f"{topic}-old", "PROTOBUF", old, value)])
+    registry.register(f"{topic}-value", new, schemaType="PROTOBUF")
+    rows = database.query(f"SELECT amt, amount, state, items['a'].amount, paid FROM {topic}").rows()
+    assert rows == [(5, 5, "C", 2, False)]
+
+
+def test_well_known_messages_and_map_keys_have_their_sql_types(topics, registry, database) -> None:
+    files = ("google/protobuf/duration", "google/type/date", "google/type/timeofday", "confluent/type/decimal")
+    text = proto(
+        "repeated google.protobuf.Duration a = 1; google.type.Date b = 2; google.type.TimeOfDay c = 3;"
+        "confluent.type.Decimal d = 4; map<int32, string> e = 5;",
+        "".join(f'import "{file}.proto";' for file in files),
+    )
+    value = {
+        "a": ["100s", "-0.500000001s"],
+        "b": {"year": 2026, "month": 1, "day": 2},
+        "c": {"hours": 8},
+        "d": {"value": "fQ==", "scale": 2},
+        "e": {"3": "x"},
+    }
+    topic = topics.new([encoded(registry, "well-known", "PROTOBUF", text, value)])
+    result = database.query(f"SELECT a, b, c, d, e[3] FROM {topic}")
+    durations = [timedelta(seconds=100), timedelta(seconds=-0.5)]
+    assert result.rows() == [(durations, date(2026, 1, 2), time(8), Decimal("1.25"), "x")]
+    assert "a is truncated" in result.warnings[0]
+
+
+@pytest.mark.parametrize("kind", ["AVRO", "PROTOBUF"])
+@pytest.mark.parametrize("rule", ["a", "c"])
+def test_a_masked_field_is_hidden_under_all_its_names(topics, registry, database, kind: str, rule: str) -> None:
+    topic = topics.new()
+    for name, aliases in (("a", []), ("b", ["a"]), ("c", ["b"])):
+        fields = [{"name": name, "type": "string", "aliases": aliases}, {"name": "n", "type": "int"}]
+        text, value = json.dumps({"type": "record", "name": "Row", "fields": fields}), {name: "secret", "n": 1}
+        if kind == "PROTOBUF":
+            text, value = proto(f"string {name} = 1; int32 n = 2;"), {"Row": value}
+        data = encoded(registry, f"{topic}-value", kind, text, value)
+        topics.append(topic, [Sent(data, data)])
+    rules = [FieldMask(fields=((rule,),))]
+    mask = record_mask(TopicMask(rules, rules, {}))
+    with sql.Database(database.connection, database.registry, masks=lambda _: mask) as masked:
+        assert masked.query(f"SELECT coalesce(a, b, c), n FROM {topic}").rows() == [(HIDDEN, 1)] * 3
+        for table in ("topic", "latest", "records"):
+            assert "secret" not in str(masked.query(f"FROM {table}('{topic}')").rows())

@@ -1,0 +1,106 @@
+"""Gives the JSON form of a Protobuf message what a consumer with the newest schema would see.
+
+That is its names and defaults, and one value for each date, time or decimal. Dropped fields and old names stay.
+"""
+
+from __future__ import annotations
+
+from base64 import b64decode, b64encode
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from moldau.serialization.schemas.protobuf.parser import is_repeated
+from moldau.serialization.schemas.values import decimal_of
+from moldau.sql.documents.scalars import MISFIT
+
+_Conversion = Callable[[Any], Any]  # a masked value may have any type
+
+_SCALAR_MESSAGES: dict[str, _Conversion] = {
+    "google.type.Date": "{year:04d}-{month:02d}-{day:02d}".format_map,
+    "google.type.TimeOfDay": lambda time: _TIME.format_map(time).removesuffix("000"),
+    "confluent.type.Decimal": lambda number: decimal_of(b64decode(number["value"], validate=True), number["scale"]),
+}
+_TIME = "{hours:02d}:{minutes:02d}:{seconds:02d}.{nanos:09d}"
+
+
+class MessageUpgrade:
+    """Changes a value in place. `old` and `new` are descriptors, and may be the same."""
+
+    def __init__(self, old: Any, new: Any, messages: dict[tuple[Any, Any], MessageUpgrade]) -> None:
+        messages[old, new] = self  # a message may contain itself
+        self._messages = messages
+        self._conversions: dict[str, _Conversion] = {}
+        self._old_names: dict[str, str] = {}
+        self._defaults = {field.name: _default(field) for field in new.fields if field.name not in old.fields_by_name}
+        for field in old.fields:
+            current = new.fields_by_number.get(field.number, field)
+            if _kind(current) != _kind(field):  # the number was used again
+                current = field
+            if current.name != field.name:
+                self._old_names[current.name] = field.name
+            self._defaults[field.name] = _default(current)
+            if convert := self._conversion(field, current):
+                self._conversions[field.name] = convert
+
+    def __call__(self, row: Any) -> Any:
+        if type(row) is dict:
+            row.update({name: convert(row[name]) for name, convert in self._conversions.items() if name in row})
+            row.update({name: value for name, value in self._defaults.items() if name not in row})
+            row.update({name: row[old] for name, old in self._old_names.items()})
+        return row
+
+    def _conversion(self, old: Any, new: Any) -> _Conversion | None:
+        item = self._item_conversion(_item(old), _item(new))
+        return partial(_converted_items, item) if item and is_repeated(old) else item
+
+    def _item_conversion(self, old: Any, new: Any) -> _Conversion | None:
+        if old.enum_type is not None:
+            by_number = {value.number: value.name for value in reversed(new.enum_type.values)}  # the first alias wins
+            names = by_number | {value.name: by_number.get(value.number, value.name) for value in old.enum_type.values}
+            return lambda value: names.get(value, value)
+        before, after = old.message_type, new.message_type
+        if before is None or before.full_name.startswith("google.protobuf."):
+            return None
+        if before.full_name in _SCALAR_MESSAGES:
+            return partial(_scalar, _SCALAR_MESSAGES[before.full_name])
+        return self._messages.get((before, after)) or MessageUpgrade(before, after, self._messages)
+
+
+def _is_map(field: Any) -> bool:
+    return field.message_type is not None and bool(field.message_type.GetOptions().map_entry)
+
+
+def _item(field: Any) -> Any:
+    return field.message_type.fields_by_name["value"] if _is_map(field) else field
+
+
+def _kind(field: Any) -> tuple[object, ...]:
+    """Return what a field keeps when it is renamed. An integer may change its size."""
+    item = _item(field)
+    is_integer = item.cpp_type <= item.CPPTYPE_UINT64
+    kind = item.message_type.full_name if item.message_type else "integer" if is_integer else item.type
+    return kind, is_repeated(field), _is_map(field)
+
+
+def _default(field: Any) -> Any:
+    if is_repeated(field):
+        return {} if _is_map(field) else []
+    if field.has_presence and not field.has_default_value:
+        return None
+    if field.enum_type is not None:
+        return next(value.name for value in field.enum_type.values if value.number == field.default_value)
+    return b64encode(field.default_value).decode() if field.type == field.TYPE_BYTES else field.default_value
+
+
+def _scalar(convert: _Conversion, value: Any) -> Any:
+    with suppress(KeyError, *MISFIT):
+        return convert(value)
+    return value
+
+
+def _converted_items(convert: _Conversion, items: Any) -> Any:
+    if type(items) is dict:
+        return {key: convert(item) for key, item in items.items()}
+    return list(map(convert, items)) if type(items) is list else items
