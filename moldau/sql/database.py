@@ -28,6 +28,7 @@ from moldau.sql.statements import Statement, split_statements
 from moldau.sql.tables import ScannedTable, quoted
 from moldau.sql.topics.decoding import RecordMask
 from moldau.sql.topics.latest import latest_table
+from moldau.sql.topics.log import TopicSnapshot
 from moldau.sql.topics.table import records_table, topic_table
 
 _WATCH_S = 0.05
@@ -64,6 +65,7 @@ class Database:
         self._catalog = Catalog(connection)
         self._definitions: list[str] = []
         self._run: QueryRun | None = None
+        self._snapshots: dict[str, TopicSnapshot] | None = None
         self._busy = threading.RLock()
         self._pending_locks = list(_LOCKS) if self.limits.is_locked else []
         self._resources = ExitStack()
@@ -111,10 +113,24 @@ class Database:
             for statement in self._allowed_statements(text):
                 result = self._execute(run, statement, parameters if statement.has_parameters else None)
         result.unreadable, result.warnings = run.unreadable_counts(), run.warnings()
-        result.records_read = run.progress.records
+        result.records_read, result.is_incomplete = run.progress.records, run.is_incomplete
         for warning in result.warnings:
             self._on_warning(warning)
         return result
+
+    @contextmanager
+    def snapshot(self) -> Iterator[None]:
+        """Let all queries in a `with` block read the same records, as the statements of one `query` do.
+
+        Yields:
+            Nothing. Each topic ends at the offsets that it had when the block first used it.
+        """
+        outer = self._snapshots
+        self._snapshots = {} if outer is None else outer
+        try:
+            yield
+        finally:
+            self._snapshots = outer
 
     def cancel(self) -> None:
         """Stop the running query. Call it from another thread."""
@@ -204,6 +220,8 @@ class Database:
                 del self._pending_locks[0]
             whole_text = "\n".join([*self._definitions, text])
             run = self._run = QueryRun(whole_text, self.connection, self.registry, self.limits, self.duckdb)
+            if self._snapshots is not None:
+                run.snapshots = self._snapshots
             ended = threading.Event()
             watcher = threading.Thread(target=self._watch, args=(run, ended), name="sql-watcher", daemon=True)
             watcher.start()

@@ -32,6 +32,7 @@ class ScanReport:
     def __init__(self) -> None:
         self.progress = Progress()
         self.stop_reason = ""
+        self.is_incomplete = False
         self._lock = threading.RLock()
         self._warnings: dict[str, None] = {}
         self._unreadable: dict[str, dict[Hashable, int]] = {}

@@ -36,6 +36,7 @@ class Result:
         schema: Their Arrow schema. BIT, BIGNUM, UHUGEINT and TIMETZ are text there.
         row_count: The number of rows.
         is_truncated: Whether rows were left out because of `Limits.rows_max`.
+        is_incomplete: Whether records were deleted before the query could read them.
         is_query: False for a statement such as SET or CREATE.
         unreadable: The number of skipped records, for each table that has any.
         warnings: What the user should know about the result, such as why records were skipped.
@@ -48,6 +49,7 @@ class Result:
         self.types = list(types)
         self.row_count = 0
         self.is_truncated = False
+        self.is_incomplete = False
         self.is_query = bool(self.columns)
         self.unreadable: dict[str, int] = {}
         self.warnings: list[str] = []

@@ -9,7 +9,7 @@ from moldau.serialization.registry_client import RegistryClient
 from moldau.sql.filters import OFFSET, TIMESTAMP
 from moldau.sql.limits import Limits
 from moldau.sql.report import ScanReport
-from moldau.sql.topics.log import TopicLog
+from moldau.sql.topics.log import TopicLog, TopicSnapshot
 
 
 class QueryRun(ScanReport):
@@ -32,6 +32,7 @@ class QueryRun(ScanReport):
         self.registry = registry
         self.limits = limits
         self.engine = engine
+        self.snapshots: dict[str, TopicSnapshot] = {}
         self._logs: dict[str, TopicLog] = {}
 
     def topic(self, name: str) -> TopicLog:
@@ -46,5 +47,7 @@ class QueryRun(ScanReport):
             self.limits.clock_skew_s,
             has_limit=self.limits.rows_max is not None or "limit" in text,
             has_filter=TIMESTAMP in text or OFFSET in text,
+            snapshot=self.snapshots.get(name),
         )
+        self.snapshots.setdefault(name, log.snapshot)
         return self._logs.setdefault(name, log)

@@ -59,7 +59,9 @@ class _SqlCommand(click.Command):
     help="The output format.  [default: table, or by the extension of --to]",
 )
 @click.option("--to", type=click.Path(dir_okay=False), metavar="FILE", help="Write the result to this file.")
-@click.option("--strict", is_flag=True, help="Fail with exit code 6 if a record is unreadable, instead of warning.")
+@click.option(
+    "--strict", is_flag=True, help="Fail with exit code 6 if a record is unreadable, or deleted during the scan."
+)
 @registry_option
 @click.option(
     "--program",

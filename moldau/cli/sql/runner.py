@@ -22,7 +22,7 @@ _WITH_ONE_RESULT = ("json", "csv", "parquet")
 
 
 class ScriptRunner:
-    """With `strict`, a result that lacks unreadable records is an error."""
+    """With `strict`, a result that lacks unreadable or deleted records is an error."""
 
     def __init__(self, database: Database, output: str, *, strict: bool = False) -> None:
         self.database = database
@@ -38,9 +38,9 @@ class ScriptRunner:
                 raise CliError(_with_place(str(error), statement, file)) from error
             for warning in result.warnings:
                 message(f"warning: {printable(warning)}")
-            if self._strict and any(result.unreadable.values()):
+            if self._strict and (result.is_incomplete or any(result.unreadable.values())):
                 result.close()
-                raise CliError("some records are unreadable; without --strict they are skipped", code=Exit.CHECK_FAILED)
+                raise CliError("some records were not read; without --strict they are skipped", code=Exit.CHECK_FAILED)
             if result.is_query:
                 yield result
             else:
@@ -53,7 +53,7 @@ class ScriptRunner:
 
     def run_all(self, scripts: Sequence[tuple[str, str]], path: str | None) -> None:
         """`scripts` are texts with their file names. Nothing is written unless all statements succeed."""
-        with _destination(path) as file, ExitStack() as stack:
+        with _destination(path) as file, self.database.snapshot(), ExitStack() as stack:
             results = [stack.enter_context(closing(result)) for script in scripts for result in self.results(*script)]
             views = [] if results else self.database.declarations.materialized_views
             count = len(results or views)

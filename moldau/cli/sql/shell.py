@@ -96,13 +96,16 @@ class Shell:
     def _query(self, text: str, file: str = "") -> None:
         started_s = time.monotonic()
         rows_max = self._rows_max if self._runner.output == "table" else None
-        for result in self._runner.results(text, file):
-            with closing(result):
-                elapsed_s, count = time.monotonic() - started_s, result.row_count
-                self._runner.write(result, sys.stdout.buffer, rows_max)
-            more = f"; the first {rows_max:,} are shown, .maxrows 0 shows all" if rows_max and count > rows_max else ""
-            message(f"({count:,} row{'' if count == 1 else 's'} in {elapsed_s:.2f} s{more})")
-            started_s = time.monotonic()
+        with self._runner.database.snapshot():
+            for result in self._runner.results(text, file):
+                with closing(result):
+                    elapsed_s, count = time.monotonic() - started_s, result.row_count
+                    self._runner.write(result, sys.stdout.buffer, rows_max)
+                more = (
+                    f"; the first {rows_max:,} are shown, .maxrows 0 shows all" if rows_max and count > rows_max else ""
+                )
+                message(f"({count:,} row{'' if count == 1 else 's'} in {elapsed_s:.2f} s{more})")
+                started_s = time.monotonic()
 
     def _complete(self, before: str, word: str, after: str) -> list[str]:
         if before.startswith(".read "):

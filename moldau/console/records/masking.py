@@ -12,6 +12,9 @@ hides the whole key or value. Masking is not access control: any other client wi
 
 - Fields that match no rule are shown. Names are case-sensitive, and JSON inside a string is not inspected.
 - A flattened field such as `bank.iban` is masked like a nested one.
+- A path follows the JSON that the topic's page shows. That has the type's name around a Protobuf message that is not
+  the first of its file, and in some Avro unions: `address.Home.street`. `**.street` always covers it.
+- A field that a schema has renamed needs a rule for each name.
 - A record with masked fields cannot be resent.
 - In a topic with masked fields, data that cannot be decoded is hidden completely. That includes MessagePack, because
   you cannot choose the format of a key or value with a rule.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from datetime import UTC, datetime
+from itertools import pairwise
 
 from moldau.console.sql.messages import Chart, ResultColumn
 
@@ -38,14 +39,23 @@ def chart_of(columns: Sequence[ResultColumn], rows: Sequence[Sequence[str | None
         return None
 
     def title(number: int, values: tuple[str | None, ...]) -> str:
-        parts = ["NULL" if value is None else value[:_LABEL_CHARACTERS_MAX] for value in values]
+        parts = ["NULL" if value is None else value[:_LABEL_CHARACTERS_MAX] or "''" for value in values]
         return " · ".join(parts if parts and len(numbers) == 1 else [*parts, columns[number].name])
 
     largest = sorted(lines, key=lambda line: -sum(abs(value or 0) for value in lines[line].values()))[:LINES_MAX]
-    axis = sorted({time for points in lines.values() for time in points})
+    axis = _with_gaps(sorted({time for points in lines.values() for time in points}))
     return Chart(
         axis, [(title(*line), list(map(lines[line].get, axis))) for line in largest], len(lines) - len(largest)
     )
+
+
+def _with_gaps(times: list[float]) -> list[float]:
+    """If the times are regular buckets, add the first of each run of missing ones, so that no line crosses it."""
+    distances = [round(later - time, 3) for time, later in pairwise(times)]
+    step = min(distances)
+    if step < 1 or any(distance % step for distance in distances):
+        return times
+    return sorted([*times, *(time + step for time, distance in zip(times, distances, strict=False) if distance > step)])
 
 
 def _is_time(sql_type: str) -> bool:

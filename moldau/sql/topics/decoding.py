@@ -24,6 +24,7 @@ from moldau.sql.documents.usage import FieldUsage
 from moldau.sql.run import QueryRun
 from moldau.sql.topics import captured
 from moldau.sql.topics.avro_upgrades import Upgrade
+from moldau.sql.topics.field_paths import rewrapped, unwrapped
 from moldau.sql.topics.schemas import TopicSchemas
 from moldau.streams.columnar.headers import Header
 
@@ -120,22 +121,26 @@ class TopicDecoder:
         if self.mask is None:
             return headers
         key, _, masked, _ = self.mask(DecodedRecord("stream", None, headers))
-        return masked if key == "stream" else [header for header in masked if header[0] not in _STREAM_HEADERS]
+        masked = masked if key == "stream" else [header for header in masked if header[0] not in _STREAM_HEADERS]
+        if self._is_named("_headers"):
+            self._warn_if_used("_headers", dict(headers), dict.fromkeys(dict(headers)) | dict(masked))
+        return masked
 
     def _masked_payload(self, payload: _Payload, *, is_key: bool) -> Any:
-        """A rule may name a field with or without its Protobuf message."""
-        value = payload.value
-        if payload.message:
-            value = {payload.message: self._masked(value[payload.message], is_key=is_key)}
+        """A rule may name a field with or without its Protobuf message or the branches of Avro unions."""
+        value, paths = payload.value, (self._key_schemas if is_key else self.schemas).paths
+        names = paths.branches if payload.is_avro else {payload.message} - {""}
+        if self.mask is not None and names:
+            value = rewrapped(self._masked(unwrapped(value, names), is_key=is_key), value, names)
         return self._masked(value, is_key=is_key)
 
     def _masked(self, value: Any, *, is_key: bool) -> Any:
         if self.mask is None or value is None:
             return value
         if is_key:
-            masked = self.mask(DecodedRecord(value, None, [], self._key_schemas.renames.synonyms)).key
+            masked = self.mask(DecodedRecord(value, None, [], self._key_schemas.paths.synonyms)).key
         else:
-            masked = self.mask(DecodedRecord(None, value, [], self.schemas.renames.synonyms)).value
+            masked = self.mask(DecodedRecord(None, value, [], self.schemas.paths.synonyms)).value
         self._warn_if_used("_key" if is_key else "_value", value, masked)
         if type(masked) is dict and _PERSONAL_ENVELOPE in masked:
             masked = {**masked, _PERSONAL_ENVELOPE: None}
@@ -146,11 +151,13 @@ class TopicDecoder:
     def _warn_if_used(self, name: str, value: Any, masked: Any) -> None:
         if value == masked:
             return
-        if name != "_key" and type(value) is dict and type(masked) is dict:
-            for field, inner in masked.items():
-                self._warn_if_used(field, value.get(field), inner)
-        elif self._is_named(name):
-            self._run.warn(f"{self._topic}: {name} is masked, so conditions, joins and aggregates see the mask")
+        has_fields = name != "_key" and type(value) is dict and type(masked) is dict
+        for field, inner in masked.items() if has_fields else ():
+            self._warn_if_used(field, value.get(field), inner)
+        is_used = self._is_named(name) and (not has_fields or name in ("_value", "_headers"))
+        if is_used or (name == "_value" and type(value) is dict and not has_fields):  # then it has no other column
+            part = f"a part of {name}" if has_fields else name
+            self._run.warn(f"{self._topic}: {part} is masked, so conditions, joins and aggregates see the mask")
 
     def _described(self, value: Any, types: ColumnType, is_avro: bool, headers: RowHeaders) -> Any:
         row = value.get("after") if captured.is_envelope(value) else value

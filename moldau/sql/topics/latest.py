@@ -18,6 +18,7 @@ import pyarrow as pa
 from moldau.sql.arrow_source import registered
 from moldau.sql.documents.scalars import UNKNOWN
 from moldau.sql.documents.table import DocumentTable
+from moldau.sql.errors import QueryError
 from moldau.sql.filters import OFFSET, PARTITION, TIMESTAMP, Mask
 from moldau.sql.run import QueryRun
 from moldau.sql.tables import Scan, ScannedTable
@@ -76,7 +77,10 @@ class _NewestRecords:
             if len(batch) and len(batch := _only(batch, self._are_rows(batch))):
                 yield batch
         if scan.filter is None and count < self.count:
-            self._reader.run.warn(f"{self._topic}: compaction or retention removed rows during the query; run it again")
+            raise QueryError(
+                f"{self._topic}: compaction or retention removed rows during the query; "
+                "run it again, or set the topic's min.compaction.lag.ms above the query's duration"
+            )
 
     def _find_offsets(self) -> dict[int, Numbers]:
         partitions, offsets = map(np.concatenate, zip(*self._newest_positions(), strict=True))

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 import numpy as np
 
@@ -46,6 +46,13 @@ _ELECTING = (
 )
 
 
+class TopicSnapshot(NamedTuple):
+    ranges: Mapping[int, range]
+    topic_id: bytes
+    with_open_transaction: list[int]
+    taken_s: float
+
+
 class TopicLog:
     """`ranges` has the offsets of each partition. `has_limit` and `has_filter` are guesses that affect only speed."""
 
@@ -58,6 +65,7 @@ class TopicLog:
         *,
         has_limit: bool = False,
         has_filter: bool = False,
+        snapshot: TopicSnapshot | None = None,
     ) -> None:
         self._has_limit = has_limit
         self._has_filter = has_filter
@@ -65,14 +73,18 @@ class TopicLog:
         self.name = name
         self._connection = connection
         self._report = report
-        self._opened_s = time.monotonic()
-        with BulkReader(connection) as reader:
-            partitions = list(range(self._with_retries(lambda: reader.partitions(name))))
-            self._id = reader.topic_id(name)
+        self.snapshot = snapshot or self._take_snapshot()
+        self.ranges, self._id, self._open, self._opened_s = self.snapshot
+
+    def _take_snapshot(self) -> TopicSnapshot:
+        with BulkReader(self._connection) as reader:
+            partitions = list(range(self._with_retries(lambda: reader.partitions(self.name))))
+            topic_id = reader.topic_id(self.name)
         written = self._offsets(partitions, LATEST, with_open=True)  # first, so that new records do not count
         ends, starts = self._offsets(partitions, LATEST), self._offsets(partitions, EARLIEST)
-        self.ranges = {partition: range(starts[partition], ends[partition]) for partition in partitions}
-        self._open = [partition for partition in partitions if ends[partition] < written[partition]]
+        ranges = {partition: range(starts[partition], ends[partition]) for partition in partitions}
+        with_open = [partition for partition in partitions if ends[partition] < written[partition]]
+        return TopicSnapshot(ranges, topic_id, with_open, time.monotonic())
 
     @property
     def offset_count(self) -> int:
@@ -215,6 +227,7 @@ class TopicLog:
         start = self._offsets([partition], EARLIEST)[partition]
         if start <= error.offset:
             raise error
+        self._report.is_incomplete = True
         self._report.warn(f"{self.name}: the oldest records were deleted before the query could read them")
         return start
 

@@ -22,7 +22,7 @@ from moldau.sql.documents.shapes import Shape
 from moldau.sql.errors import QueryError
 from moldau.sql.run import QueryRun
 from moldau.sql.topics.avro_upgrades import Upgrade, upgrade_of
-from moldau.sql.topics.renames import Renames
+from moldau.sql.topics.field_paths import FieldPaths
 from moldau.sql.topics.schema_shapes import declared_shape, message_shape
 
 _LOOKUPS_MAX = 1000  # binary data can look like any number of ids
@@ -42,10 +42,10 @@ class Layout(NamedTuple):
 
 
 class TopicSchemas:
-    """Of either the keys or the values. If they are masked, `renames` covers all versions of each schema in use."""
+    """Of either the keys or the values. If they are masked, `paths` covers all versions of each schema in use."""
 
     def __init__(self, run: QueryRun, topic: str, part: str, *, is_masked: bool) -> None:
-        self.renames = Renames()
+        self.paths = FieldPaths()
         self._is_masked = is_masked
         self._subject = f"{topic}-{part}"
         self._searched_subjects: set[str] = set()
@@ -94,7 +94,7 @@ class TopicSchemas:
                 registered = registry.schema_by_guid(name, topic=topics)
             schema = self._parsed(registry, registered)
             if self._is_masked and registered.kind != "JSON":
-                self.renames.add(schema.parsed)
+                self.paths.add(schema.parsed)
                 self._find_renames(registry, registered.id, topics)
             return schema
         except RegistryUnreachable as error:
@@ -116,7 +116,7 @@ class TopicSchemas:
             with _unless_invisible():
                 for version in registry.versions(subject, deleted=True):
                     self._run.check()
-                    self.renames.add(self._parsed(registry, registry.version(subject, version, deleted=True)).parsed)
+                    self.paths.add(self._parsed(registry, registry.version(subject, version, deleted=True)).parsed)
             self._searched_subjects.add(subject)
 
     def _parsed(self, registry: RegistryClient, schema: RegisteredSchema) -> TopicSchema:

@@ -28,3 +28,8 @@ def test_the_smallest_lines_are_left_out_and_counted() -> None:
 @pytest.mark.parametrize("times", [[], [FIRST], [FIRST, SECOND, FIRST]])
 def test_too_few_or_repeated_times_give_no_chart(times: list[str]) -> None:
     assert chart_of([TIME, COUNT], [[time, "1"] for time in times]) is None
+
+
+def test_no_line_crosses_missing_buckets() -> None:
+    rows = [[time, "", "5"] for time in (FIRST, SECOND, "1970-01-01 00:10:00")]
+    assert chart_of([TIME, PAGE, COUNT], rows) == Chart([60, 120, 180, 600], [("''", [5, 5, None, 5])])

@@ -5,7 +5,8 @@ from __future__ import annotations
 from random import Random
 
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
 
 from moldau import sql
 from moldau.client.admin.admin_client import Admin
@@ -117,3 +118,15 @@ def test_gaps_cause_a_warning_only_if_the_topic_has_grown(topics, database, monk
     topics.append(topic, [{}] * is_updated)
     list(log.read())
     assert ["compaction" in warning for warning in report.warnings()] == [True] * is_updated
+
+
+def test_a_snapshot_ignores_new_records_and_reports_deleted_ones(topics, database) -> None:
+    topic, admin = topics.new([{}] * 3), AdminClient({"bootstrap.servers": topics.bootstrap})
+    with database.snapshot():
+        assert not database.query(f"FROM {topic}").is_incomplete
+        topics.append(topic, [{}] * 5)
+        [deleted] = admin.delete_records([TopicPartition(topic, 0, 1)]).values()
+        deleted.result()
+        result = database.query(f"FROM {topic}")
+    assert (result.row_count, result.is_incomplete) == (2, True)
+    assert database.query(f"FROM {topic}").row_count == 7

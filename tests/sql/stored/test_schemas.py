@@ -183,3 +183,18 @@ def test_a_masked_field_is_hidden_under_all_its_names(topics, registry, database
         assert masked.query(f"SELECT coalesce(a, b, c), n FROM {topic}").rows() == [(HIDDEN, 1)] * 3
         for table in ("topic", "latest", "records"):
             assert "secret" not in str(masked.query(f"FROM {table}('{topic}')").rows())
+
+
+@pytest.mark.parametrize("rule", ["address.street", "address.Home.street"])
+def test_a_masking_rule_may_omit_the_branch_of_a_union(topics, registry, database, rule: str) -> None:
+    branches = [json.loads(avro(street="string")) | {"name": name} for name in ("Home", "Work")]
+    text = avro(address={"type": "array", "items": branches})
+    data = encoded(registry, "union", "AVRO", text, {"address": [{"Home": {"street": "secret"}}]})
+    topic = topics.new([Sent(data, headers={"token": "secret"})])
+    mask = record_mask(TopicMask([], [FieldMask(fields=(tuple(rule.split(".")),))], {"token": HIDDEN}))
+    with sql.Database(database.connection, database.registry, masks=lambda _: mask) as masked:
+        assert masked.query(f"SELECT address[1].Home.street FROM {topic}").rows() == [(HIDDEN,)]
+        for column in ("_value", "_headers"):
+            result = masked.query(f"FROM records('{topic}') WHERE {column}::TEXT LIKE '%secret%'")
+            assert not result.row_count
+            assert f"{column} is masked" in result.warnings[0]
