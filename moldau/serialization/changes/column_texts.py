@@ -15,7 +15,13 @@ from moldau.serialization.structs import shapes
 
 _INTERVAL = re.compile(r"P(?:(-?\d+)D)?(?:T(?:(-?\d+)H)?(?:(-?\d+)M)?(?:(-?[\d.]+)S)?)?")  # without months
 _ARRAY_TOKEN = re.compile(r'"((?:[^"\\]|\\.)*)"|[^{},]+|[{}]', re.DOTALL)
+_ZERO_DATE = re.compile(r"0000-00-00[ T0:.+Z]*")
 _AS_JSON = {"{": "[", "}": "]", "NULL": "null"}
+
+
+def is_missing_date(text: str, wanted: mi.Type) -> bool:
+    """Return whether a date or time is wanted, and the text is MySQL's zero date, which stands for none."""
+    return isinstance(shapes.bare(wanted), mi.DateType | mi.DateTimeType) and bool(_ZERO_DATE.fullmatch(text))
 
 
 def text_value(text: str, wanted: mi.Type) -> Any:
@@ -23,7 +29,7 @@ def text_value(text: str, wanted: mi.Type) -> Any:
     for kind in shapes.alternatives(wanted)[0]:
         with suppress(ArithmeticError, LookupError, ValueError):
             return _parsed(text, shapes.bare(kind))
-    raise ValueError(f"its field cannot hold {text!r}; declare it as a str")
+    raise ValueError(f"its field cannot hold {text!r}; declare it as a str, or as TEXT in SQL")
 
 
 def _parsed(text: str, kind: mi.Type) -> Any:

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from msgspec import inspect as mi
 
-from moldau.serialization.changes.column_texts import text_value
+from moldau.serialization.changes.column_texts import is_missing_date, text_value
 from moldau.serialization.changes.column_types import UNKNOWN_TYPE, ColumnType, effective_type, from_types_header
 from moldau.serialization.changes.column_values import Conversion, conversion, dump_json, load_json
 from moldau.serialization.changes.headers import TEXTS_HEADER, TYPES_HEADER, VALUES_HEADER
@@ -87,6 +87,7 @@ class ChangeEventReader:
         has_all_columns: bool,
         is_table: bool,
         ignores_case: bool = False,
+        zero_date_is_null: bool = False,
         on_layout: Callable[[Collection[str], Sequence[str]], None] = lambda _fields, _columns: None,
     ) -> None:
         self._on_layout = on_layout
@@ -94,6 +95,7 @@ class ChangeEventReader:
         self._rename_times = [time for _, _, time in renames]
         self._is_table = is_table
         self._ignores_case = ignores_case
+        self._zero_date_is_null = zero_date_is_null
         self._read = read
         self._fields = fields
         self._has_all_columns = has_all_columns
@@ -135,7 +137,9 @@ class ChangeEventReader:
             value = columns[column]
             try:
                 if column in headers.texts:
-                    value = text_value(headers.texts[column], self._fields.get(field, _ANY))
+                    text, wanted = headers.texts[column], self._fields.get(field, _ANY)
+                    is_null = self._zero_date_is_null and is_missing_date(text, wanted)
+                    value = None if is_null else text_value(text, wanted)
                 elif value in _PLACEHOLDERS.get(type(value), ()):
                     unchanged.append(field)
                     value = None

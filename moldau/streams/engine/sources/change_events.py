@@ -116,6 +116,7 @@ class _EventDecoder:
             has_all_columns=has_all,
             is_table=is_table,
             ignores_case=form is not None,
+            zero_date_is_null=form is not None,
             on_layout=self._warn_of_defaults,
         )
 

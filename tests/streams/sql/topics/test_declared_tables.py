@@ -222,3 +222,11 @@ def test_a_table_of_text_has_whole_values(key):
 def test_renames_can_be_pasted_from_the_error():
     app, _ = started("(n INT) WITH (changes = 'debezium', renames=[('a', 'n', 5), ('a', None, 6)])")
     assert app.plan().sources["t"][0].what.renames == (("a", "n", 5), ("a", None, 6))
+
+
+def test_a_zero_date_of_mysql_is_null_unless_its_column_is_text():
+    texts = {"a": "0000-00-00", "b": "0000-00-00 00:00:00.000", "c": "0000-00-00 00:00:00", "d": "0000-00-00"}
+    _, driver = started("(a DATE, b TIMESTAMP, c TIMESTAMPTZ, d TEXT) WITH (changes = 'debezium')", "*")
+    event = {"op": "c", "source": {}, "after": dict.fromkeys(texts)}
+    driver.send("t", event, headers={"moldau.texts": json.dumps({name: [None, text] for name, text in texts.items()})})
+    assert list(driver.read("v")[0].json().values()) == [None, None, None, "0000-00-00"]
