@@ -7,6 +7,7 @@ from typing import Any
 
 from sqlglot import exp
 
+from moldau.streams.sql.binding.row_order import reject_implied_order
 from moldau.streams.sql.binding.trees import bare, identity, placed, reject_other_clauses, unsupported
 from moldau.streams.sql.nodes import Call, Node, Ordering, Over, field, fields_in
 from moldau.streams.sql.syntax.errors import SqlError
@@ -143,6 +144,8 @@ class WindowCalls:
     def added_to(self, node: Node) -> Node:
         for window, calls in self._windows.values():
             partition = [*self._keys, *map(bare, window.args.get("partition_by") or ())]
+            if not window.args.get("order"):
+                reject_implied_order(node, calls.values())
             node = Over(node, partition, orderings(window.args.get("order")), calls, window)
         return node
 

@@ -19,6 +19,7 @@ from moldau.streams.sql.binding.calls import (
 from moldau.streams.sql.binding.from_clause import bind_from, unnested
 from moldau.streams.sql.binding.names import Names
 from moldau.streams.sql.binding.placement import as_fields
+from moldau.streams.sql.binding.row_order import reject_implied_order
 from moldau.streams.sql.binding.scopes import BoundQuery, QueryBinder, Scope, named
 from moldau.streams.sql.binding.select_list import Item, select_items
 from moldau.streams.sql.binding.subqueries import Subqueries, SubqueryUse, correlation_keys
@@ -138,6 +139,7 @@ class SelectBinder:
             reject_calls(condition, "HAVING", self._translation)
         if not groups and not calls.calls:
             raise SqlError("this query has neither a group nor an aggregate: add one, or use WHERE", clause or having)
+        reject_implied_order(self._rows.node, calls.calls.values())
         at = clause if clause and clause.expressions else self._select  # GROUP BY ALL has no place
         self._rows.node = Aggregation(self._rows.node, calls.groups, calls.calls, at)
         self._rows.filter(conditions)

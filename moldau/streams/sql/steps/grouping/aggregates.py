@@ -28,6 +28,9 @@ def translate_call(name: str, call: Call, columns: AggregateColumns) -> exp.Expr
     if call.name not in AGGREGATES:
         reason = f"a continuous query does not support the aggregate {call.name}: compute it from list(...)"
         raise SqlError(reason, call.at)
+    if "quantile" in call.name and call.order:
+        advice = "remove it; for DESC, use a negative fraction, as in quantile_disc(x, -0.2)"
+        raise SqlError(f"ORDER BY inside {call.name}(...) is not supported: {advice}", call.at)
     result, kind = AGGREGATES[call.name](AggregateCall(name, call, columns)), columns.translation.types[name]
     return result if columns.translation.type_of(result) == kind else formula(f"CAST(x AS {kind})", x=result)
 
