@@ -180,7 +180,9 @@ def diff(program: str, connection: Connection) -> int:
     cluster = Admin(connection)
     check_outputs(cluster, plan)
     storage = ClusterStorage(plan, connection, cluster, ShutdownFlag())
-    report = edit_report(ProgramEditor(plan).compare(storage), storage)
+    comparison = ProgramEditor(plan).compare(storage)
+    comparison.check_output_kinds()
+    report = edit_report(comparison, storage)
     columns = ("step", "action", "reason")
     emit_rows("table", columns, [dict(zip(columns, row, strict=True)) for row in report.rows])
     for note in report.notes:

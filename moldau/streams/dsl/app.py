@@ -426,6 +426,8 @@ class App:
         plan = ExecutionPlan(self.name, self._roots)
         plan.faust_changelogs = self._faust_changelogs
         plan.sql_stages = self._sql_stages
+        if self._sql is not None:
+            self._sql.complete(plan)
         plan.lifespans = self._lifespans
         return plan
 

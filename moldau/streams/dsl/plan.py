@@ -102,6 +102,7 @@ class ExecutionPlan:
         self.app = app
         self.lifespans: Sequence[Lifespan] = ()
         self.sql_stages: set[str] = set()  # the names of those that belong to a query
+        self.sql_texts: dict[str, list[str]] = {}  # for those that a query names, its `Translation.texts`
         self.faust_changelogs: dict[str, FaustChangelog] = {}  # by topic
         self.sources: dict[str, list[Step]] = {}
         self.tables: dict[str, TablePlan] = {}

@@ -6,6 +6,7 @@
 | a function, type or stateless step on a stream; `grace`; the length of `ttl` | warns | warns |
 | a step, function or type after a table or other updated results | stops | continues |
 | a SQL query with state, or anything that it reads | stops | continues |
+| the text of such a query, if it has a join or a union, or where it reads updated rows | stops | stops |
 | a table's type; an input topic | stops | continues |
 | a recreated input topic; expired offsets | stops | reads the input from its beginning |
 | a new output for a table | stops | writes only later changes |
@@ -14,6 +15,8 @@
 | a new or renamed stateful step on a stream that was already read | stops | starts the step empty |
 | a new stateful step after a table | stops | stops |
 | other aggregates, groups, windows or join keys; `emit="record"` | stops | stops |
+| such an output becomes a table, or the reverse, and has records | stops until it is deleted | continues |
+| a release without SQL has read the input of a query with state | stops | stops |
 | a removed step | warns | continues |
 | a removed step in which records wait for an output | stops | drops those records |
 
@@ -22,13 +25,14 @@ After a warning, the change applies from then on. The topics of a removed step s
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from enum import IntEnum
 from typing import NamedTuple
 
 from msgspec.msgpack import decode
 from msgspec.structs import replace
 
+from moldau.core.base.errors import ConfigError
 from moldau.streams.dsl.plan import JoinPlan
 from moldau.streams.dsl.row_metadata import EVERYTHING, stored_metadata
 from moldau.streams.dsl.row_versions import RowVersionsNode, VersionsNode
@@ -36,9 +40,11 @@ from moldau.streams.dsl.sinks import OutputKeysNode
 from moldau.streams.dsl.topology import Step
 from moldau.streams.editing.manifest import FINGERPRINT_VERSION, Manifest, StoredInput, StoredOutput, StoredStage
 from moldau.streams.editing.program_graph import ANY_TOPIC, ProgramGraph, Stage, state_topic, topic_read_by, topics_of
-from moldau.streams.editing.storage import ProgramStorage, whole_topic
+from moldau.streams.editing.storage import ProgramStorage, TaskProgress, whole_topic
 from moldau.streams.engine.frontiers import frontier_key
 from moldau.streams.state.formats.shuffle_format import ShuffleChunk
+
+Progress = Mapping[tuple[str, int], TaskProgress]
 
 
 class Severity(IntEnum):
@@ -60,6 +66,7 @@ EDITED_STREAM = (
     "its query or its steps have changed, but the rows that were written stay. For only the new version's rows, delete "
     "the topic or write to another one, and rebuild"
 )
+DOWNGRADED = "it lacks the records that an earlier release has read meanwhile"
 _UNKNOWN = Difference(Severity.UNKNOWN, "it has no fingerprint yet")
 _UNFINISHED = Difference(Severity.UNUSABLE, "its rebuild has not finished")
 
@@ -84,6 +91,12 @@ class Comparison:
         self._consumed |= self._recreated.intersection(graph.plan.sources)  # their offsets were deleted with them
         tables = [topic for topic in graph.sinks if topic != ANY_TOPIC and graph.table_sinks(topic)]
         self._output_ids = {topic: storage.topic_id(topic) for topic in (*tables, *graph.created_streams)}
+        accepted = self.stored.legacy_offsets
+        self._downgraded_inputs = {
+            topic
+            for (topic, partition), offset in self._legacy_offsets(self.progress).items()
+            if accepted is not None and accepted.get(f"{topic}-{partition}") != offset
+        }
         self.stages = {step: found for step, stage in graph.stages.items() if (found := self._of_stage(stage))}
         self.outputs = {topic: found for topic in graph.sinks if (found := self._of_output(topic))}
 
@@ -93,8 +106,13 @@ class Comparison:
         named |= {f"output {topic!r}": each for topic, each in self.outputs.items()}
         return {name: each for name, each in named.items() if each.severity >= severity}
 
-    def accepted(self, cleared: Iterable[Step] = (), filled: Collection[str] = ()) -> Manifest:
-        """The manifest with which the program goes on. The steps `cleared` and the outputs `filled` count as exact."""
+    def accepted(
+        self, cleared: Iterable[Step] = (), filled: Collection[str] = (), replayed: Progress | None = None
+    ) -> Manifest:
+        """The manifest with which the program goes on. The steps `cleared` and the outputs `filled` count as exact.
+
+        `replayed`: the offsets that a rebuild commits with it.
+        """
         stages = dict(self.current.stages)
         for step in self.stages.keys() - set(cleared):
             if self.stages[step].severity is Severity.FORWARD:
@@ -105,6 +123,8 @@ class Comparison:
         # A table that is written to a topic again must delete the rows that it has lost meanwhile.
         outputs = {topic: StoredOutput(_REMOVED) for topic, each in self.stored.outputs.items() if each.meaning}
         ids = {topic: self.stored.output_ids[topic] for topic in self.recreated_outputs if topic not in filled}
+        legacy = self._legacy_offsets({**self.progress, **(replayed or {})})
+        legacy_offsets = {f"{topic}-{partition}": offset for (topic, partition), offset in legacy.items()}
         return Manifest(
             stages,
             outputs | self.current.outputs,
@@ -112,6 +132,7 @@ class Comparison:
             retired,
             self.stored.rebuilds,
             output_ids=self._output_ids | ids,
+            legacy_offsets=legacy_offsets if self.graph.plan.sql_stages or self.graph.created_streams else None,
         )
 
     def include_all(self) -> None:
@@ -162,6 +183,25 @@ class Comparison:
             for topic in sorted(set(self.graph.created_streams) - self.unfilled_streams)
             if self.stored.outputs[topic].logic not in ("", self.current.outputs[topic].logic) and self._consumed
         ]
+
+    @property
+    def interrupted_streams(self) -> list[str]:
+        """Those of `ProgramGraph.created_streams` that missed records during a downgrade."""
+        continued = sorted(set(self.graph.created_streams) - self.unfilled_streams)
+        return [topic for topic in continued if self._was_downgraded(self.graph.sinks[topic])]
+
+    def check_output_kinds(self) -> None:
+        """Raise ConfigError if a topic that the program has created would mix appended and updated rows."""
+        begun = self.stored.unfinished.outputs if self.stored.unfinished else []
+        for topic in sorted(self.graph.plan.created_outputs.keys() & self.stored.outputs.keys() - set(begun)):
+            old, is_table = self.stored.outputs[topic], bool(self.graph.table_sinks(topic))
+            has_changed = old.logic and old.meaning is None if is_table else old.meaning
+            if has_changed and any(self._storage.extent(topic).partitions):
+                before, now = ("appended", "updates") if is_table else ("updated", "appends")
+                raise ConfigError(
+                    f"topic {topic} has {before} rows, but the program now {now} them, so the old ones would stay. "
+                    f"Write to another topic, or run `moldau topic delete {topic}`. Then rebuild"
+                )
 
     def has_unread_records(self, repartition_topics: Iterable[str]) -> bool:
         """Records that only pass the time on do not count."""
@@ -214,6 +254,8 @@ class Comparison:
             return _UNFINISHED
         if old is None or (isinstance(stage, JoinPlan) and state_topic(stage) not in old.topics):
             return self._of_new_stage(stage)
+        if name in self.graph.plan.sql_stages and self._was_downgraded([stage.step]):
+            return Difference(Severity.UNUSABLE, DOWNGRADED)
         has_read = self._has_read([stage.step])
         if has_read and (deleted := sorted(set(old.topics).intersection(new.topics) - self._existing)):
             return Difference(Severity.UNUSABLE, f"its topic {deleted[0]} was deleted")
@@ -232,17 +274,30 @@ class Comparison:
             return Difference(
                 Severity.MEANING, f"it was computed from topic {min(recreated)}, which was deleted and created again"
             )
+        is_query_edited = old.query not in ("", new.query) and bool(new.query)
+        if old.meaning != new.meaning and is_query_edited:
+            return Difference(Severity.UNUSABLE, "its query has changed, so its rows could not be updated")
         if old.meaning != new.meaning:
             return Difference(Severity.MEANING, "a step, function, type or topic that leads to it has changed")
         if self.graph.remembered_inputs(stage.step) != self.graph.inputs[stage.step]:
             if old.logic != new.logic and self._has_waiting_records(stage):
                 return Difference(Severity.FORWARD, "the steps before it have changed while records wait in it")
             return None
+        if old.logic != new.logic and is_query_edited and self._may_have_moved(old.query, new.query):
+            return Difference(
+                Severity.UNUSABLE, "its query has changed, and its state may belong to another input or query"
+            )
         if old.logic != new.logic and name in self.graph.plan.sql_stages:  # a mixture would answer neither query
             return Difference(Severity.MEANING, "its query, or a table, schema or function that it reads, has changed")
         if old.logic != new.logic:
             return Difference(Severity.FORWARD, "a function, an option or a step on its stream has changed")
         return MIXED if old.is_mixed else None
+
+    def _may_have_moved(self, old_query: str, query: str) -> bool:
+        """The inputs of a SQL query, and queries without names, are known by positions that an edit may swap."""
+        before, now = ({stage.query for stage in manifest.stages.values()} for manifest in (self.stored, self.current))
+        own = (step for step in self.graph.stages if self.current.stages[step.label].query == query)
+        return query in before or old_query in now or any(len(self.graph.inputs[step]) > 1 for step in own)
 
     def _has_waiting_records(self, stage: Stage) -> bool:
         if not isinstance(stage, JoinPlan) and self._may_hold_records(stage.step.label):
@@ -295,6 +350,19 @@ class Comparison:
     def _may_hold_records(self, name: str) -> bool:
         frontiers = filter(None, (each.frontiers.get(frontier_key(name)) for each in self.progress.values()))
         return not all(each.idle or each.ended for each in frontiers)
+
+    def _legacy_offsets(self, progress: Progress) -> dict[tuple[str, int], int]:
+        """Return the offsets without frontiers, as a release that ignores the manifest commits them."""
+        return {
+            place: task.offset
+            for place, task in progress.items()
+            if place[0] in self.graph.plan.sources
+            and task.offset > task.start
+            and not (task.frontiers or task.is_foreign)
+        }
+
+    def _was_downgraded(self, ends: list[Step]) -> bool:
+        return not self._downgraded_inputs.isdisjoint(map(topic_read_by, self.graph.before(ends)))
 
     def _has_state(self) -> bool:
         return any(map(self._storage.has_records, self._existing.intersection(self.graph.plan.changelogs)))

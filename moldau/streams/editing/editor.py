@@ -15,7 +15,7 @@ from enum import Enum
 from msgspec.structs import replace
 
 from moldau.streams.dsl.plan import ExecutionPlan
-from moldau.streams.editing.differences import EDITED_STREAM, MIXED, RECREATED, Comparison, Severity
+from moldau.streams.editing.differences import DOWNGRADED, EDITED_STREAM, MIXED, RECREATED, Comparison, Severity
 from moldau.streams.editing.errors import HistoryMissing, OffsetsLost, ProgramChanged
 from moldau.streams.editing.fingerprints import program_manifest
 from moldau.streams.editing.manifest import Manifest, StoredStage
@@ -59,6 +59,10 @@ class ProgramEditor:
         comparison = first = self.compare(storage)
         if mode is not OnEdit.KEEP_STATE and comparison.has_lost_offsets():
             raise OffsetsLost(self.graph.plan.app)
+        if mode is not OnEdit.KEEP_STATE:
+            comparison.check_output_kinds()
+        for topic in comparison.interrupted_streams:
+            logger.warning("output %r: %s. For all rows, delete the topic and rebuild", topic, DOWNGRADED)
         if (severity := _rebuilt_severity(comparison, mode)) is not None:
             with storage.exclusive(lambda: _rebuilt_severity(self.compare(storage), mode) is not None):
                 self._rebuild(storage, mode, severity, resources)

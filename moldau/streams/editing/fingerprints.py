@@ -44,6 +44,8 @@ def program_manifest(graph: ProgramGraph) -> Manifest:
     """Return the fingerprints of all stages and outputs."""
     prints = _Fingerprints(graph)
     manifest = Manifest({step.label: prints.stage(stage) for step, stage in graph.stages.items()})
+    for name in manifest.stages.keys() & graph.plan.sql_texts.keys():
+        manifest.stages[name].query = _digest(graph.plan.sql_texts[name])
     for topic in graph.sinks:
         tables = sorted(map(prints.meaning, graph.table_sinks(topic)))
         writers = sorted({flow_name(graph.task_root(sink)) for sink in graph.stream_sinks(topic)})

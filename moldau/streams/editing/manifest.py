@@ -18,6 +18,7 @@ class StoredStage(msgspec.Struct, omit_defaults=True):
         logic: The fingerprint of all that leads to it.
         fields: For a join of streams, the fields that it stores; None for whole values.
         is_mixed: Earlier records were processed with other logic.
+        query: The fingerprint of the text of its SQL query, if it has one.
     """
 
     topics: list[str]
@@ -26,6 +27,7 @@ class StoredStage(msgspec.Struct, omit_defaults=True):
     logic: str = ""
     fields: list[str] | None = None
     is_mixed: bool = False
+    query: str = ""
 
 
 class StoredOutput(msgspec.Struct, omit_defaults=True):
@@ -70,6 +72,7 @@ class Manifest(msgspec.Struct):
     rebuilds: int = 0
     unfinished: UnfinishedRebuild | None = None
     output_ids: dict[str, str] = {}  # of the topics that hold all rows of their tables or streams
+    legacy_offsets: dict[str, int] | None = None  # by TOPIC-PARTITION, those without frontiers; others show a downgrade
     version: int = FINGERPRINT_VERSION
 
     @property

@@ -85,7 +85,8 @@ class Rebuild:
             storage.replace_topics(scope.topics)
             self._write(results.state())
             self._write_outputs(results)
-            storage.finish(replace(comparison.accepted(scope.replaced, filled), rebuilds=self._next_number), progress)
+            manifest = comparison.accepted(scope.replaced, filled, progress)
+            storage.finish(replace(manifest, rebuilds=self._next_number), progress)
             if drops := describe_drops(+replay.engine.dropped):
                 logger.warning("the rebuild dropped records, and wrote no dead letters for them: %s", drops)
                 for text in {each.message for each in replay.engine.recent_drops.errors() if each.reason == BROKEN}:

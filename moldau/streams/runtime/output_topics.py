@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
+from moldau.client.diagnostics.permission_check import is_authorization_error
 from moldau.core.base.errors import ConfigError
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.topology import NewTopic
@@ -52,8 +53,8 @@ def check_cleanup(topic: str, wanted: NewTopic, configs: Mapping[str, str]) -> N
             _warn_of_retention(topic, wanted.retention_ms, int(configs.get("retention.ms") or -1))
         return
     raise ConfigError(
-        f"topic {topic} has cleanup.policy={policy}, so {loss}. Write to another topic, or run "
-        f"`moldau topic alter {topic} --set cleanup.policy={needed}`"
+        f"topic {topic} has cleanup.policy={policy}, so {loss}. Write to another topic, or delete this one if it has "
+        f"the rows of another query. Otherwise run `moldau topic alter {topic} --set cleanup.policy={needed}`"
     )
 
 
@@ -69,5 +70,7 @@ def _configs(cluster: Admin, topic: str) -> dict[str, str]:
     try:
         return {config.name: config.value or "" for config in cluster.topic_configs(topic)}
     except KafkaException as error:
-        logger.warning("the cleanup.policy of %s cannot be checked: %s", topic, error)
+        right = f"grant the program `describe-configs on topic {topic}`"
+        reason = right if is_authorization_error(error) else error.args[0].str()
+        logger.warning("the cleanup.policy of %s cannot be checked: %s", topic, reason)
         return {}

@@ -10,6 +10,7 @@ from typing import Any
 
 from sqlglot import exp
 
+from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.stream import Stream
 from moldau.streams.dsl.topology import checked_name
 from moldau.streams.dsl.windows import milliseconds
@@ -36,6 +37,7 @@ class SqlProgram:
     """The tables, views and functions that an app's scripts have declared so far."""
 
     def __init__(self, app: TopicReader) -> None:
+        self._texts: dict[str, list[str]] = {}  # by the names of steps
         self._app = app
         self._scalars = Scalars()
         self._tables: dict[str, Source | NamedQuery] = {}
@@ -80,6 +82,11 @@ class SqlProgram:
             raise located(SqlError("the query is nested too deeply: divide it"), text, file, start) from None
         return result
 
+    def complete(self, plan: ExecutionPlan) -> None:
+        """Raises SqlError."""
+        self._topics.check_plan(plan)
+        plan.sql_texts = self._texts
+
     def _add(self, statement: Statement, name: str, *, is_file: bool) -> Stream | None:
         match statement:
             case SetTimeZone():
@@ -118,7 +125,7 @@ class SqlProgram:
         relation, columns = self._translated(query, statement.columns, translation)
         self._topics.add_view(statement)
         write_view(statement, relation, columns, translation)
-        self._keep_warnings(translation)
+        self._finish(translation)
         source = ViewSource(relation, columns, translation.types)
         binder = Binder(Translation(statement.name, self._scalars, build), self._tables, needs_versions=True)
         if relation.changes is Changes.UPDATES and has_versions(binder.query(query).node):
@@ -134,7 +141,7 @@ class SqlProgram:
         name = checked_name(name or f"query-{self._unnamed_queries}", "a query")
         translation = Translation(name, self._scalars, build)
         stream = as_stream(*self._translated(query, (), translation), translation)
-        self._keep_warnings(translation)
+        self._finish(translation)
         return stream
 
     def _parsed(self, statement: Statement) -> exp.Expr:
@@ -149,8 +156,9 @@ class SqlProgram:
         fields = {column.name: column.field for column in columns}
         return translation.build(node, fields.values()), fields
 
-    def _keep_warnings(self, translation: Translation) -> None:
+    def _finish(self, translation: Translation) -> None:
         """Later steps grow because the first one does, so only that is reported."""
+        self._texts |= dict.fromkeys(translation.step_names, translation.texts)
         self._warnings += [SqlError(*each) for each in translation.warnings[:1]]
 
 

@@ -35,6 +35,8 @@ class Translation:
         self.scalars = scalars
         self.types: dict[str, DuckDBPyType] = {}
         self.warnings: list[tuple[str, exp.Expr]] = []
+        self.texts: list[str] = []  # of its query, and of the subqueries and plain views in that
+        self.step_names = [view]
         self._build = build
         self._steps: Counter[str] = Counter()
 
@@ -55,7 +57,8 @@ class Translation:
         """Return the name for a stateful step. It does not depend on other views, so they can be edited freely."""
         self._steps[operation] += 1
         number = self._steps[operation]
-        return f"{self.view}-{operation}" + (f"-{number}" if number > 1 else "")
+        self.step_names.append(f"{self.view}-{operation}" + (f"-{number}" if number > 1 else ""))
+        return self.step_names[-1]
 
     def warn_of_growth(self, advice: str, at: exp.Expr) -> None:
         """`advice` says what is stored, and how to limit it."""

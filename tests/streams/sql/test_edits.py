@@ -5,6 +5,7 @@ from datetime import timedelta
 
 import pytest
 
+from moldau.core.base.errors import ConfigError
 from moldau.streams import App, StateMismatch, TestDriver
 from tests.support.sql_views import current_rows
 
@@ -80,3 +81,79 @@ def test_a_new_view_finds_the_versions_of_a_table_that_was_not_read_before(key):
     driver.restart(app_of(script), rebuild=True)
     driver.advance(timedelta(minutes=1))
     assert [record.json()["t"] for record in driver.read("v")] == [10, 20]
+
+
+@pytest.mark.parametrize(("old", "new"), [("false", "true"), ("true", "false")])
+def test_a_topic_cannot_have_both_appended_and_updated_rows(old, new):
+    script = SCRIPT + "CREATE MATERIALIZED VIEW v WITH (updating = {}, topic = '{}') AS SELECT price FROM bids"
+    driver = started(script.format(old, "v"))
+    with pytest.raises(ConfigError, match="topic delete v"):
+        driver.restart(app_of(script.format(new, "v")), rebuild=True)
+    driver.restart(app_of(script.format(new, "other")), rebuild=True)
+    assert len(driver.read("other")) == 2
+
+
+def test_offsets_that_a_release_without_sql_has_committed_need_a_rebuild(caplog, monkeypatch):
+    script = SCRIPT + "CREATE MATERIALIZED VIEW v AS SELECT price FROM bids"
+    driver = started(script)
+    driver.restart(app_of(script))  # stores a manifest
+    monkeypatch.setattr(driver._engine, "frontiers", lambda *_: {})
+    driver.run()
+    with pytest.raises(StateMismatch, match="an earlier release has read"):
+        driver.restart(app_of(script))
+    assert "output 'v': it lacks the records" in caplog.text
+    driver.restart(app_of(script), rebuild=True)
+    driver.restart(app_of(script))
+    assert totals(driver) == [222]
+
+
+@pytest.mark.parametrize(
+    "query", ["SELECT low.n AS a, high.n AS b FROM {} JOIN {} USING (item)", "FROM {} UNION ALL FROM {}"]
+)
+def test_state_cannot_be_kept_when_inputs_may_have_changed_places(query):
+    counts = "SELECT item, count(*) AS n FROM bids WHERE price {} 5 GROUP BY item"
+    script = f"""{SCRIPT} CREATE VIEW low AS {counts.format("<")}; CREATE VIEW high AS {counts.format(">")};
+        CREATE MATERIALIZED VIEW v AS {query}"""
+    driver = started(script.format("low", "high"))
+    driver.restart(app_of(script.format("low", "high").replace("BIGINT", "INT")), keep_state=True)
+    with pytest.raises(StateMismatch, match="may belong to another input"):
+        driver.restart(app_of(script.format("high", "low")), keep_state=True)
+
+
+@pytest.mark.parametrize(
+    "columns",
+    [
+        "upper(item) AS name, sum(price * 2) AS total, max(-price) AS low",
+        "max(-price) AS least, upper(item) AS item, round(sum(price * 2), 1) AS total",
+    ],
+)
+def test_other_names_and_expressions_of_the_same_aggregates_need_no_input(columns):
+    script = """CREATE TABLE bids (item TEXT, price BIGINT);
+        CREATE MATERIALIZED VIEW totals AS SELECT {} FROM bids GROUP BY ALL"""
+    driver = started(script.format("upper(item) AS item, sum(price * 2) AS s, max(-price) AS low"))
+    for records in driver._log("bids"):
+        records[:] = [None] * len(records)  # a replay would fail
+    driver.restart(app_of(script.format(columns)), rebuild=True)
+    assert totals(driver) == [222]
+
+
+def test_an_edit_of_an_expression_that_duckdb_evaluates_is_noticed():
+    script = SCRIPT.replace("sum(price * 2)", "round(sum(price) * {})")
+    driver = started(script.format(1.5))
+    with pytest.raises(StateMismatch):
+        driver.restart(app_of(script.format(2.5)))
+    driver.restart(app_of(script.format(2.5)), rebuild=True)
+    assert driver.read("totals")[-1].json()["total"] == 28
+
+
+def test_a_query_without_a_name_cannot_keep_the_state_of_another():
+    def program(*prices):
+        app = app_of(SCRIPT)
+        for price in prices:
+            app.sql(f"SELECT count(*) AS n FROM bids WHERE price > {price}").to(f"above-{price}")
+        return app
+
+    driver = TestDriver(program(0, 5))
+    driver.send("bids", {"price": 1})
+    with pytest.raises(StateMismatch, match="another input or query"):
+        driver.restart(program(5), keep_state=True)

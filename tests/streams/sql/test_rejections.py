@@ -33,6 +33,10 @@ QUERIES = {
     "SELECT b FROM t GROUP BY b ¦EMIT ON WINDOW CLOSE": "remove EMIT",
     "SELECT b FROM t ¦WINDOW TUMBLING (SIZE 1 MINUTE) GROUP BY b": "window in FROM",
     "SELECT a FROM t FOR SYSTEM_TIME AS OF ¦a": "ASOF JOIN",
+    "SELECT ¦list(b) FROM (FROM t ORDER BY b DESC LIMIT 4)": "repeat that ORDER BY",
+    "SELECT ¦row_number() OVER () FROM (FROM t ORDER BY b DESC LIMIT 4)": "repeat that ORDER BY",
+    "SELECT ¦string_agg(x) FROM t, unnest([b, b]) AS x": "the order of unnest",
+    "SELECT ¦quantile_disc(b, 0.2 ORDER BY b DESC) FROM t": "a negative fraction",
     "SELECT count(*) FROM ¦session(t, _timestamp, '1s') GROUP BY b": "GROUP BY window_start",
     "SELECT (a ¦FROM t": "syntax error at 'FROM'",
 }
@@ -62,3 +66,11 @@ def test_growing_state_gives_one_warning():
     with pytest.warns(UnboundedStateWarning, match="line 3, column 26: the state of v grows") as given:
         App("shop").sql(f"{TABLE}{VIEW}SELECT count(*) FROM t JOIN t u USING (a) GROUP BY t.b")
     assert len(given) == 1
+
+
+def test_python_cannot_write_to_the_topic_of_a_view():
+    app = App("shop")
+    app.sql("CREATE TABLE t (n INT); CREATE MATERIALIZED VIEW v AS FROM t")
+    app.stream("other").to("v")
+    with pytest.raises(SqlError, match="both the view v"):
+        app.plan()

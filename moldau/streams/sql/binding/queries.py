@@ -13,6 +13,7 @@ from moldau.streams.sql.binding.scopes import BoundQuery, Column, Rows, Scope, r
 from moldau.streams.sql.binding.selects import SelectBinder
 from moldau.streams.sql.binding.trees import ALTERNATIVES, cast, filled, reject_other_clauses, unsupported
 from moldau.streams.sql.nodes import Aggregation, Computation, Join, Node, Scan, Union, field
+from moldau.streams.sql.syntax.dialect import sql_of
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.translation import Source, Translation
 
@@ -57,6 +58,7 @@ class Binder:
 
     def derived_table(self, query: exp.Expr, table: str = "", names: Sequence[str] = ()) -> Rows:
         bound = self.query(query)
+        self.translation.texts += [sql_of(query), *names]
         return Rows(bound.node, [Column(*each, table) for each in renamed(bound.columns, names, query).items()])
 
     def table(self, name: str, at: exp.Expr) -> Rows:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
 from dataclasses import replace
 from datetime import timedelta
@@ -13,7 +14,8 @@ from moldau.core.base.errors import ConfigError
 from moldau.serialization.schemas.errors import SchemaError
 from moldau.serialization.structs.registry import derived_schema
 from moldau.streams.dsl.key_formats import JAVA_NUMBERS
-from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS
+from moldau.streams.dsl.plan import ExecutionPlan
+from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS, SinkNode
 from moldau.streams.dsl.values.field_types import FieldType
 from moldau.streams.sql.relations import Changes, Relation
 from moldau.streams.sql.syntax.errors import SqlError
@@ -50,6 +52,13 @@ class WrittenTopics:
         if any(table.is_read and table.options["topic"] == topic for table in self._tables):
             raise SqlError(f"this query or an earlier one reads {topic}, so rows could loop: choose another topic")
         self._views[topic] = statement.name
+
+    def check_plan(self, plan: ExecutionPlan) -> None:
+        """Python may add outputs before or after a script."""
+        writers = Counter(step.what.topic for step in plan.steps if isinstance(step.what, SinkNode))
+        for topic, view in self._views.items():
+            if writers[topic] > 1:
+                raise SqlError(f"both the view {view} and to({topic!r}) write to {topic}: choose another topic")
 
 
 def write_view(statement: CreateView, relation: Relation, columns: Mapping[str, str], translation: Translation) -> None:

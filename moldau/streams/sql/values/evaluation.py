@@ -75,7 +75,7 @@ class DuckDbFunction:
     value: InitVar[exp.Expr]
     parameters: InitVar[Mapping[str, DuckDBPyType]]
     result: InitVar[DuckDBPyType]
-    text: str
+    sql: str  # fingerprints would ignore a field named `text`
     signature: Sequence[str]
     time_zone: str
     python_functions: Sequence[Callable[..., Any]]
@@ -112,7 +112,7 @@ class DuckDbFunction:
             if explained == _EXPLAINED_FAILURES:
                 cells = zip(self._input.schema.names, row, strict=True)
                 values = ", ".join(f"{name} = {cell.to_list()[0]!r:.200}" for name, cell in cells)
-                reasons[position] = f"{self.text:.200}: it fails for {values}"
+                reasons[position] = f"{self.sql:.200}: it fails for {values}"
                 continue
             try:
                 self(*row)
@@ -140,6 +140,6 @@ class DuckDbFunction:
                 reason = reason_of(error)
                 if reason.endswith(_NOT_CARRIED):
                     reason = f"the result is an integer beyond 64 bits{WIDE_INTEGER_HINT}"
-                raise ValueError(f"{self.text:.200}: {reason:.1000}") from None
+                raise ValueError(f"{self.sql:.200}: {reason:.1000}") from None
             finally:
                 self._input.table = None

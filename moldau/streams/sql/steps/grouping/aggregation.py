@@ -12,7 +12,7 @@ from sqlglot import exp
 from moldau.streams.dsl import aggregates as dsl
 from moldau.streams.dsl.stream import Stream
 from moldau.streams.dsl.topology import WINDOW_END, WINDOW_START
-from moldau.streams.dsl.values.expressions import Expr, col
+from moldau.streams.dsl.values.expressions import Expr, col, fields_of
 from moldau.streams.dsl.windows import Session
 from moldau.streams.sql.nodes import Aggregation, Call, field, fields_in
 from moldau.streams.sql.relations import Changes, Relation, WindowBound
@@ -57,7 +57,7 @@ def _groups(groups: Mapping[str, exp.Expr], columns: AggregateColumns) -> tuple[
     results: dict[str, exp.Expr] = {}
     for name, value in groups.items():
         if (key := columns.equality_key(value)) is value:
-            column = columns.column_for(name)
+            column = columns.column_for(*fields_of(columns.input(key)))
             results[name] = field(column)
         else:  # '30 days' equals '1 month', but the result must be a value that occurs
             column = columns.translation.new_field(name, columns.translation.types[name])
@@ -70,12 +70,12 @@ def _with_exact_times(closing: GroupWindow, columns: AggregateColumns) -> GroupW
     """A session's bounds follow from its rows' times, which may have microseconds."""
     if not isinstance(closing.window, Session) or closing.time is None:
         return closing
-    translation, kind = columns.translation, columns.translation.type_of(closing.time)
+    kind = columns.translation.type_of(closing.time)
     if kind.id in (*INTEGERS, "date"):
         return closing
     time = columns.input(closing.time)
-    first = columns.add(translation.new_field("first_time", kind), dsl.min(time), kind).name
-    last = columns.add(translation.new_field("last_time", kind), dsl.max(time), kind).name
+    first = columns.add(dsl.min(time), kind).name
+    last = columns.add(dsl.max(time), kind).name
     return replace(closing, window=replace(closing.window, exact_times=(first, last)))
 
 
@@ -84,12 +84,12 @@ def _aggregated(
 ) -> Stream:
     translation, stream = columns.translation, source.stream
     if not set(columns.inputs) <= set(source.fields):
-        stream = translation.selected(replace(source, key=None), (), columns.inputs).stream
+        stream = translation.selected(replace(source, key=None), (), dict(sorted(columns.inputs.items()))).stream
     grouped = stream.group_by(**by).with_nulls() if by else stream.group_all(initial_row=window is None)
     if window is not None:
         grace, time = (timedelta(0), "processing") if window.by_clock else (source.grace, "event")
         grouped = grouped.window(window.window, grace, time=time)
-    aggregates = columns.aggregates or {translation.new_field("rows", BIGINT): dsl.count()}
+    aggregates = dict(sorted(columns.aggregates.items())) or {translation.new_field("rows", BIGINT): dsl.count()}
     return grouped.aggregate(translation.step_name("groups"), **aggregates)
 
 

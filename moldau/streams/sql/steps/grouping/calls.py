@@ -73,7 +73,7 @@ class AggregateCall:
             is_boolean = self.type_of(where).id == "boolean"
             condition = self._columns.input(where if is_boolean else formula("CAST(x AS BOOLEAN)", x=where))
             aggregate = replace(aggregate, where=condition)
-        return self._columns.add(self._name, aggregate, self.result_type if kind is None else kind)
+        return self._columns.add(aggregate, self.result_type if kind is None else kind)
 
     def sort_key(self, order: Sequence[Ordering]) -> Expr:
         """Return bytes that are never null, and ascend in this order."""

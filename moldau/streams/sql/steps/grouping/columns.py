@@ -57,12 +57,11 @@ class AggregateColumns:
     def equality_key(self, value: exp.Expr) -> exp.Expr:
         return self.translation.scalars.equality_key(value, self.translation.types)
 
-    def add(self, name: str, aggregate: Aggregate, kind: DuckDBPyType) -> exp.Column:
-        """Return the field with an aggregate's result. It is `name` if that is free and has this type."""
+    def add(self, aggregate: Aggregate, kind: DuckDBPyType) -> exp.Column:
+        """Return the field with an aggregate's result. Its name has no alias, so a new one keeps the state."""
         text = f"{aggregate!r} {kind}"
         if text not in self._aggregates_by_text:
-            is_free = name not in self.aggregates and self.translation.types[name] == kind
-            name = self.column_for(name) if is_free else self.translation.new_field(f"{name}_{aggregate.kind}", kind)
+            name = self.translation.new_field(f"{aggregate.kind}_{crc32(text.encode()):08x}", kind)
             self._aggregates_by_text[text], self.aggregates[name] = name, aggregate
         return field(self._aggregates_by_text[text])
 

@@ -32,7 +32,8 @@ from moldau.streams.sql.values.types import field_type
 _GROWTH = "this ASOF JOIN stores every row of a stream. Compare the timestamp columns of two streams, with >= or >"
 _ONLY_CURRENT_ROWS = (
     "this ASOF JOIN sees only the current rows of its right side, so an update changes earlier results, and its state "
-    "grows without bound. To see earlier versions, join the declared table itself"
+    "grows without bound. To see earlier versions, declare the topic with CREATE TABLE and a PRIMARY KEY, and "
+    "join that table"
 )
 _LATEST_ROWS = "it keeps the latest right row of each key; with a PRIMARY KEY on that table, tombstones delete rows"
 _AS_STREAM = "or declare the table without PRIMARY KEY, so that each record is a row"

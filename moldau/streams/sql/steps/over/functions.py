@@ -44,7 +44,8 @@ class WindowColumns(AggregateColumns):
             raise SqlError(f"this use of {call.name} is not supported: try last_value(... IGNORE NULLS)", call.at)
         return WINDOW_FUNCTIONS[call.name](name, call, self)
 
-    def add(self, name: str, aggregate: Aggregate, kind: DuckDBPyType) -> exp.Column:
+    def add(self, aggregate: Aggregate, kind: DuckDBPyType) -> exp.Column:
+        name = self.translation.new_field(aggregate.kind, kind)
         return self.add_function(name, dsl.running(aggregate, self.frame), kind)
 
     def add_function(self, name: str, function: dsl.WindowFunction, kind: DuckDBPyType = BIGINT) -> exp.Column:
