@@ -39,6 +39,7 @@ _CONDITION = re.compile(r"(?i)\b(WHERE|HAVING|QUALIFY|JOIN)\b")
 _NO_ROWS = re.compile(r"(?i)\bLIMIT\s+0\s*$")
 _UNORDERED = re.compile(r"(?i)\b(first|last)\s*\((?![^)]*\bORDER\s+BY\b)[^()]*\)(?!\s*OVER\b)")
 _DUCKDB_CATALOG = re.compile(r"(?i)\b(information_schema\.|duckdb_(tables|columns)\b)")
+_BEFORE_TARGET = r'(?i)\b(INTO|DELETE\s+FROM|UPDATE|TRUNCATE(\s+TABLE)?)\s+"?'
 _COPY_TARGET = re.compile(r"(?i)\bTO\b\s*(?:'([^']*)')?")  # empty unless it is a literal
 _NUMBER_AS_TIME = re.compile(r"(?=.*\b(BIGINT|DOUBLE)\b)(?=.*\b(TIMESTAMP|DATE|INTERVAL)\b)")
 _HIDDEN_FUNCTION = re.compile(rf'(?i)Binder Error: Macro "?({"|".join(SESSION_FUNCTIONS)})"?\(\) does not support')
@@ -125,7 +126,8 @@ class Execution:
         return bool(_OF_COLUMNS.match(message)) and self._search()
 
     def _open(self, name: str) -> None:
-        if self._kind in ("DROP", "ALTER") and self._catalog.has(name):
+        is_written = re.search(rf'{_BEFORE_TARGET}{re.escape(name)}("|\s|\(|$)', self._text)
+        if (self._kind in ("DROP", "ALTER") or (is_written and self._kind != "SELECT")) and self._catalog.has(name):
             raise QueryError(f"{name} reads a topic, which SQL does not change; see moldau topic --help")
         table = self._tables[name] = self._catalog.open(self._run, name)
         if table.inference and _DESCRIBES.search(self._text):

@@ -26,6 +26,8 @@ from moldau.sql.errors import ColumnsChanged, QueryError
 from moldau.sql.run import QueryRun
 from moldau.sql.tables import Scan, ScannedTable, quoted
 
+_PAIRED_ESCAPES = re.compile(r"(?i)\\\\|\\ud[89ab]..\\ud[c-f]..")
+_SURROGATE = re.compile(r"(?i)\\ud[89a-f]")
 _SAMPLE_ROWS = 4000
 _SLICE_ROWS = 2048  # exist as Python objects at a time
 _LOOKAHEAD = 3  # after a change, a scan learns from this multiple of the rows so far, so that restarts are few
@@ -181,10 +183,16 @@ class DocumentTable:
         classes = set(map(type, values))
         classes = classes & {Unreadable} if VALUE in self._columns.shapes else classes - {dict, NoneType}
         return {
-            index: value.reason if type(value) is Unreadable else "it is not a JSON object"
-            for index, value in enumerate(values if classes else ())
-            if type(value) in classes
+            index: _reason(value) for index, value in enumerate(values if classes else ()) if type(value) in classes
         }
+
+
+def _reason(value: Any) -> str:
+    if type(value) is Unreadable:
+        return value.reason
+    if type(value) is str and value.startswith("{") and _SURROGATE.search(_PAIRED_ESCAPES.sub("", value)):
+        return "it has invalid Unicode: half of a surrogate pair"
+    return "it is not valid UTF-8" if type(value) is bytes and value.startswith(b"{") else "it is not a JSON object"
 
 
 def _table(batch: DocumentBatch, names: Sequence[str], inferred: Mapping[str, pa.Array]) -> pa.Table:

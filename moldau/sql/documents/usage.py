@@ -37,10 +37,8 @@ class FieldUsage:
 
     def type_warnings(self, field: str, shape: Shape, prefix: str = "") -> Iterator[str]:
         path = prefix + field
-        if shape == INTEGER_TEXT and not self._may_order_by(field):  # quoted integers are usually ids
-            return
         if isinstance(shape, Scalar):
-            if shape.caveat and (shape.arrow != pa.string() or self._uses_unconverted(field)):
+            if shape.caveat and (shape.arrow != pa.string() or self._uses_unconverted(field, shape)):
                 yield f"{path} {shape.caveat}"
         elif isinstance(shape, StructShape):
             yield from self.name_warnings(shape.sql_names, f"{path}.")
@@ -66,6 +64,7 @@ class FieldUsage:
             or bool(_ORDER_WITHOUT_NAME.search(self._text))
         )
 
-    def _uses_unconverted(self, field: str) -> bool:
-        is_converted = self.names(field, after="(::|->)") or self.names(field, r"cast\s*\([^()]*", r"as\b")
-        return self.names(field) and not is_converted
+    def _uses_unconverted(self, field: str, shape: Scalar) -> bool:
+        name = rf'"?(?<!\w){re.escape(field.lower())}(?!\w)"?\s*'
+        rest = FieldUsage(re.sub(rf"{name}(::|->>?)|cast\s*\([^()]*{name}as\b|\bas\s+{name}", " ", self._text))
+        return rest.names(field) and (shape != INTEGER_TEXT or rest._may_order_by(field))  # most such integers are ids

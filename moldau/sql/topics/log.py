@@ -212,6 +212,12 @@ class TopicLog:
                 self._require_same_topic(reader)
                 reader.seek({error.key: self._start_after(error)})
                 return []
+            except KafkaError as error:
+                if error.code in UNKNOWN_TOPIC:
+                    raise QueryError(f"topic {self.name} was deleted during the query") from None
+                if error.code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+                    raise KafkaError(error.code, f"the query needs READ on topic {self.name}") from None
+                raise
             if parts:
                 self._require_same_topic(reader)
                 return parts

@@ -384,7 +384,7 @@ def project(
                 bit = 1 << index if index >= 0 else 0
                 if seen & bit:
                     return -1
-                seen |= bit
+                seen |= bit  # type: ignore[assignment]
                 if (wanted == FRACTION and INTEGER <= kind <= FRACTION) or wanted == kind == NESTED:
                     number, end = begin, at
                 elif wanted != kind and wanted < ANYTHING and not (kind == NULL and nullable & bit):

@@ -149,9 +149,9 @@ def test_fields_that_only_resemble_an_envelope_are_kept(topics, database) -> Non
 
 def test_quoted_integers_warn_only_where_their_order_matters(topics, database) -> None:
     topic = topics.new([{"took": "95"}, {"took": "1200"}])
-    for query in ("SELECT max(took)", "WHERE took > '100'", "ORDER BY took", "SELECT took ORDER BY 1"):
+    for query in ("SELECT sum(took::INT), max(took)", "WHERE took > '100'", "ORDER BY took", "SELECT took ORDER BY 1"):
         assert "took is compared as text" in database.query(f"FROM {topic} {query}").warnings[0]
-    for query in ("SELECT max(took::BIGINT)", "WHERE took <> '95'"):
+    for query in ("SELECT max(took::BIGINT) AS took", "WHERE took <> '95'"):
         assert not database.query(f"FROM {topic} {query}").warnings
 
 
@@ -176,3 +176,11 @@ def test_a_late_field_does_not_repeat_what_copy_writes_to_a_pipe(topics, databas
         with open(writing, "w"):
             database.query(f"COPY (SELECT COLUMNS('^[a-z]') FROM {topic}) TO '/dev/fd/{writing}' (FORMAT csv)")
         assert pipe.read().split() == ["n,late", *amid("1,", ",1")]
+
+
+def test_invalid_unicode_and_writes_to_a_topic_are_named(topics, database) -> None:
+    topic = topics.new([{"m": ""}, {"m": "cut \ud83d"}])
+    assert "surrogate" in database.query(f"FROM {topic}").warnings[0]
+    for statement in (f"DELETE FROM {topic}", f"INSERT INTO {topic}(m) VALUES ('')"):
+        with pytest.raises(sql.QueryError, match="SQL does not change"):
+            database.query(statement)
