@@ -9,10 +9,8 @@ Only a scan can prove a type too narrow, and DuckDB omits one whose condition no
 
 from __future__ import annotations
 
-import os
 import re
 from contextlib import ExitStack
-from pathlib import Path
 from typing import Any
 
 import duckdb
@@ -22,6 +20,7 @@ from moldau.sql.catalog import Catalog
 from moldau.sql.errors import ColumnsChanged, QueryError
 from moldau.sql.result import Result, no_rows, result_of
 from moldau.sql.run import QueryRun
+from moldau.sql.side_effects import has_lasting_effects, reject_piped_input
 from moldau.sql.statements import Statement
 from moldau.sql.tables import Inference, ScannedTable, quoted
 
@@ -40,7 +39,6 @@ _NO_ROWS = re.compile(r"(?i)\bLIMIT\s+0\s*$")
 _UNORDERED = re.compile(r"(?i)\b(first|last)\s*\((?![^)]*\bORDER\s+BY\b)[^()]*\)(?!\s*OVER\b)")
 _DUCKDB_CATALOG = re.compile(r"(?i)\b(information_schema\.|duckdb_(tables|columns)\b)")
 _BEFORE_TARGET = r'(?i)\b(INTO|DELETE\s+FROM|UPDATE|TRUNCATE(\s+TABLE)?)\s+"?'
-_COPY_TARGET = re.compile(r"(?i)\bTO\b\s*(?:'([^']*)')?")  # empty unless it is a literal
 _NUMBER_AS_TIME = re.compile(r"(?=.*\b(BIGINT|DOUBLE)\b)(?=.*\b(TIMESTAMP|DATE|INTERVAL)\b)")
 _HIDDEN_FUNCTION = re.compile(rf'(?i)Binder Error: Macro "?({"|".join(SESSION_FUNCTIONS)})"?\(\) does not support')
 # Further fields or wider types may resolve these errors.
@@ -132,17 +130,10 @@ class Execution:
         table = self._tables[name] = self._catalog.open(self._run, name)
         if table.inference and _DESCRIBES.search(self._text):
             table.inference.complete()
-        if table.inference and self._kind in ("COPY", "MULTI") and _may_write_to_pipe(self._text):
-            table.inference.settle()
-
-
-def _may_write_to_pipe(text: str) -> bool:
-    """Unlike a file, a pipe would keep the rows of a failed attempt."""
-    paths = [os.path.expanduser(path) for path in _COPY_TARGET.findall(text)]
-    return any(
-        not path or path.startswith(("/dev/", "/proc/")) or Path(path).is_fifo() or Path(path).is_char_device()
-        for path in paths
-    )
+        if not self._run.limits.is_locked:  # a locked query must not learn which files exist
+            reject_piped_input(self._text)
+            if table.inference and has_lasting_effects(self._text, self._kind):
+                table.inference.settle()
 
 
 def own_tables(engine: duckdb.DuckDBPyConnection) -> list[str]:

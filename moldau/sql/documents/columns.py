@@ -18,15 +18,17 @@ OTHER = "_other"  # the fields beyond the limit of columns
 class InferredColumns:
     """`shapes` has the type of each column, and `by_field` the column of each field.
 
-    A column is named like its field, with a number after it if SQL could not tell it from another.
+    A column is named like its field, with a number after it if SQL could not tell it from another. A field that
+    the query names gets a column even beyond the limit, unless the query may look for it in `_other`.
     """
 
-    def __init__(self, reserved: Iterable[str], columns_max: int) -> None:
+    def __init__(self, reserved: Iterable[str], columns_max: int, is_named: Callable[[str], bool]) -> None:
         self.shapes: dict[str, Shape] = {}
         self.by_field: dict[str, str] = {}
         self.fields: dict[str, str] = {}  # by column
         self._taken = {"", VALUE, OTHER, *map(str.lower, reserved)}
         self._columns_max = columns_max
+        self._is_named = is_named
 
     def arrow_fields(self) -> list[pa.Field]:
         return [arrow_field(name, shape) for name, shape in self.shapes.items()]
@@ -66,13 +68,13 @@ class InferredColumns:
         return field_values(objects, self.fields[column])
 
     def _add(self, fields: Collection[str]) -> list[str]:
-        added = []
+        added, reads_other = [], self._is_named(OTHER)
         for field in fields:
             if field in self.by_field:
                 continue
-            if len(self.by_field) >= self._columns_max:
+            if len(self.by_field) >= self._columns_max and (reads_other or not self._is_named(field)):
                 self.shapes[OTHER] = JSON
-                break
+                continue
             column = take_name(field, fields, self._taken)
             self.by_field[field], self.fields[column], self.shapes[column] = column, field, UNKNOWN
             added.append(column)

@@ -135,6 +135,7 @@ VARCHAR = Scalar("VARCHAR", pa.string(), (str,), parse=lambda texts: texts.cast(
 DATE = _time_type("DATE", pa.date32(), _DATE)
 TIMESTAMP = _time_type("TIMESTAMP", pa.timestamp("us"), _DATE_TIME)
 TIMESTAMPTZ = _time_type("TIMESTAMPTZ", pa.timestamp("us", "UTC"), _DATE_TIME)
+DATE_TIME = replace(TIMESTAMPTZ, name="DATE_TIME")  # of a JSON Schema, whose writers often omit the zone
 TIME = Scalar("TIME", pa.time64("us"), (str,), parse=_times_of_day)
 INTERVAL = Scalar("INTERVAL", pa.duration("us"), (str,), parse=_durations)
 BLOB = Scalar("BLOB", pa.binary(), (bytes,))
@@ -184,6 +185,8 @@ def _candidates(scalar: Scalar, values: Sequence[Any]) -> Iterator[Scalar]:
         yield HUGEINT
     if scalar in (UNKNOWN, BIGINT, FLOAT):
         yield DOUBLE
+    if scalar == DATE_TIME:
+        yield from (TIMESTAMP, _TRUNCATING[TIMESTAMPTZ], _TRUNCATING[TIMESTAMP])
     if scalar in _TRUNCATING:
         yield _TRUNCATING[scalar]
     if scalar.classes == (str,):

@@ -17,7 +17,7 @@ import pyarrow as pa
 
 from moldau.serialization.schemas import exact_json
 from moldau.sql.documents.batches import Decoded, DocumentBatch, Unreadable
-from moldau.sql.documents.columns import VALUE, InferredColumns
+from moldau.sql.documents.columns import OTHER, VALUE, InferredColumns
 from moldau.sql.documents.flat_json import flat_columns
 from moldau.sql.documents.scalars import UNKNOWN, text_of
 from moldau.sql.documents.shapes import Shape, arrow_array, caveats
@@ -30,7 +30,7 @@ _PAIRED_ESCAPES = re.compile(r"(?i)\\\\|\\ud[89ab]..\\ud[c-f]..")
 _SURROGATE = re.compile(r"(?i)\\ud[89a-f]")
 _SAMPLE_ROWS = 4000
 _SLICE_ROWS = 2048  # exist as Python objects at a time
-_LOOKAHEAD = 3  # after a change, a scan learns from this multiple of the rows so far, so that restarts are few
+_LOOKAHEAD = 3  # from the second change on, a scan learns from this multiple of the rows so far, to restart less
 
 
 class DocumentTable:
@@ -44,9 +44,10 @@ class DocumentTable:
         self._fixed = fixed
         self._read = read
         self._usage = FieldUsage(run.text)
-        self._columns = InferredColumns(fixed.names, run.limits.columns_max)
+        self._columns = InferredColumns(fixed.names, run.limits.columns_max, self._usage.names)
         self._bound: dict[str, Shape] = {}  # the columns that DuckDB knows
         self._is_searched = False
+        self._has_changed = False
 
     def open(self, declared: Shape = UNKNOWN, rows: int | None = None) -> ScannedTable:
         self._columns.declare(declared)
@@ -108,9 +109,12 @@ class DocumentTable:
             raise QueryError(f"{self._name} cannot be read: {values[0].reason}; {advice}")
         if 2 * sum(type(value) is dict for value in readable) < len(readable) or not (values or self._columns.shapes):
             self._columns.shapes.setdefault(VALUE, UNKNOWN)
-        self._columns.learn(readable, list(self._columns.shapes), texts=list)
+        for column, cells in self._columns.learn(readable, list(self._columns.shapes), texts=list).items():
+            self._warn(self._usage.unit_warnings(column, cells))
 
     def _scan(self, scan: Scan) -> Iterator[pa.Table]:
+        if OTHER in scan.columns:
+            self._warn(self._usage.other_warnings(self._columns.by_field))
         for column in scan.columns:
             self._warn(self._usage.type_warnings(column, self._bound.get(column, UNKNOWN)))
         return self._checked(scan, reads_all=self._bound.keys() <= set(scan.columns))
@@ -123,7 +127,8 @@ class DocumentTable:
             count += size
             changed = [name for name, shape in self._columns.shapes.items() if shape != self._bound.get(name)]
             if any(reads_all or name in scan.columns or self._is_missed(name) for name in changed):
-                ahead = count * _LOOKAHEAD
+                ahead = count * _LOOKAHEAD if self._has_changed else 0
+                self._has_changed = True
                 while ahead > 0 and (piece := next(pieces, None)):
                     ahead -= piece[0]
                 pieces.close()

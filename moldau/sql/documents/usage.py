@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
 
 import pyarrow as pa
 
@@ -53,6 +54,17 @@ class FieldUsage:
         for field, name in sql_names.items():
             if field and field != name and self.names(field) and not self.names(name):
                 yield f"the field {prefix}{field} is in the column {prefix}{name}, because its name is taken"
+
+    def other_warnings(self, fields: Iterable[str]) -> Iterator[str]:
+        """`fields` have columns of their own."""
+        for field in fields:
+            if field and self.names(field, before=r"""_other"?\s*(\.|(->>?|\[|,)\s*'(\$\.|/)?)"?"""):
+                yield f"{field} is a column, and not in _other; name it directly, and leave _other out of the query"
+
+    def unit_warnings(self, field: str, values: Sequence[Any]) -> Iterator[str]:
+        is_time = self.names(field, r"\b(tumble|hop|session)\s*\([^;]*,\s*[\w.\"]*", r"(::\w+\s*)?,\s*(interval|')")
+        if is_time and any(isinstance(value, int | float) and 10**9 <= value < 10**10 for value in values):
+            yield f"{field} looks like seconds, but windows take milliseconds; write to_timestamp({field})"
 
     def _may_order_by(self, field: str) -> bool:
         is_compared = self.names(field, after=r"(<(?!>)|>|(not\s+)?between\b)")

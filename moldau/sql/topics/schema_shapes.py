@@ -24,9 +24,10 @@ _PLAIN = {
 }
 _LOGICAL = {
     "date": scalars.DATE,
+    "date-time": scalars.DATE_TIME,
     "uuid": scalars.VARCHAR,
     **dict.fromkeys(("time-millis", "time-micros"), scalars.TIME),
-    **dict.fromkeys(("timestamp-millis", "timestamp-micros", "timestamp-nanos", "date-time"), scalars.TIMESTAMPTZ),
+    **dict.fromkeys(("timestamp-millis", "timestamp-micros", "timestamp-nanos"), scalars.TIMESTAMPTZ),
     **dict.fromkeys(("local-timestamp-millis", "local-timestamp-micros", "local-timestamp-nanos"), scalars.TIMESTAMP),
 }
 _WELL_KNOWN = {

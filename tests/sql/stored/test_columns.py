@@ -184,3 +184,25 @@ def test_invalid_unicode_and_writes_to_a_topic_are_named(topics, database) -> No
     for statement in (f"DELETE FROM {topic}", f"INSERT INTO {topic}(m) VALUES ('')"):
         with pytest.raises(sql.QueryError, match="SQL does not change"):
             database.query(statement)
+
+
+def test_a_named_field_is_a_column_beyond_the_limit(topics) -> None:
+    topic = topics.new([{"a": 1, "b": 2, "c": 3}])
+    with sql.connect(topics.bootstrap, limits=sql.Limits(columns_max=1)) as database:
+        assert database.query(f"SELECT c FROM {topic}").rows() == [(3,)]
+        assert "a is a column" in database.query(f"SELECT _other->>'a' FROM {topic}").warnings[0]
+
+
+def test_a_restart_neither_reads_a_pipe_nor_advances_a_sequence(topics, database, tmp_path) -> None:
+    topic = topics.new(amid({"n": 1}, {"n": 0.5}))
+    assert database.query(f"CREATE SEQUENCE s; SELECT max(nextval('s') * n) FROM {topic}").rows() == [(301,)]
+    os.mkfifo(tmp_path / "ids")
+    with pytest.raises(sql.QueryError, match="only once"):
+        database.query(f"FROM {topic}, read_csv('{tmp_path}/ids', columns={{id: 'int'}}, auto_detect=false)")
+
+
+def test_a_window_over_epoch_seconds_has_a_warning(topics, database) -> None:
+    topic = topics.new([{"ts": 1_798_460_000}, {"ts": 1_798_460_600}])
+    assert "to_timestamp(ts)" in database.query(f"FROM tumble({topic}, ts, INTERVAL 1 minute)").warnings[0]
+    result = database.query(f"SELECT DISTINCT window_start FROM tumble({topic}, to_timestamp(ts), INTERVAL 1 minute)")
+    assert (result.row_count, result.warnings) == (2, [])

@@ -198,3 +198,9 @@ def test_a_masking_rule_may_omit_the_branch_of_a_union(topics, registry, databas
             result = masked.query(f"FROM records('{topic}') WHERE {column}::TEXT LIKE '%secret%'")
             assert not result.row_count
             assert f"{column} is masked" in result.warnings[0]
+
+
+def test_the_times_of_a_json_schema_may_lack_a_zone(topics, registry, database) -> None:
+    text = '{"properties": {"t": {"type": "string", "format": "date-time"}}}'
+    topic = topics.new([prefix(registry.register("naive", text, schemaType="JSON")) + b'{"t":"2026-01-01T10:00:00"}'])
+    assert database.query(f"SELECT t FROM {topic}").types == ["TIMESTAMP"]

@@ -1,0 +1,30 @@
+"""Finds what a statement cannot do twice, although it may have to start again."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+
+from moldau.sql.errors import QueryError
+
+_COPY_TARGET = re.compile(r"(?i)\bTO\b\s*(?:'([^']*)')?")  # empty unless it is a literal
+_INPUT = re.compile(r"(?i)\b(?:read_\w+\s*\(\s*\[?|FROM|JOIN)\s*'([^']*)'")
+_SEQUENCE = re.compile(r"(?i)\bnextval\s*\(")
+
+
+def has_lasting_effects(text: str, kind: str) -> bool:
+    """Unlike a file or a table, a pipe or a sequence keeps what a failed attempt has done."""
+    targets = _COPY_TARGET.findall(text) if kind in ("COPY", "MULTI") else []
+    writes_to_pipe = any(not path or path.startswith(("/dev/", "/proc/")) or _is_pipe(path) for path in targets)
+    return writes_to_pipe or bool(_SEQUENCE.search(text))
+
+
+def reject_piped_input(text: str) -> None:
+    for path in filter(_is_pipe, _INPUT.findall(text)):
+        raise QueryError(f"{path} can be read only once, but a query over topics may start again; save it to a file")
+
+
+def _is_pipe(text: str) -> bool:
+    path = Path(os.path.expanduser(text))
+    return os.path.exists(path) and not (path.is_file() or path.is_dir())
