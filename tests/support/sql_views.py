@@ -73,8 +73,11 @@ def current_rows(records):
     return [each.decode() for each in rows.values() if each is not None]
 
 
-def view_rows(app, events, *, partitions=2, commit_every=9):
-    """Run a program with one restart, let all windows close, and return the rows of `v` as JSON texts."""
+def view_rows(app, events, *, partitions=2, commit_every=9, edited=None):
+    """Run a program with one restart, let all windows close, and return the rows of `v` as JSON texts.
+
+    The restart rebuilds for the program `edited`, if there is one.
+    """
     driver = TestDriver(app, partitions=partitions, now_ms=int(events[-1][3].timestamp() * 1000))
     topics = {topic for topic, _, _ in app.plan().formats}
     for number, (table, key, row, now) in enumerate(events, 1):
@@ -84,7 +87,7 @@ def view_rows(app, events, *, partitions=2, commit_every=9):
         if number % commit_every == 0:
             driver.run()
         if number == len(events) // 2:
-            driver.restart()
+            driver.restart(edited, rebuild=edited is not None)
     for _ in range(3):
         driver.advance(timedelta(hours=1))
     records = driver.read("v")

@@ -2,6 +2,7 @@
 
 import json
 import random
+import re
 
 import duckdb
 import pytest
@@ -9,11 +10,13 @@ import pytest
 from moldau.streams import App, TestDriver
 from tests.support.scale import amount
 from tests.support.sql_generator import COLUMNS, KINDS, QueryGenerator, for_duckdb
-from tests.support.sql_views import TABLES, assert_same_rows, changes, check_query, database
+from tests.support.sql_views import TABLES, assert_same_rows, changes, check_query, database, view_app, view_rows
 
 pytestmark = pytest.mark.slow
 
 ZONES = ["UTC", "Europe/Prague", "Asia/Kathmandu", "America/New_York"]
+EDITS = {" + ": " - ", " < ": " >= ", "upper(": "lower(", "sum(": "max(", "max(": "min(", " DESC": "", "% 3": "% 2"}
+EDITS |= {"'a'": "'b'", "LEFT JOIN": "JOIN", "FULL": "LEFT", ".price": ".seq", "floor(": "ceil(", "NOT IN": "IN"}
 EXTREMES = (-(2**63), 2**63 - 1, 2**62, 2**53 + 1, -(2**31), -1, 0, 7)
 
 
@@ -47,3 +50,18 @@ def test_a_record_fails_exactly_where_duckdb_overflows_or_divides_by_zero(seed):
                 db.execute(f"DELETE FROM bids WHERE seq = {row['seq']}")
         written = assert_same_rows(db, query, [record.value.decode() for record in driver.read("v")])
     assert written + driver.dropped.get("broken", 0) == len(events)
+
+
+@pytest.mark.parametrize("seed", range(amount("sql_edits", test=8, prove=1000)))
+def test_a_rebuild_follows_a_random_edit(seed):
+    rng, places = random.Random(seed), []
+    while not places:
+        query = f"SELECT *, count(*) AS n FROM ({QueryGenerator(rng).query(rng.randint(1, 2))}) GROUP BY ALL"
+        if "window_" not in query:  # written windows stay as they are
+            places = list(re.finditer("|".join(map(re.escape, EDITS)), query))
+    place = rng.choice(places)
+    edited = query[: place.start()] + EDITS[place[0]] + query[place.end() :]
+    events = list(changes(seed, 60))
+    rows = view_rows(view_app(query), events, commit_every=15, edited=view_app(edited))
+    with database(events) as db:
+        assert_same_rows(db, edited, rows)
