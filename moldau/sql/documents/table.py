@@ -21,7 +21,7 @@ from moldau.sql.documents.columns import OTHER, VALUE, InferredColumns
 from moldau.sql.documents.flat_json import flat_columns
 from moldau.sql.documents.scalars import UNKNOWN, text_of
 from moldau.sql.documents.shapes import Shape, arrow_array, caveats
-from moldau.sql.documents.usage import FieldUsage
+from moldau.sql.documents.usage import MOVED_FIELDS, FieldUsage
 from moldau.sql.errors import ColumnsChanged, QueryError
 from moldau.sql.run import QueryRun
 from moldau.sql.tables import Scan, ScannedTable, quoted
@@ -173,6 +173,8 @@ class DocumentTable:
             values = [None if index in reasons else value for index, value in enumerate(values)]
         inferred = [name for name in names if name in shapes]
         cells = self._columns.learn(values, inferred, batch.texts)
+        if MOVED_FIELDS in shapes:
+            self._warn(self._usage.moved_warnings(values))
         for name in inferred:
             self._warn(caveats(name, shapes[name], cells[name]))
         rows = _table(batch, names, {name: arrow_array(shapes[name], cells[name]) for name in inferred})

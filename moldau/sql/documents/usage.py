@@ -11,6 +11,8 @@ import pyarrow as pa
 from moldau.sql.documents.scalars import INTEGER_TEXT, Scalar
 from moldau.sql.documents.shapes import MapShape, Shape, StructShape
 
+MOVED_FIELDS = "other_fields"  # where a connector's converter puts what does not fit its inferred schema
+
 # With these, a query may use a column that it does not name, although it does not read all columns.
 _PATTERNS = re.compile(r"(?i)\b(COLUMNS|EXCLUDE|REPLACE|NATURAL|UNPIVOT)\b|\*\s*(EXCEPT|NOT|I?LIKE|GLOB|SIMILAR)\b")
 
@@ -60,6 +62,12 @@ class FieldUsage:
         for field in fields:
             if field and self.names(field, before=r"""_other"?\s*(\.|(->>?|\[|,)\s*'(\$\.|/)?)"?"""):
                 yield f"{field} is a column, and not in _other; name it directly, and leave _other out of the query"
+
+    def moved_warnings(self, values: Sequence[Any]) -> Iterator[str]:
+        maps = (value.get(MOVED_FIELDS) for value in values if type(value) is dict)
+        for field in dict.fromkeys(field for moved in maps if type(moved) is dict for field in moved):
+            if field and self.names(field) and not self.names(MOVED_FIELDS):
+                yield f"some values of {field} did not fit the schema, and are text in {MOVED_FIELDS}['{field}']"
 
     def unit_warnings(self, field: str, values: Sequence[Any]) -> Iterator[str]:
         is_time = self.names(field, r"\b(tumble|hop|session)\s*\([^;]*,\s*[\w.\"]*", r"(::\w+\s*)?,\s*(interval|')")

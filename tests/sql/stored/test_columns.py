@@ -206,3 +206,8 @@ def test_a_window_over_epoch_seconds_has_a_warning(topics, database) -> None:
     assert "to_timestamp(ts)" in database.query(f"FROM tumble({topic}, ts, INTERVAL 1 minute)").warnings[0]
     result = database.query(f"SELECT DISTINCT window_start FROM tumble({topic}, to_timestamp(ts), INTERVAL 1 minute)")
     assert (result.row_count, result.warnings) == (2, [])
+
+
+def test_values_that_a_converter_has_moved_have_a_warning(topics, database) -> None:
+    topic = topics.new([{"status": 200}, {"other_fields": {"status": "500"}}])
+    assert "other_fields['status']" in database.query(f"SELECT max(status) FROM {topic}").warnings[0]
