@@ -164,12 +164,16 @@ def row_versions(step: Step, name: str, register: Callable[[str], None], history
 
 def exact_versions(step: Step, name: str, register: Callable[[str], None], history: tuple[int, int]) -> Versions:
     """Like `row_versions`, for a lookup with `as_of`. Raises ValueError."""
-    origin = step
-    while isinstance(origin.what, FilterNode | MapNode | StatelessNode) and origin.previous:
-        origin = origin.previous
-    if not isinstance(origin.what, _TOPICS):
+    if topic_table(step) is None:
         raise ValueError("as_of needs a topic's table, which may be filtered or mapped: write this one to a topic")
     return _Builder(name, register, history, is_exact=True).versions(step, Backdating.NONE)
+
+
+def topic_table(step: Step) -> Step | None:
+    """Return the topic's table that `step` only filters or maps, or None if there is none."""
+    while isinstance(step.what, FilterNode | MapNode | StatelessNode) and step.previous:
+        step = step.previous
+    return step if isinstance(step.what, _TOPICS) else None
 
 
 def source_tables(step: Step) -> Iterator[TableSource | CapturedRowsNode]:

@@ -3,6 +3,7 @@
 import re
 from datetime import timedelta
 
+import msgspec
 import pytest
 
 from moldau.streams import App, TestDriver
@@ -111,6 +112,17 @@ def test_an_asof_join_warns_that_an_aggregation_has_no_versions():
     view = "CREATE MATERIALIZED VIEW w AS SELECT id, max(_timestamp) AS since FROM items GROUP BY id"
     with pytest.warns(Warning, match="only the current rows"):
         view_app("SELECT seq FROM bids ASOF JOIN w ON item = id AND placed >= since", view)
+
+
+@pytest.mark.parametrize("right", ["prices", "copied"])
+def test_an_asof_join_rejects_a_python_table(right):
+    app = App("shop")
+    prices = app.table("prices", value=msgspec.defstruct("Price", [("id", str), ("since", int)]), timestamp="since")
+    script = f"""CREATE TABLE orders (item TEXT, placed BIGINT) WITH (timestamp = 'placed');
+        CREATE MATERIALIZED VIEW copied AS FROM prices;
+        SELECT since FROM orders ASOF JOIN {right} ON item = id AND placed >= since"""
+    with pytest.raises(SqlError, match="versions of a Python table"):
+        app.sql(script, tables={"prices": prices})
 
 
 def test_results_of_the_same_windows_are_joined_by_window_and_key():

@@ -10,9 +10,11 @@ from typing import NamedTuple
 from sqlglot import exp
 
 from moldau.streams.dsl.asof_joins import ASOF_HISTORY
+from moldau.streams.dsl.row_versions import topic_table
 from moldau.streams.dsl.topology import HISTORY
 from moldau.streams.dsl.values.expressions import Expr, lit, when
 from moldau.streams.dsl.values.field_types import FieldType
+from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.sql.nodes import Computation, Filter, Join, Node, Scan, fields_in
 from moldau.streams.sql.relations import Changes, Relation
 from moldau.streams.sql.steps.joins.conditions import (
@@ -34,6 +36,10 @@ _ONLY_CURRENT_ROWS = (
     "this ASOF JOIN sees only the current rows of its right side, so an update changes earlier results, and its state "
     "grows without bound. To see earlier versions, declare the topic with CREATE TABLE and a PRIMARY KEY, and "
     "join that table"
+)
+_PYTHON_TABLE = (
+    "an ASOF JOIN cannot see the earlier versions of a Python table: declare its topic with CREATE TABLE and a "
+    "PRIMARY KEY, or use join() in Python"
 )
 _LATEST_ROWS = "it keeps the latest right row of each key; with a PRIMARY KEY on that table, tombstones delete rows"
 _AS_STREAM = "or declare the table without PRIMARY KEY, so that each record is a row"
@@ -108,10 +114,17 @@ def build_asof_join(node: Join, needed: set[str], translation: Translation) -> R
             translation.warn_of_growth(_LATEST_ROWS, node.at)
         return replace(left, stream=stream, changes=Changes.CORRECTIONS)
     if scan is None and right.changes is Changes.UPDATES and offset is not None:
+        if _is_python_table(right):
+            raise SqlError(_PYTHON_TABLE, node.at)
         translation.warnings.insert(0, (_ONLY_CURRENT_ROWS, node.at))  # only a view's first warning is shown
     elif left.grows or right.grows:
         translation.warn_of_growth(_GROWTH, node.at)
     return Relation(stream, Changes.UPDATES, left.key, grows=left.grows)
+
+
+def _is_python_table(relation: Relation) -> bool:
+    table = topic_table(relation.stream._step)
+    return table is not None and row_format(table.value.type) is None
 
 
 def _match(node: Join, translation: Translation) -> tuple[_Match, Node]:
