@@ -157,3 +157,20 @@ def test_a_query_without_a_name_cannot_keep_the_state_of_another():
     driver.send("bids", {"price": 1})
     with pytest.raises(StateMismatch, match="another input or query"):
         driver.restart(program(5), keep_state=True)
+
+
+@pytest.mark.parametrize("edited", [int | None, float])
+def test_another_parameter_type_of_a_function_needs_a_rebuild(edited):
+    def program(annotation):
+        def digits(price: annotation) -> int:
+            return len(str(price))
+
+        app = App("shop")
+        app.sql(SCRIPT.replace("price * 2", "digits(price)"), functions=[digits])
+        return app
+
+    driver = TestDriver(program(int))
+    driver.send("bids", {"item": "lamp", "price": 1})
+    driver.restart(program(int))
+    with pytest.raises(StateMismatch):
+        driver.restart(program(edited))

@@ -61,6 +61,12 @@ def register_function(connection: duckdb.DuckDBPyConnection, name: str, function
         raise SqlError(f"the function {name} cannot be created: {reason_of(error)}") from None
 
 
+def parameter_types(name: str, function: Callable[..., Any]) -> list[str]:
+    """Describe how arguments are passed. The function's own fingerprint omits annotations."""
+    hints = _annotations(name, function)[0].values()
+    return [f"{field_type(hint).value}{'' if without_none(hint) == hint else ' or null'}" for hint in hints]
+
+
 def _annotations(name: str, function: Callable[..., Any]) -> tuple[dict[str, Any], Any]:
     """Return the types of the positional parameters, and that of the result."""
     if inspect.iscoroutinefunction(function):

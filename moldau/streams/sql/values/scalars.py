@@ -22,7 +22,7 @@ from moldau.streams.sql.values import catalog
 from moldau.streams.sql.values.conversions import carried, carried_column, normalized, quoted
 from moldau.streams.sql.values.evaluation import DuckDbFunction
 from moldau.streams.sql.values.native import native
-from moldau.streams.sql.values.python_functions import register_function
+from moldau.streams.sql.values.python_functions import parameter_types, register_function
 from moldau.streams.sql.values.types import INTEGERS, field_type, members, type_ids
 
 Types = Mapping[str, DuckDBPyType]
@@ -128,6 +128,7 @@ class Scalars:
         parameters = {name: types[name] for name in sorted(fields_in(value))}
         called = sorted({call.name.lower() for call in value.find_all(exp.Anonymous)} & self._functions.keys())
         signature = list(map(str, [*parameters.values(), kind]))
+        signature += [hint for name in called for hint in parameter_types(name, self._functions[name])]
         functions = [self._functions[name] for name in called]
         function = DuckDbFunction(self.connection, value, parameters, kind, text, signature, self.time_zone, functions)
         text += "" if self.time_zone == "UTC" else f" in {self.time_zone}"  # the shape of state has its keys' texts

@@ -180,7 +180,10 @@ def test_the_zone_and_the_code_of_functions_are_part_of_the_logic() -> None:
             return n * factor
 
         app = program(f"SELECT {group} AS h, count(*) AS r FROM t GROUP BY h", scaled, zone=zone)
-        return ProgramEditor(app.plan()).manifest
+        stored = ProgramEditor(app.plan()).manifest
+        for stage in stored.stages.values():
+            stage.query = ""  # the text as written, which only classifies a change of the logic
+        return stored
 
     original = manifest(1, "UTC")
     assert manifest(1, "UTC", "HOUR( to_timestamp(Scaled(N)) /* the same */ )") == original
