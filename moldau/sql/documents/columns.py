@@ -8,11 +8,22 @@ from typing import Any
 
 import pyarrow as pa
 
-from moldau.sql.documents.scalars import INTEGER_TEXT, JSON, MIXED, NUMBER_TEXT, TIME_TEXT, UNKNOWN, VARCHAR
+from moldau.sql.documents.scalars import (
+    INTEGER_TEXT,
+    INTERVAL_TEXT,
+    JSON,
+    MIXED,
+    NUMBER_TEXT,
+    TIME_TEXT,
+    UNKNOWN,
+    VARCHAR,
+)
 from moldau.sql.documents.shapes import Shape, StructShape, arrow_field, field_values, take_name, widened, with_declared
 
 VALUE = "_value"  # the values that are no objects
 OTHER = "_other"  # the fields beyond the limit of columns
+
+_TEXTS = (VARCHAR, TIME_TEXT, NUMBER_TEXT, INTEGER_TEXT, INTERVAL_TEXT, MIXED, JSON)
 
 
 class InferredColumns:
@@ -56,7 +67,7 @@ class InferredColumns:
         cells = {column: self._cells(column, values, objects) for column in (*columns, *added)}
         for column, content in cells.items():
             self.shapes[column] = widened(self.shapes[column], content)
-        if VALUE in cells and self.shapes[VALUE] in (VARCHAR, TIME_TEXT, NUMBER_TEXT, INTEGER_TEXT, MIXED, JSON):
+        if VALUE in cells and self.shapes[VALUE] in _TEXTS:
             self.shapes[VALUE], cells[VALUE] = VARCHAR, texts()
         return cells
 

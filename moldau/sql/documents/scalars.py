@@ -25,6 +25,7 @@ _NOT_FINITE = {"NaN": math.nan, "Infinity": math.inf, "-Infinity": -math.inf}
 _DATE = r"^\d{4}-\d\d-\d\d"
 _DATE_TIME = _DATE + r"[T ]\d\d:\d\d"
 _WHOLE_TIME = _DATE + r"([T ]\d\d:\d\d[\d:.,]* ?(Z|UTC|[+-][\d:]+)?(\[.*\])?)?$"
+_INTERVAL = r"^(-?\d+ (year|month|day)s? ?|-?\d{2,}:\d\d:\d\d(\.\d+)?$)+$"
 _BYTE_TEXTS = [chr(byte) if 32 <= byte < 127 and byte != ord("\\") else f"\\x{byte:02X}" for byte in range(256)]
 
 
@@ -147,12 +148,14 @@ JSON = Scalar(
     pa.string(),
     (*_PLAIN, dict, list),
     _each(_json),
-    caveat="is JSON, because its values differ in type; read a field with ->>'NAME', and cast it if it is a number",
+    caveat="is JSON, because its values differ in type; read text with ->>'$', a field with ->>'NAME', "
+    "and cast numbers",
 )
 TIME_TEXT = replace(VARCHAR, caveat="is compared as text, because its times differ in form; TRY_CAST converts them")
 NUMBER_TEXT = replace(
     VARCHAR, caveat="is compared as text, because its numbers are in quotes; cast it to DECIMAL(38, 9)"
 )
+INTERVAL_TEXT = replace(VARCHAR, caveat="is compared as text; cast it to INTERVAL")
 INTEGER_TEXT = replace(VARCHAR, caveat="is compared as text, because its numbers are in quotes; cast it to BIGINT")
 
 _TRUNCATING = {scalar: _truncating(scalar) for scalar in (TIMESTAMPTZ, TIMESTAMP, TIME, INTERVAL)}
@@ -201,6 +204,8 @@ def _text_type(texts: pa.Array) -> Scalar:
 
     if are_most(_WHOLE_TIME):
         return TIME_TEXT
+    if are_most(_INTERVAL) and pc.match_substring_regex(texts, r"^\d\d:").false_count:  # times of day sort as text
+        return INTERVAL_TEXT
     if not are_most(r"^-?\d+(\.\d+)?$"):
         return VARCHAR
     return NUMBER_TEXT if pc.match_substring(texts, ".").true_count else INTEGER_TEXT

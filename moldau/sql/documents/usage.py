@@ -8,7 +8,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from moldau.sql.documents.scalars import INTEGER_TEXT, Scalar
+from moldau.sql.documents.scalars import INTEGER_TEXT, JSON, Scalar
 from moldau.sql.documents.shapes import MapShape, Shape, StructShape
 
 MOVED_FIELDS = "other_fields"  # where a connector's converter puts what does not fit its inferred schema
@@ -40,6 +40,8 @@ class FieldUsage:
 
     def type_warnings(self, field: str, shape: Shape, prefix: str = "") -> Iterator[str]:
         path = prefix + field
+        if isinstance(shape, StructShape) and shape.fields and self._reads_as_json(field):
+            yield f"{path} is a STRUCT with the fields and types of all records; records() has the JSON as written"
         if isinstance(shape, Scalar):
             if shape.caveat and (shape.arrow != pa.string() or self._uses_unconverted(field, shape)):
                 yield f"{path} {shape.caveat}"
@@ -84,7 +86,12 @@ class FieldUsage:
             or bool(_ORDER_WITHOUT_NAME.search(self._text))
         )
 
+    def _reads_as_json(self, field: str) -> bool:
+        return self.names(field, after="->") or self.names(field, r'\bjson_\w+\s*\(\s*[\w."]*', "[,)]")
+
     def _uses_unconverted(self, field: str, shape: Scalar) -> bool:
+        if shape == JSON and self.names(field, after=r"(::|as\s)\s*(text|varchar|string)\b"):  # it keeps the quotes
+            return True
         name = rf'"?(?<!\w){re.escape(field.lower())}(?!\w)"?\s*'
         rest = FieldUsage(re.sub(rf"{name}(::|->>?)|cast\s*\([^()]*{name}as\b|\bas\s+{name}", " ", self._text))
         return rest.names(field) and (shape != INTEGER_TEXT or rest._may_order_by(field))  # most such integers are ids

@@ -211,3 +211,10 @@ def test_a_window_over_epoch_seconds_has_a_warning(topics, database) -> None:
 def test_values_that_a_converter_has_moved_have_a_warning(topics, database) -> None:
     topic = topics.new([{"status": 200}, {"other_fields": {"status": "500"}}])
     assert "other_fields['status']" in database.query(f"SELECT max(status) FROM {topic}").warnings[0]
+
+
+def test_misleading_uses_of_json_and_intervals_have_a_warning(topics, database) -> None:
+    topic = topics.new([{"m": "a", "o": {"a": 1}, "took": "2 days"}, {"m": {}, "took": "10:00:00"}])
+    for value, advice in (("m::TEXT", "->>'$'"), ("json_keys(o)", "records()"), ("max(took)", "INTERVAL")):
+        assert advice in database.query(f"SELECT {value} FROM {topic}").warnings[0]
+    assert not database.query(f"SELECT m->>'$', o.a, took::INTERVAL FROM {topic}").warnings
