@@ -29,11 +29,20 @@ from datetime import timedelta
 from typing import Any
 
 from moldau.streams.dsl.join_results import result_type
+from moldau.streams.dsl.stateless import SelectNode
 from moldau.streams.dsl.stream_joins import JoinKey, JoinSide, join_name, join_sides, keys_text
 from moldau.streams.dsl.tables import Register
-from moldau.streams.dsl.topology import TIMELESS, OperatorInput, OperatorNode, Step, add_operator
+from moldau.streams.dsl.topology import (
+    TIMELESS,
+    FilterNode,
+    OperatorInput,
+    OperatorNode,
+    SourceNode,
+    Step,
+    add_operator,
+)
 from moldau.streams.dsl.values.expression_types import inferred
-from moldau.streams.dsl.values.expressions import Expr, as_expr, fields_of, record_timestamp
+from moldau.streams.dsl.values.expressions import Expr, FieldExpr, as_expr, fields_of, record_timestamp
 from moldau.streams.dsl.values.field_types import RECORD_MARK
 from moldau.streams.dsl.values.schema import type_of
 from moldau.streams.dsl.windows import milliseconds
@@ -98,6 +107,10 @@ def add_asof_join(
     kinds = type_of(order[0], left.value.schema), type_of(order[1], right.value.schema)
     if kinds[0].value != kinds[1].value or kinds[0].family in ("list", "struct"):
         raise TypeError(f"by and right_by need the same scalar type, not {kinds[0].value} and {kinds[1].value}")
+    if grace is not None:
+        for compared, step in zip((by[0], by[0] if by[1] is None else by[1]), steps, strict=True):
+            if compared is not None and type(field := as_expr(compared)) is FieldExpr:
+                _check_event_time(field.name, step)
     value, combine = result_type(left.value, right.value, how, prefix)
     sides = join_sides(steps, keys, how, prefix)
     limits = None if grace is None else milliseconds(grace, "grace"), milliseconds(history, "history"), revise_bytes
@@ -117,3 +130,17 @@ def _order(by: str | Expr | None, step: Step) -> Expr:
     if not step.has_event_time and any(name.startswith(RECORD_MARK) for name in fields_of(order)):
         raise ValueError(f"{TIMELESS} have no event time: name the fields to compare in by= and right_by=")
     return order
+
+
+def _check_event_time(field: str, step: Step) -> None:
+    """Reject a topic's field that is not its event time. A computed field or timestamp cannot be checked."""
+    what = step.what
+    if isinstance(what, SourceNode) and not callable(what.timestamp) and what.timestamp != field:
+        raise ValueError(
+            f"with grace=, an as-of join compares event times: read {what.topic} with timestamp={field!r}, "
+            "or remove grace="
+        )
+    if isinstance(what, FilterNode) and step.previous:
+        _check_event_time(field, step.previous)
+    elif isinstance(what, SelectNode) and step.previous and field in what.passed:
+        _check_event_time(what.passed[field], step.previous)

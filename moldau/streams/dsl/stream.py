@@ -398,7 +398,7 @@ class Stream:
             )
         return Table(add_keyed_rows(self._step, checked_name(name, "a table"), self._register), self._register)
 
-    def materialize(self, name: str, *, key: list[str] | None = None) -> Table:
+    def materialize(self, name: str, *, key: str | list[str] | None = None) -> Table:
         """Store the results that have not been retracted as a table, such as those of an outer join of streams.
 
         A topic then gets tombstones instead of retractions. Rows are stored until they are retracted.
@@ -425,6 +425,7 @@ class Stream:
             >>> app.view("buyers").rows()
             [{'customer': 'ann'}, {'customer': 'ann'}]
         """
+        key = [key] if isinstance(key, str) else key
         source = self._step if key is None else add_key(self._step, list(key))
         shown = tuple(key) if key and source.value.schema.keys() >= set(key) else ()
         node = MaterializedNode(name, key is not None, shown)
@@ -458,6 +459,7 @@ class Stream:
             [{'customer': 'bob', 'cents': 900}]
         """
         window_ms = None if window is None else milliseconds(window, "window")
+        key = [key] if isinstance(key, str) else key
         node = RecentResultsNode(name, self._step.value, tuple(key), milliseconds(keep, "keep"), window_ms)
         add_recent_results(self._step, node, self._register)
 

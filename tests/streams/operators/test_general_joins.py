@@ -363,6 +363,7 @@ def test_the_stored_format_is_unchanged(join: Callable[[Stream, Stream], Stream]
         (lambda left, right: left.join(right, ttl=None, timestamp="first"), "timestamp must be"),
         (lambda left, right: left.join(right, ttl=None, as_of="at"), "looks up a table"),
         (lambda left, right: left.join_asof(right, comparison="<", grace=SECOND), "remove grace"),
+        (lambda left, right: left.join_asof(right, by="n", grace=SECOND), "compares event times"),
         (lambda left, right: left.join_asof(right, by="n", right_by=col("n") / 2), "same scalar type"),
     ],
 )

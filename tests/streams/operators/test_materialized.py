@@ -66,3 +66,13 @@ def test_a_window_is_spread_over_the_partitions_and_expires_as_a_whole():
     driver.send("bookings", Seat(1, "bob"), at=5)
     assert sorted(task.operator.windows() for task in app._engine().operators.values()) == [[1], [5]]
     assert (view.windows(), view.rows(1), view.rows(since=0)) == ([5], [], [{"number": 1, "guest": "bob"}])
+
+
+def test_a_key_may_be_one_name():
+    app = App("hall")
+    bookings = app.stream("bookings", value=Seat)
+    bookings.materialize("guests", key="guest").to("guests")
+    bookings.keep_recent("recent", timedelta(minutes=1), key="guest")
+    driver = TestDriver(app)
+    driver.send("bookings", Seat(1, "ann"))
+    assert [record.key for record in driver.read("guests")] == [b"ann"]
