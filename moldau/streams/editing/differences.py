@@ -63,8 +63,8 @@ _REMOVED = "removed"  # in place of a fingerprint
 MIXED = Difference(Severity.FORWARD, "it holds results of an earlier version of the program")
 RECREATED = Difference(Severity.FORWARD, "it was deleted, with the rows that it had")
 EDITED_STREAM = (
-    "its query or its steps have changed, but the rows that were written stay. For only the new version's rows, delete "
-    "the topic or write to another one, and rebuild"
+    "its query or its steps have changed, but the rows that were written stay, and a longer grace may repeat the "
+    "latest ones. For only the new version's rows, delete the topic or write to another one, and rebuild"
 )
 DOWNGRADED = "it lacks the records that an earlier release has read meanwhile"
 _UNKNOWN = Difference(Severity.UNKNOWN, "it has no fingerprint yet")

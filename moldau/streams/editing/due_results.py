@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from moldau.streams.dsl.over.step import OverNode
 from moldau.streams.dsl.topology import Step
 from moldau.streams.dsl.windows import FixedWindow, Session
 from moldau.streams.editing.differences import Comparison
@@ -54,19 +55,29 @@ def due_since(topic: str, comparison: Comparison, storage: ProgramStorage, *, se
 
 
 def closed_windows(topics: Collection[str], comparison: Comparison, storage: ProgramStorage) -> dict[str, int]:
-    """For the fixed windows that write to these outputs, the time that closes all whose results are there.
+    """For the windows that write to these outputs, the time that closes all whose results are there.
 
     With a longer grace period, or without an earlier pause, the replay leaves them open, and they would come again.
     """
     graph, times = comparison.graph, dict[str, int]()
     for topic in comparison.stored.outputs.keys() & topics:
         root, *others = set(map(graph.task_root, graph.stream_sinks(topic)))
-        group = grouping_of(root)
-        if group is None or not isinstance(group.window, FixedWindow) or others:
+        if others or (grace_ms := _closing_grace_ms(root, comparison)) is None:
             continue
         if (newest := _newest_result(topic, storage)) != UNKNOWN:
-            times[root.label] = max(times.get(root.label, UNKNOWN), newest + 1 + group.grace_ms)
+            times[root.label] = max(times.get(root.label, UNKNOWN), newest + 1 + grace_ms)
     return times
+
+
+def _closing_grace_ms(step: Step, comparison: Comparison) -> int | None:
+    """Return how long after its timestamp a step emits a result, or None if a replay does not close the step."""
+    if isinstance(step.what, OverNode):
+        return step.what.grace_ms if step.what.is_timed else None
+    if (group := grouping_of(step)) is None:
+        return None
+    if isinstance(group.window, Session) and step.label in comparison.graph.plan.sql_stages:
+        return None if _has_other_sessions(step, comparison) else group.grace_ms
+    return group.grace_ms if isinstance(group.window, FixedWindow) else None
 
 
 def inexact_results(topic: str, comparison: Comparison) -> str:

@@ -174,3 +174,24 @@ def test_another_parameter_type_of_a_function_needs_a_rebuild(edited):
     driver.restart(program(int))
     with pytest.raises(StateMismatch):
         driver.restart(program(edited))
+
+
+@pytest.mark.filterwarnings("ignore:.*grows without bound")
+@pytest.mark.parametrize(
+    "query",
+    [
+        "SELECT id, lag(id) OVER (ORDER BY t) AS earlier FROM e",
+        "SELECT id FROM e QUALIFY row_number() OVER (PARTITION BY id ORDER BY t) = 1",
+        "SELECT min(id) AS id FROM session(e, t, INTERVAL '5 seconds') GROUP BY window_start",
+    ],
+)
+def test_a_rebuild_with_a_longer_grace_repeats_no_row(query):
+    script = f"""CREATE TABLE e (id INT, t BIGINT) WITH (timestamp = 't', grace = '1 second');
+        CREATE MATERIALIZED VIEW v AS {query}"""
+    driver = TestDriver(app_of(script))
+    for second in 0, 10, 20, 30:
+        driver.send("e", {"id": second, "t": second * 1000})
+    driver.restart(app_of(script.replace("1 second", "1 minute")), rebuild=True)
+    for second in 40, 500:
+        driver.send("e", {"id": second, "t": second * 1000})
+    assert [record.json()["id"] for record in driver.read("v")] == [0, 10, 20, 30, 40]
