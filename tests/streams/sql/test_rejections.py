@@ -48,7 +48,7 @@ STATEMENTS = {
     "CREATE TABLE u (a INT ¦DEFAULT 1)": "expected NOT NULL",
     "CREATE TABLE u (a TIMESTAMP, ¦WATERMARK FOR a AS a)": "grace",
     "CREATE TABLE u (a INT)\n¦CREATE TABLE w (a INT)": "expected ';'",
-    "CREATE TABLE u (a JSON) WITH (¦timestamp = 'a.b')": "write a materialized view",
+    "CREATE TABLE u (a JSON) WITH (¦timestamp = 'a.b')": "For a computed time",
     "¦SET TimeZone = 'Europe/Prague'": "before the first table",
     "¦CREATE FUNCTION f AS 'math:missing'": "cannot import",
 }
@@ -74,3 +74,11 @@ def test_python_cannot_write_to_the_topic_of_a_view():
     app.stream("other").to("v")
     with pytest.raises(SqlError, match="both the view v"):
         app.plan()
+
+
+@pytest.mark.slow
+def test_the_topic_of_a_view_gives_no_event_time():
+    with pytest.raises(SqlError, match="select from parsed itself"):
+        App("shop").sql("""CREATE TABLE raw (s BIGINT);
+            CREATE MATERIALIZED VIEW parsed AS SELECT s * 1000 AS t FROM raw;
+            CREATE TABLE timed (t BIGINT) WITH (topic = 'parsed', timestamp = 't')""")

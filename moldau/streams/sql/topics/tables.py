@@ -30,7 +30,10 @@ from moldau.streams.sql.values.types import field_type
 if TYPE_CHECKING:
     from moldau.serialization.schema_cache import CachedSchema, SchemaCache
 
-_COMPUTED_TIME = "To compute a time, write a materialized view, and declare its topic as another table"
+COMPUTED_TIME = (
+    "For a computed time, pass the expression to tumble or hop, or read the topic in Python with "
+    "app.stream(timestamp=function)"
+)
 
 logger = logging.getLogger("moldau.streams")
 
@@ -184,12 +187,12 @@ class DeclaredTable:
         if folded(name) == TIMESTAMP and TIMESTAMP in self.hidden_columns:
             return None
         if not name.isidentifier() and folded(name) not in map(folded, self.columns):
-            raise SqlError(f"timestamp must name a column. {_COMPUTED_TIME}", start)
+            raise SqlError(f"timestamp must name a column. {COMPUTED_TIME}", start)
         column = self._column(name, start)
         if field_type(self.columns[column]) not in (FieldType.INT, FieldType.DATETIME):
             raise SqlError(
                 f"{column} is {self.columns[column]}, so it cannot be a row's time: declare it as TIMESTAMPTZ, "
-                f"TIMESTAMP, or BIGINT for epoch milliseconds. {_COMPUTED_TIME}",
+                f"TIMESTAMP, or BIGINT for epoch milliseconds. {COMPUTED_TIME}",
                 start,
             )
         return column

@@ -23,7 +23,7 @@ from moldau.streams.sql.syntax.statements import CreateView
 from moldau.streams.sql.topics.options import VIEW_OPTIONS, parsed_options
 from moldau.streams.sql.topics.results import QueryResult
 from moldau.streams.sql.topics.rows import SqlRows
-from moldau.streams.sql.topics.tables import DeclaredTable
+from moldau.streams.sql.topics.tables import COMPUTED_TIME, DeclaredTable
 from moldau.streams.sql.translation import Translation
 from moldau.streams.sql.values.types import field_type
 
@@ -41,6 +41,7 @@ class WrittenTopics:
         if view := self._views.get(table.options.get("dead_letters", "")):
             raise SqlError(f"dead_letters is the topic of the view {view}: choose another topic")
         self._tables.append(table)
+        self._check_event_times()
 
     def add_view(self, statement: CreateView) -> None:
         """Call it after the view's query has read its tables."""
@@ -52,6 +53,15 @@ class WrittenTopics:
         if any(table.is_read and table.options["topic"] == topic for table in self._tables):
             raise SqlError(f"this query or an earlier one reads {topic}, so rows could loop: choose another topic")
         self._views[topic] = statement.name
+        self._check_event_times()
+
+    def _check_event_times(self) -> None:
+        for table in self._tables:
+            if table.time_column and not table.primary_key and (view := self._views.get(table.options["topic"])):
+                raise SqlError(
+                    f"the topic of the view {view} mixes its input's partitions, so a table with a timestamp would "
+                    f"drop rows as late: select from {view} itself. {COMPUTED_TIME}"
+                )
 
     def check_plan(self, plan: ExecutionPlan) -> None:
         """Python may add outputs before or after a script."""
