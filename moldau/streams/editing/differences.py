@@ -8,7 +8,8 @@
 | a SQL query with state, or anything that it reads | stops | continues |
 | the text of such a query, if it has a join or a union, or where it reads updated rows | stops | stops |
 | a table's type; an input topic | stops | continues |
-| a recreated input topic; expired offsets | stops | reads the input from its beginning |
+| expired offsets | stops | reads the input from its beginning |
+| a recreated input topic | stops | reads it from its beginning; if an aggregation rejects that, reset the program |
 | a new output for a table | stops | writes only later changes |
 | a new SQL view without state, or a stream's new output with `create=True` | stops | writes only later results |
 | the query or the steps of such an output | warns | warns |
