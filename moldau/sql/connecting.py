@@ -74,6 +74,7 @@ def query(
 
     Raises:
         QueryError: The query is not valid, or has failed.
+        MoldauError: The cluster cannot be reached, or has rejected the login or a request.
 
     Example:
         >>> from moldau import sql

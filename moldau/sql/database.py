@@ -107,6 +107,7 @@ class Database:
         Raises:
             QueryError: A statement is not valid, or has failed.
             QueryCancelled: `cancel` was called, or the time limit was reached.
+            MoldauError: The cluster cannot be reached, or has rejected the login or a request.
         """
         with self._running(text) as run:
             result = no_rows()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import tempfile
+import threading
 import weakref
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -26,7 +27,7 @@ _AS_TEXT = re.compile(r"\b(BIT|BIGNUM|UHUGEINT|TIME WITH TIME ZONE)(?=$|[,)\[])"
 
 
 class Result:
-    """The rows of a query, which can be read repeatedly. Do not create it directly.
+    """The rows of a query, which can be read repeatedly and by several threads. Do not create it directly.
 
     A large result is kept in a temporary file, until it is closed or no longer referenced.
 
@@ -55,6 +56,7 @@ class Result:
         self.warnings: list[str] = []
         self.records_read = 0
         self._file = tempfile.SpooledTemporaryFile(_IN_MEMORY_BYTES)  # noqa: SIM115
+        self._lock = threading.Lock()  # all readers share the position in the file
         self._close = weakref.finalize(self, self._file.close)
         with pa.ipc.new_file(self._file, self.schema) as writer:
             for batch in reader:
@@ -84,9 +86,12 @@ class Result:
         Yields:
             Arrow record batches, in the order of the result.
         """
-        reader = pa.ipc.open_file(self._file)
+        with self._lock:
+            reader = pa.ipc.open_file(self._file)
         for index in range(reader.num_record_batches):
-            yield reader.get_batch(index)
+            with self._lock:
+                batch = reader.get_batch(index)
+            yield batch
 
     def rows(self) -> list[tuple[Any, ...]]:
         """Return each row as a tuple of Python values."""

@@ -52,6 +52,9 @@ class DocumentTable:
     def open(self, declared: Shape = UNKNOWN, rows: int | None = None) -> ScannedTable:
         self._columns.declare(declared)
         self._learn_sample()
+        if self._usage.may_mistake_for_row(self._name):
+            while self._name.lower() not in map(str.lower, self.bind().names) and self.search():
+                pass
         return ScannedTable(self.bind(), self._scan, inference=self, rows=rows)
 
     def bind(self) -> pa.Schema:

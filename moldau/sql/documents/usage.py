@@ -59,6 +59,11 @@ class FieldUsage:
             if field and field != name and self.names(field) and not self.names(name):
                 yield f"the field {prefix}{field} is in the column {prefix}{name}, because its name is taken"
 
+    def may_mistake_for_row(self, table: str) -> bool:
+        """Without such a column, a table's name means its whole row. A LIMIT could end the scan before the field."""
+        sources = rf"""(\b(from|join)\s+"?|\b(tumble|hop|session)\s*\(\s*"?|'){re.escape(table.lower())}(?!\w)"""
+        return "limit" in self._text and FieldUsage(re.sub(sources, " ", self._text)).names(table, after='(?!"?[.])')
+
     def other_warnings(self, fields: Iterable[str]) -> Iterator[str]:
         """`fields` have columns of their own."""
         for field in fields:

@@ -119,7 +119,7 @@ class _NewestRecords:
         return are_retractions
 
     def _are_rows(self, batch: TopicBatch) -> Mask:
-        are_rows = np.array([value is not None for value in batch.records.values])
+        are_rows = np.array([value not in (None, b"null") for value in batch.records.values])
         if self._retractions:
             are_rows &= [self._retractions.get(identity, -1) < offset for identity, offset in _identities(batch)]
         indexes = np.flatnonzero(are_rows)

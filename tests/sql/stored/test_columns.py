@@ -218,3 +218,8 @@ def test_misleading_uses_of_json_and_intervals_have_a_warning(topics, database) 
     for value, advice in (("m::TEXT", "->>'$'"), ("json_keys(o)", "records()"), ("max(took)", "INTERVAL")):
         assert advice in database.query(f"SELECT {value} FROM {topic}").warnings[0]
     assert not database.query(f"SELECT m->>'$', o.a, took::INTERVAL FROM {topic}").warnings
+
+
+def test_a_rare_field_may_have_the_name_of_its_topic(topics, database) -> None:
+    topics.new(amid({"n": 1}, {"n": 2, "alert": "x"}), name="alert")
+    assert database.query("SELECT n FROM alert WHERE alert IS NOT NULL LIMIT 1").rows() == [(2,)]

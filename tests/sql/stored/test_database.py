@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 
 import pyarrow as pa
@@ -142,3 +143,9 @@ def test_a_mask_reaches_into_an_envelope_and_its_use_has_a_warning(topics, datab
         assert "card is masked" in masked.query(f"SELECT count(DISTINCT card) FROM {topic}").warnings[0]
         with pytest.raises(sql.QueryError, match="card is masked"):
             masked.query(f"SELECT sum(card) FROM {topic}")
+
+
+def test_several_threads_read_one_large_result(database) -> None:
+    with database.query("FROM range(3_000_000)") as result, ThreadPoolExecutor(4) as threads:
+        expected = result.to_arrow()
+        assert all(threads.map(lambda _: result.to_arrow() == expected, range(4)))

@@ -74,3 +74,8 @@ def test_incomplete_captured_rows_have_a_warning_until_they_are_replaced(topics,
     assert "renamed" in outdated
     topics.append(topic, [Sent(None, "a"), Sent({"new": "y"}, "b", headers=renamed)])
     assert database.query(f"FROM latest('{topic}')").warnings == []
+
+
+def test_the_json_value_null_deletes_a_key(topics, database) -> None:
+    topic = topics.new([Sent({"n": 1}, "a"), Sent({"n": 2}, "b"), Sent(b"null", "a")])
+    assert database.query(f"SELECT n FROM latest('{topic}')").rows() == [(2,)]
