@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+from functools import cached_property
+
 import duckdb
 
-from moldau.client.config import Connection
+from moldau.client.config import Connection, split_address
+from moldau.client.net.broker_pool import BrokerPool
 from moldau.serialization.registry_client import RegistryClient
 from moldau.sql.filters import OFFSET, TIMESTAMP
 from moldau.sql.limits import Limits
@@ -41,7 +45,7 @@ class QueryRun(ScanReport):
             return self._logs[name]
         text = self.text.lower()
         log = TopicLog(
-            self.connection,
+            self._with_live_servers_first,
             name,
             self,
             self.limits.clock_skew_s,
@@ -51,3 +55,14 @@ class QueryRun(ScanReport):
         )
         self.snapshots.setdefault(name, log.snapshot)
         return self._logs.setdefault(name, log)
+
+    @cached_property
+    def _with_live_servers_first(self) -> Connection:
+        """A scan asks for metadata many times, and would wait for a frozen bootstrap server each time."""
+        servers = self.connection.bootstrap.split(",")
+        if len(servers) == 1:
+            return self.connection
+        with BrokerPool(self.connection) as brokers:
+            live = set(brokers.nodes().values())
+        ordered = sorted(servers, key=lambda server: split_address(server) not in live)
+        return self.connection if ordered == servers else replace(self.connection, bootstrap=",".join(ordered))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -12,6 +13,7 @@ import pytest
 
 from moldau import sql
 from moldau.client.errors import Unreachable
+from moldau.client.net.leader_cache import LeaderCache
 from moldau.sql.tables import ScannedTable
 from moldau.sql.topics.decoding import DecodedRecord
 from tests.support.stored_topics import Sent, amid
@@ -149,3 +151,15 @@ def test_several_threads_read_one_large_result(database) -> None:
     with database.query("FROM range(3_000_000)") as result, ThreadPoolExecutor(4) as threads:
         expected = result.to_arrow()
         assert all(threads.map(lambda _: result.to_arrow() == expected, range(4)))
+
+
+def test_scans_skip_a_bootstrap_server_that_is_not_in_the_cluster(topics, monkeypatch) -> None:
+    ports, connect = set(), LeaderCache._connect
+    monkeypatch.setattr(
+        LeaderCache, "_connect", lambda cache, address: ports.add(address[1]) or connect(cache, address)
+    )
+    with socket.socket() as dead:
+        dead.bind(("127.0.0.1", 0))
+        port = dead.getsockname()[1]
+        assert sql.query(f"FROM {topics.new([{}])}", bootstrap_servers=f"127.0.0.1:{port},{topics.bootstrap}").row_count
+    assert port not in ports
