@@ -96,6 +96,10 @@ class RecordColumns:
             keys = self._keys = keys.to_column()
         return keys
 
+    @keys.setter
+    def keys(self, keys: pl.Series) -> None:
+        self._keys = keys
+
     @property
     def values(self) -> Sequence[bytes | None]:
         if self._values is None:
