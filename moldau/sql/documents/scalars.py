@@ -151,7 +151,7 @@ JSON = Scalar(
     caveat="is JSON, because its values differ in type; read text with ->>'$', a field with ->>'NAME', "
     "and cast numbers",
 )
-TIME_TEXT = replace(VARCHAR, caveat="is compared as text, because its times differ in form; TRY_CAST converts them")
+TIME_TEXT = replace(VARCHAR, caveat="is compared as text, because its times differ in form; TRY_CAST it to TIMESTAMPTZ")
 NUMBER_TEXT = replace(
     VARCHAR, caveat="is compared as text, because its numbers are in quotes; cast it to DECIMAL(38, 9)"
 )

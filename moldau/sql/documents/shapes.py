@@ -26,6 +26,7 @@ from moldau.sql.documents.scalars import (
 
 DEPTH_MAX = 12  # deeper values are JSON
 _FIELDS_MAX = 200  # an object with more names is a map
+HOW_TO_DECLARE = "with CREATE TABLE (not in the console); a PRIMARY KEY then takes the place of latest()"
 _JSON_MARK = {"ARROW:extension:name": "arrow.json", "ARROW:extension:metadata": ""}
 
 
@@ -148,7 +149,7 @@ def caveats(path: str, shape: Shape, values: Sequence[Any]) -> Iterator[str]:
     elif shape == MIXED and not set(map(type, values)) <= {str, NoneType}:
         yield f"{path} is text, because no other type holds all its values; TRY_CAST converts them"
     elif shape == DOUBLE and ExactNumber in map(type, values) and any(map(_is_rounded, values)):
-        yield f"{path} has more digits than a DOUBLE holds; to keep them, declare it as DECIMAL with CREATE TABLE"
+        yield f"{path} has more digits than a DOUBLE holds; to keep them, declare it as DECIMAL {HOW_TO_DECLARE}"
 
 
 def field_values(objects: Sequence[Any], name: str) -> list[Any]:

@@ -20,7 +20,7 @@ from moldau.sql.documents.batches import Decoded, DocumentBatch, Unreadable
 from moldau.sql.documents.columns import OTHER, VALUE, InferredColumns
 from moldau.sql.documents.flat_json import flat_columns
 from moldau.sql.documents.scalars import UNKNOWN, text_of
-from moldau.sql.documents.shapes import Shape, arrow_array, caveats
+from moldau.sql.documents.shapes import HOW_TO_DECLARE, Shape, arrow_array, caveats
 from moldau.sql.documents.usage import MOVED_FIELDS, FieldUsage
 from moldau.sql.errors import ColumnsChanged, QueryError
 from moldau.sql.run import QueryRun
@@ -91,7 +91,7 @@ class DocumentTable:
 
     def advice(self) -> Iterator[str]:
         if self._bound == {VALUE: UNKNOWN}:
-            yield f"{self._name} has no values yet, so its columns are unknown: declare them with CREATE TABLE"
+            yield f"{self._name} has no values yet, so its columns are unknown: declare them {HOW_TO_DECLARE}"
         for column, shape in self._bound.items():
             if re.search(r"\W", column) and self._usage.names(column, before='(?<!")'):
                 yield f"write the column {column} of {self._name} in double quotes: {quoted(column)}"

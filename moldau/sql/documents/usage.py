@@ -8,7 +8,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from moldau.sql.documents.scalars import INTEGER_TEXT, JSON, Scalar
+from moldau.sql.documents.scalars import INTEGER_TEXT, JSON, TIME_TEXT, Scalar
 from moldau.sql.documents.shapes import MapShape, Shape, StructShape
 
 MOVED_FIELDS = "other_fields"  # where a connector's converter puts what does not fit its inferred schema
@@ -17,7 +17,7 @@ MOVED_FIELDS = "other_fields"  # where a connector's converter puts what does no
 _PATTERNS = re.compile(r"(?i)\b(COLUMNS|EXCLUDE|REPLACE|NATURAL|UNPIVOT)\b|\*\s*(EXCEPT|NOT|I?LIKE|GLOB|SIMILAR)\b")
 
 _BEFORE_ORDERED = (
-    r"((min|max|_by|median|quantile|greatest|least|sum|avg)\w*\s*\([^()]*"
+    r"((min|max|_by|median|quantile|greatest|least|sum|avg)\w*\s*\([^)]*"
     r"|order\s+by\b[^;]*|(<|(?<![<>-])>)=?\s*[\w.\"]*)"
 )
 _ORDER_WITHOUT_NAME = re.compile(r"\border\s+by\s+([^;()]*,\s*)?(all\b|\d)")
@@ -83,7 +83,7 @@ class FieldUsage:
 
     def _may_order_by(self, field: str) -> bool:
         is_compared = self.names(field, after=r"(<(?!>)|>|(not\s+)?between\b)")
-        is_renamed = self.names(field, after=r"as\b[^;]*\border\s+by\b")
+        is_renamed = self.names(field, after=r"as\b[\s\S]*\border\s+by\b")
         return (
             is_compared
             or is_renamed
@@ -95,6 +95,8 @@ class FieldUsage:
         return self.names(field, after="->") or self.names(field, r'\bjson_\w+\s*\(\s*[\w."]*', "[,)]")
 
     def _uses_unconverted(self, field: str, shape: Scalar) -> bool:
+        if shape == TIME_TEXT and self.names(field, after=r"(::|as\s)\s*(date|time|timestamp)\b(?!\s+with\b)"):
+            return True  # these casts ignore an offset
         if shape == JSON and self.names(field, after=r"(::|as\s)\s*(text|varchar|string)\b"):  # it keeps the quotes
             return True
         name = rf'"?(?<!\w){re.escape(field.lower())}(?!\w)"?\s*'

@@ -36,6 +36,8 @@ _COMPACTION_MIN_S = 2.0  # for a new record to replace an older one, its segment
 _CHUNKS_AHEAD = 2
 _FETCH_BYTES = 4 << 20
 _CHUNK_RECORDS = 65_536  # bounds the memory for batches that compress well
+# A batch does not state its decompressed size, so that is estimated generously.
+_CHUNK_BYTES, _LARGE_RECORD_BYTES, _FULL_BATCH_BYTES = 24 << 20, 64 << 10, 1 << 20
 _TIMESTAMP_MAX_MS = 2**63 // 1000 - 86_400_000
 _ELECTING = (
     ErrorCode.LEADER_NOT_AVAILABLE,
@@ -282,9 +284,10 @@ def _chunks(
 
 
 def _pieces(part: FetchedPartition) -> Iterator[FetchedPartition]:
-    start = count = 0
+    start = count = size = 0
     for stop, batch in enumerate(part.batches, 1):
         count += batch.count
-        if count >= _CHUNK_RECORDS or stop == len(part.batches):
+        size += min(batch.count * _LARGE_RECORD_BYTES, _FULL_BATCH_BYTES) if batch.codec else 0
+        if count >= _CHUNK_RECORDS or size >= _CHUNK_BYTES or stop == len(part.batches):
             yield part._replace(batches=part.batches[start:stop])
-            start, count = stop, 0
+            start, count, size = stop, 0, 0

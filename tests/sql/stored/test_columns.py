@@ -149,7 +149,13 @@ def test_fields_that_only_resemble_an_envelope_are_kept(topics, database) -> Non
 
 def test_quoted_integers_warn_only_where_their_order_matters(topics, database) -> None:
     topic = topics.new([{"took": "95"}, {"took": "1200"}])
-    for query in ("SELECT sum(took::INT), max(took)", "WHERE took > '100'", "ORDER BY took", "SELECT took ORDER BY 1"):
+    for query in (
+        "SELECT sum(took::INT), max(took)",
+        "WHERE took > '100'",
+        "ORDER BY took",
+        "SELECT max(trim(took))",
+        "SELECT took ORDER BY 1",
+    ):
         assert "took is compared as text" in database.query(f"FROM {topic} {query}").warnings[0]
     for query in ("SELECT max(took::BIGINT) AS took", "WHERE took <> '95'"):
         assert not database.query(f"FROM {topic} {query}").warnings
