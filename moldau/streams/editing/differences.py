@@ -7,6 +7,7 @@
 | a step, function or type after a table or other updated results | stops | continues |
 | a SQL query with state, or anything that it reads | stops | continues |
 | the text of such a query, if it has a join or a union, or where it reads updated rows | stops | stops |
+| the declared type of a column that such a query reads | stops | stops |
 | a table's type; an input topic | stops | continues |
 | expired offsets | stops | reads the input from its beginning |
 | a recreated input topic | stops | reads it from its beginning; if an aggregation rejects that, reset the program |
@@ -278,6 +279,9 @@ class Comparison:
         is_query_edited = old.query not in ("", new.query) and bool(new.query)
         if old.meaning != new.meaning and is_query_edited:
             return Difference(Severity.UNUSABLE, "its query has changed, so its rows could not be updated")
+        retyped = [column for column, kind in old.column_types.items() if new.column_types.get(column, kind) != kind]
+        if retyped and old.logic != new.logic:  # stored values would neither equal new ones, nor sort among them
+            return Difference(Severity.UNUSABLE, f"the type of the column {retyped[0]} has changed")
         if old.meaning != new.meaning:
             return Difference(Severity.MEANING, "a step, function, type or topic that leads to it has changed")
         if self.graph.remembered_inputs(stage.step) != self.graph.inputs[stage.step]:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import dataclasses
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from enum import Enum
 from functools import cache, partial
 from typing import Any, get_origin
@@ -24,6 +24,7 @@ from moldau.streams.dsl.stream_joins import StreamJoinNode
 from moldau.streams.dsl.topology import InputNode, SourceNode, Step, needs_retractions
 from moldau.streams.dsl.values.column_functions import ColumnFunctionExpr
 from moldau.streams.dsl.values.expressions import Expr, LiteralExpr, OperationExpr
+from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.schema import FieldType, ValueType
 from moldau.streams.editing.code_fingerprints import function_fingerprint, type_fingerprint
 from moldau.streams.editing.manifest import Manifest, StoredOutput, StoredStage
@@ -46,6 +47,9 @@ def program_manifest(graph: ProgramGraph) -> Manifest:
     manifest = Manifest({step.label: prints.stage(stage) for step, stage in graph.stages.items()})
     for name in manifest.stages.keys() & graph.plan.sql_texts.keys():
         manifest.stages[name].query = _digest(graph.plan.sql_texts[name])
+    for step in graph.stages:
+        if step.label in graph.plan.sql_stages:
+            manifest.stages[step.label].column_types = _column_types(graph.before([step]))
     for topic in graph.sinks:
         tables = sorted(map(prints.meaning, graph.table_sinks(topic)))
         writers = sorted({flow_name(graph.task_root(sink)) for sink in graph.stream_sinks(topic)})
@@ -102,6 +106,13 @@ class _Fingerprints:
             arms = self._graph.inputs[step][0].next
             what = [arm.what for arm in arms[: arms.index(step) + 1]]
         return _text([what, step.value], ignored, [each.value.type for each in self._graph.inputs[step] or [step]])
+
+
+def _column_types(steps: Iterable[Step]) -> dict[str, str]:
+    formats = ((step.label, form) for step in steps if (form := row_format(step.value.type)) is not None)
+    return dict(
+        sorted((f"{label}.{name}", str(kind)) for label, form in formats for name, kind in form.columns.items())
+    )
 
 
 def _is_updated(step: Step) -> bool:

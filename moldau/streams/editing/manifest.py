@@ -19,6 +19,7 @@ class StoredStage(msgspec.Struct, omit_defaults=True):
         fields: For a join of streams, the fields that it stores; None for whole values.
         is_mixed: Earlier records were processed with other logic.
         query: The fingerprint of the text of its SQL query, if it has one.
+        column_types: For a step of SQL, the type of each column of the tables and views that lead to it.
     """
 
     topics: list[str]
@@ -28,6 +29,7 @@ class StoredStage(msgspec.Struct, omit_defaults=True):
     fields: list[str] | None = None
     is_mixed: bool = False
     query: str = ""
+    column_types: dict[str, str] = {}
 
 
 class StoredOutput(msgspec.Struct, omit_defaults=True):

@@ -115,7 +115,7 @@ def test_state_cannot_be_kept_when_inputs_may_have_changed_places(query):
     script = f"""{SCRIPT} CREATE VIEW low AS {counts.format("<")}; CREATE VIEW high AS {counts.format(">")};
         CREATE MATERIALIZED VIEW v AS {query}"""
     driver = started(script.format("low", "high"))
-    driver.restart(app_of(script.format("low", "high").replace("BIGINT", "INT")), keep_state=True)
+    driver.restart(app_of(script.format("low", "high").replace("BIGINT", "BIGINT NOT NULL")), keep_state=True)
     with pytest.raises(StateMismatch, match="may belong to another input"):
         driver.restart(app_of(script.format("high", "low")), keep_state=True)
 
@@ -195,3 +195,23 @@ def test_a_rebuild_with_a_longer_grace_repeats_no_row(query):
     for second in 40, 500:
         driver.send("e", {"id": second, "t": second * 1000})
     assert [record.json()["id"] for record in driver.read("v")] == [0, 10, 20, 30, 40]
+
+
+@pytest.mark.parametrize(
+    ("query", "kind", "answers"),
+    [
+        ("last(status ORDER BY id) AS n FROM t", "BIGINT", ["new"]),
+        ("count(DISTINCT id) AS n FROM t", "TEXT", [2]),
+        ("id AS n FROM t LEFT JOIN (SELECT count(*) AS c FROM t) ON c > 1", "DOUBLE", [1, 1, 2]),
+    ],
+)
+def test_state_cannot_be_kept_after_a_column_has_changed_its_type(query, kind, answers):
+    script = f"CREATE TABLE t (id INT, status TEXT); CREATE MATERIALIZED VIEW v AS SELECT {query}"
+    driver = TestDriver(app_of(script))
+    driver.send("t", {"id": 1, "status": "old"})
+    with pytest.raises(StateMismatch, match=r"the type of the column t\.id has changed"):
+        driver.restart(app_of(script.replace("INT", kind)), keep_state=True)
+    driver.restart(app_of(script.replace("INT", kind)), rebuild=True)
+    for number in 1, 2:
+        driver.send("t", {"id": number, "status": "new"})
+    assert sorted(json.loads(row)["n"] for row in current_rows(driver.read("v"))) == answers

@@ -35,6 +35,7 @@ class RowFormat(Protocol):
     is_plain: bool  # the class's own JSON is also its JSON in a topic
     key_columns: Sequence[str]  # those that are read from the record key
     attributes: Mapping[str, str]  # of the class, by column
+    columns: Mapping[str, Any]  # with their SQL types
     text_column: str | None  # it gets the whole value as text, whatever the format is
     schema: CachedSchema | None  # the registered one that the columns are from
 
