@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from dataclasses import replace
 from pathlib import Path
 
@@ -14,7 +15,7 @@ from moldau.serialization.registry_client import RegistryClient
 from tests.support.security.certificates import Site, authority
 
 
-def test_schemas_survive_a_restart(connection: Connection) -> None:
+def test_schemas_survive_a_restart(connection: Connection, request: pytest.FixtureRequest) -> None:
     settings = RegistrySettings(port=0, topic="kept", group="kept")
     for expected in (1, 2):
         registry = RegistryServer(connection, settings)
@@ -29,6 +30,11 @@ def test_schemas_survive_a_restart(connection: Connection) -> None:
         finally:
             client.close()
             registry.close()
+        # The next registry forwards to this port until it leads, so no other test's server may get it.
+        reserved = socket.socket()
+        request.addfinalizer(reserved.close)
+        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reserved.bind(("127.0.0.1", int(client.url.rpartition(":")[2])))
 
 
 @pytest.mark.slow
