@@ -95,7 +95,7 @@ class Database:
             self.registry.close()
 
     def query(self, text: str, parameters: Sequence[Any] | Mapping[str, Any] | None = None) -> Result:
-        """Run statements over the records that are committed now.
+        """Run statements over the records that are committed when each topic is first opened.
 
         Args:
             text: One or more statements in DuckDB's dialect.
