@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import ast
 import operator
-import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from itertools import takewhile
 from typing import Any, ClassVar, NoReturn
+
+from moldau.worker.python_syntax import parsing
 
 Expression = Callable[[Any, Any], Any]  # of a record's value, and the record
 Binary = Callable[[Any, Any], Any]
@@ -43,7 +44,7 @@ class ExpressionCompiler(ABC):
         if not any(map(str.strip, self._lines)):
             raise self._error("must not be empty")
         try:
-            with warnings.catch_warnings(action="ignore"):  # "\d" is what a pattern needs
+            with parsing():  # "\d" is what a pattern needs, and deserves no warning
                 return ast.parse(self.text, mode="eval").body
         except SyntaxError as error:
             line, column = (error.lineno or 2) - 1, error.offset or 1

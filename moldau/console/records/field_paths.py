@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 from moldau.console.records.display import DisplayContent, DisplayRecord
 from moldau.console.records.filter_expressions import InvalidFilter
 from moldau.worker.expressions import written_name
+from moldau.worker.python_syntax import parsing
 
 ROOTS = ("value", "key", "headers")
 LITERAL_MAX = 500  # characters of a value that can be clicked; a whole filter has 2,000
@@ -69,7 +70,8 @@ def parse_path(text: str) -> RecordPath:
     """Parse `value["user"]["id"]`, or its short form `user.id`. Raises InvalidFilter."""
     steps: list[str | int] = []
     try:
-        node = ast.parse(text.strip(), mode="eval").body
+        with parsing():
+            node = ast.parse(text.strip(), mode="eval").body
     except (SyntaxError, ValueError, RecursionError, MemoryError):
         node = ast.Constant(None)
     while not isinstance(node, ast.Name):
@@ -124,7 +126,8 @@ def with_condition(expression: str, condition: str) -> str:
     expression = expression.strip()
     if not expression:
         return condition
-    body = ast.parse(expression, mode="eval").body
+    with parsing():
+        body = ast.parse(expression, mode="eval").body
     source = ast.get_source_segment(expression, body) or ""  # without a comment, which would hide the condition
     is_or = isinstance(body, ast.BoolOp) and isinstance(body.op, ast.Or)
     terms = body.values if isinstance(body, ast.BoolOp) and not is_or else [body]

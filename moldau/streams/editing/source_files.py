@@ -8,12 +8,13 @@ from __future__ import annotations
 import ast
 import functools
 import linecache
-import warnings
 from collections import defaultdict
 from collections.abc import Iterator
 from enum import Flag, auto
 from types import CodeType
 from typing import Any, NamedTuple
+
+from moldau.worker.python_syntax import parsing
 
 FunctionNode = ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda
 _Comprehension = ast.ListComp | ast.SetComp | ast.DictComp | ast.GeneratorExp
@@ -63,7 +64,7 @@ class SourceFile:
     """A parsed module."""
 
     def __init__(self, text: str) -> None:
-        with warnings.catch_warnings(action="ignore"):  # the import has shown them
+        with parsing():  # the import has shown its warnings
             self.tree = ast.parse(text)
             self._compiled = set(_nested_code(compile(text, "", "exec", dont_inherit=True)))
         self.imports: dict[Variable, tuple[str, str]] = {}  # the module and the name in it
