@@ -1,21 +1,23 @@
 """`python -m bench [row...]`: both brokers in one run, in interleaved rounds.
 
-Exits with 1 if a target is missed.
+Exits with 1 if a target is missed, a row fails, or `--save` refuses a row.
 """
 
 from __future__ import annotations
 
 import argparse
+import re
 import shutil
 import sys
 import tempfile
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Generator, Sequence
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
 from confluent_kafka import KafkaException
 
-from bench import jit, report
+from bench import conditions, jit, report
 from bench.capture import capture_rows
 from bench.cluster import cluster_rows, started_clusters, started_kafka_controlled
 from bench.connect import connect_rows
@@ -26,12 +28,14 @@ from bench.many_topics import many_topics_rows
 from bench.memory import Filler
 from bench.platform_start import PlatformStart
 from bench.projections import projection_rows
-from bench.rows import Row, Scale, all_rows
+from bench.rows import Closable, HasCeilings, HasJvms, Row, Scale, all_rows
 from bench.side_by_side import side_by_side_rows
 from bench.sides import ClientFailed, Side
 from bench.sql_scan import SqlScan
 from bench.stream_index import stream_index_rows
-from bench.stream_peers import PeerRow, stream_peer_rows
+from bench.stream_latency import StreamsLatency
+from bench.stream_peers import stream_peer_rows
+from bench.stream_scaling import TwoProcesses
 from bench.streams import streams_rows
 from bench.syslog import syslog_rows
 from bench.tenant_flood import TenantFlood
@@ -60,6 +64,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         *stream_index_rows(),
         *streams_rows(),
         *stream_peer_rows(),
+        StreamsLatency(),
+        TwoProcesses(),
         SqlScan(),
         *connect_rows(),
         *transform_rows(),
@@ -75,6 +81,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
         started_clusters: wanted([*cluster_rows(), *failover_rows()], options.rows),
         started_kafka_controlled: wanted(kafka_controlled_rows(), options.rows),
     }
+    if not any(by_start.values()):
+        print(f"bench: no row matches {' '.join(options.rows)}; --list shows their names", file=sys.stderr)
+        return 2
+    if options.outdated:
+        current = report.rows_at(conditions.measured_commit())
+        by_start = {start: [row for row in rows if row.name not in current] for start, rows in by_start.items()}
     if options.list:
         print("\n".join(row.name for rows in by_start.values() for row in rows))
         return 0
@@ -87,11 +99,19 @@ def main(arguments: Sequence[str] | None = None) -> int:
     directory = Path(tempfile.mkdtemp(prefix="moldau-bench-", dir=options.directory))
     measured: list[Rounds] = []
     failed: list[str] = []
+    refused: list[str] = []
     try:
         filler = None if options.quick else Filler(directory)
         for start, rows in by_start.items():
-            more, more_failed = run(rows, start, names, scale, directory, filler)
-            measured, failed = measured + more, failed + more_failed
+            with closing(run(rows, start, names, scale, directory, filler)) as results:
+                for row, figures in results:
+                    measured += figures
+                    if not figures:
+                        failed.append(row.name)
+                    elif reasons := objections(figures):
+                        refused.append(f"{row.name} ({reasons})")
+                    elif options.save:  # at once, so that an interrupted run keeps its rows
+                        report.save([figure.as_result() for figure in figures])
     finally:
         shutil.rmtree(directory, ignore_errors=True)
     print(table(measured))
@@ -99,19 +119,23 @@ def main(arguments: Sequence[str] | None = None) -> int:
     print("cores: CPU of the broker process over time, moldau / peer. spread: widest range of rounds over its median.")
     if options.output:
         write_results(options.output, measured)
-    if options.save:
-        report.save([row.as_result() for row in measured])
+    for each in refused:
+        print(f"{'NOT STORED' if options.save else 'NOT RELIABLE'}: {each}")
     missed = [row.figure.name for row in measured if row.met is False]
     if missed:
         print(f"MISSED: {'; '.join(missed)}")
     if failed:
         print(f"NOT MEASURED: {'; '.join(failed)}")
-    return 1 if missed or failed else 0
+    return 1 if missed or failed or (refused and options.save) else 0
+
+
+def objections(figures: Sequence[Rounds]) -> str:
+    return "; ".join(dict.fromkeys(reason for figure in figures for reason in conditions.objections(figure)))
 
 
 def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m bench", description=__doc__)
-    parser.add_argument("rows", nargs="*", help="rows to run, by parts of their names (default: all)")
+    parser.add_argument("rows", nargs="*", help="rows to run, by parts of their names; NAME$ ends there (default: all)")
     parser.add_argument("--list", action="store_true", help="list the rows and exit")
     parser.add_argument("--quick", action="store_true", help="short rounds: to try the harness, not to compare")
     parser.add_argument("--rounds", type=int, help="interleaved rounds per row")
@@ -120,15 +144,20 @@ def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser.add_argument("--directory", help="where the brokers' data goes (default: the temporary folder)")
     parser.add_argument("--output", type=Path, help="write the results of this run to a JSON file")
     parser.add_argument("--save", action="store_true", help="update bench/results.json and the figures in the docs")
+    parser.add_argument("--outdated", action="store_true", help="skip the rows that are stored for the current code")
     options = parser.parse_args(arguments)
-    if options.save and (options.quick or set(options.sides.split(",")) != {"moldau", "peer"}):
-        parser.error("--save needs full rounds on both sides: leave out --quick and --sides")
+    if options.save and (options.quick or options.seconds or set(options.sides.split(",")) != {"moldau", "peer"}):
+        parser.error("--save needs full rounds on both sides: leave out --quick, --seconds and --sides")
+    if options.save and options.rounds is not None and options.rounds < conditions.ROUNDS_MIN:
+        parser.error(f"--save needs at least {conditions.ROUNDS_MIN} rounds")
+    if options.save and conditions.measured_commit() is None:
+        parser.error("--save stores the commit with each figure: commit the changes in moldau/ and bench/ first")
     return options
 
 
 def wanted(rows: Sequence[Row], words: Sequence[str]) -> list[Row]:
-    """The rows whose names contain one of the words; all rows if there are no words."""
-    return [row for row in rows if not words or any(word in row.name for word in words)]
+    """The rows whose names contain one of the words, which may be regular expressions; all if there are none."""
+    return [row for row in rows if not words or any(re.search(word, row.name) for word in words)]
 
 
 def run(
@@ -138,13 +167,11 @@ def run(
     scale: Scale,
     directory: Path,
     filler: Filler | None,
-) -> tuple[list[Rounds], list[str]]:
+) -> Generator[tuple[Row, list[Rounds]]]:
     """Run the rows in order. Most use the brokers from `start`, which stay up until the end.
 
-    Returns the figures, and the rows that failed.
+    Yields each row with its figures; none if it has failed.
     """
-    measured: list[Rounds] = []
-    failed: list[str] = []
     shared: list[Side] = []
     try:
         for row in rows:
@@ -154,17 +181,17 @@ def run(
                 shared = shared or start(names, directory / start.__name__)
                 sides = shared
             try:
-                measured += run_row(row, sides, scale, filler)
+                figures = run_row(row, sides, scale, filler)
             except FAILURES as error:
                 say(f"{row.name}: {error}")
-                failed.append(row.name)
+                figures = []
             finally:
-                if isinstance(row, PeerRow):
+                if isinstance(row, Closable):
                     row.close()
+            yield row, figures
     finally:
         for side in shared:
             side.close()
-    return measured, failed
 
 
 def started(names: Sequence[str], directory: Path) -> list[Side]:
@@ -176,6 +203,7 @@ def started(names: Sequence[str], directory: Path) -> list[Side]:
 
 def run_row(row: Row, sides: Sequence[Side], scale: Scale, filler: Filler | None) -> list[Rounds]:
     """Warm up every side on this row, then A B A B ..."""
+    commit = conditions.measured_commit()
     rounds = {figure: Rounds(figure, row=row.name) for figure in row.figures}
     for side in sides:
         say(f"{row.name}: warming up {side.name}")
@@ -185,6 +213,7 @@ def run_row(row: Row, sides: Sequence[Side], scale: Scale, filler: Filler | None
             for each in rounds.values():
                 each.jit_cores = cores
     for number in range(scale.rounds):
+        load = conditions.OtherLoad()
         for side in sides:
             # Other rows write too little to need it, and filling disturbs the round that follows.
             if filler is not None and any(figure.unit == "MB/s" for figure in row.figures):
@@ -193,14 +222,23 @@ def run_row(row: Row, sides: Sequence[Side], scale: Scale, filler: Filler | None
             for figure, value in got.values.items():
                 getattr(rounds[figure], side.name).append(value)
                 getattr(rounds[figure], f"{side.name}_cores").append(got.usage.cores)
+                rounds[figure].is_peer_rising |= got.is_rising
             figures = ", ".join(f"{value:,.4g} {figure.unit}" for figure, value in got.values.items())
             say(f"{row.name}: round {number + 1}/{scale.rounds} {side.name}: {figures}")
+        for figure, ceiling in row.ceilings(sides[0]).items() if isinstance(row, HasCeilings) else ():
+            rounds[figure].ceilings.append(ceiling)
+        other_cores = load.cores()
+        for each in rounds.values():
+            each.other_cores = max(each.other_cores, other_cores)
+    if commit == conditions.measured_commit():
+        for each in rounds.values():
+            each.commit = commit
     return list(rounds.values())
 
 
 def warm_up_jvms(row: Row, side: Side, scale: Scale) -> float | None:
     """Run unmeasured rounds until the side's JVMs are warm. Returns the cores that their compilers still used."""
-    pids = side.jvm_pids()
+    pids = row.jvm_pids(side) if isinstance(row, HasJvms) else side.jvm_pids()
     if not pids or not scale.warm_jvm:
         return None
     # Rounds name their topics by their number, so these numbers follow those of the measured rounds.

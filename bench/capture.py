@@ -8,7 +8,6 @@ Debezium's poll.interval.ms at 10 instead of 500.
 
 from __future__ import annotations
 
-import atexit
 import json
 import re
 import statistics
@@ -88,41 +87,29 @@ class PostgresCapture:
         return (self.rate, self.cpu, self.memory, self.latency)
 
     def warm_up(self, side: Side, scale: Scale) -> None:
-        if side.name not in self._workers:
-            place = side.broker.directory.parent / "capture"
-            with self._closed_on_failure():
-                if not self._workers:
-                    self._prepare(place, scale)
-                self._workers[side.name] = self._start_workers(side, place)
-                for _ in range(2 if side.name == "peer" and scale.warm_jvm else 0):
-                    self._drain(self._workers[side.name][0])
+        place = side.broker.directory.parent / "capture"
+        if not self._workers:
+            self._prepare(place, scale)
+        self._workers[side.name] = self._start_workers(side, place)
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
         bulk, prompt = self._workers[side.name]
-        with self._closed_on_failure():
-            changes, used = self._drain(bulk)
-            values = {
-                self.rate: changes / used.seconds,
-                self.cpu: used.cpu_seconds / changes * 1e6,
-                self.memory: bulk.peak_bytes() / 1e6,
-                self.latency: self._latency_ms(prompt, scale.seconds),
-            }
-        if round_number == scale.rounds - 1:
-            del self._workers[side.name]
-            if not self._workers:
-                self._stack.close()
+        changes, used = self._drain(bulk)
+        values = {
+            self.rate: changes / used.seconds,
+            self.cpu: used.cpu_seconds / changes * 1e6,
+            self.memory: bulk.peak_bytes() / 1e6,
+            self.latency: self._latency_ms(prompt, scale.seconds),
+        }
         return Measured(values, used)
 
-    @contextmanager
-    def _closed_on_failure(self) -> Iterator[None]:
-        try:
-            yield
-        except BaseException:
-            self._stack.close()
-            raise
+    def jvm_pids(self, side: Side) -> list[int]:
+        return [self._workers[side.name][0].process.pid] if side.name == "peer" else []
+
+    def close(self) -> None:
+        self._stack.close()
 
     def _prepare(self, place: Path, scale: Scale) -> None:
-        atexit.register(self._stack.close)
         place.mkdir(parents=True, exist_ok=True)
         server = PostgreSQL(settings=SERVER_SETTINGS)
         self._stack.callback(server.stop)

@@ -9,6 +9,7 @@ from datetime import date
 from enum import Enum
 from pathlib import Path
 from statistics import median
+from typing import NamedTuple
 
 APACHE_KAFKA = "Apache Kafka"
 
@@ -36,6 +37,13 @@ class Figure:
     limit: float | None = None
 
 
+class Ceiling(NamedTuple):
+    """The rate of the unavoidable part of a row's work, in the unit of its figure."""
+
+    what: str
+    value: float
+
+
 @dataclass(slots=True)
 class Rounds:
     """The values of one figure, one per round, for both sides; and the cores each broker used meanwhile."""
@@ -47,6 +55,10 @@ class Rounds:
     peer_cores: list[float] = field(default_factory=list)
     row: str = ""
     jit_cores: float | None = None  # what the compilers of the peer's JVMs used at the end of the warm-up
+    is_peer_rising: bool = False  # its warm-up ended by a time limit
+    other_cores: float = 0.0  # the load on the machine that is not the benchmark's, in the worst round
+    commit: str | None = None
+    ceilings: list[Ceiling] = field(default_factory=list)  # one per round
 
     @property
     def ratio(self) -> float | None:
@@ -80,6 +92,8 @@ class Rounds:
             "name": self.figure.name,
             "row": self.row,
             "date": date.today().isoformat(),
+            "commit": self.commit,
+            "other_cores": rounded(self.other_cores),
             "rounds": max(len(self.moldau), len(self.peer)),
             "jit_cores": None if self.jit_cores is None else rounded(self.jit_cores),
             "unit": self.figure.unit,
@@ -88,6 +102,8 @@ class Rounds:
             "moldau": rounded(median(self.moldau)) if self.moldau else None,
             "peer": rounded(median(self.peer)) if self.peer else None,
             "ratio": rounded(ratio) if ratio is not None else None,
+            "ceiling": rounded(median(each.value for each in self.ceilings)) if self.ceilings else None,
+            "ceiling_of": self.ceilings[0].what if self.ceilings else None,
             "spread": rounded(self.spread),
             "target": self.figure.target,
             "limit": self.figure.limit,
@@ -118,7 +134,7 @@ def write_results(path: Path, rows: Sequence[Rounds]) -> None:
 
 def table(rows: Sequence[Rounds]) -> str:
     """The figures as aligned text."""
-    head = ("figure", "unit", "mode", "moldau", "peer", "ratio", "target", "", "spread", "cores")
+    head = ("figure", "unit", "mode", "moldau", "peer", "ratio", "target", "", "spread", "cores", "ceiling")
     body = [table_row(row.as_result()) for row in rows]
     widths = [max(len(line[column]) for line in (head, *body)) for column in range(len(head))]
     lines = [
@@ -148,6 +164,7 @@ def table_row(result: Mapping[str, object]) -> tuple[str, ...]:
         verdict,
         f"{result['spread']:.0%}",
         used,
+        amount(result["ceiling"]),
     )
 
 

@@ -10,10 +10,13 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from bench.chart import Mark, chart
 from bench.figures import APACHE_KAFKA
 
 ROOT = Path(__file__).parent.parent
 RESULTS = ROOT / "bench" / "results.json"
+PAGE = ROOT / "docs" / "internals" / "benchmarks.md"
+CHART = ROOT / "docs" / "images" / "benchmarks.svg"
 BEGIN, END = "<!-- figures: python -m bench.report -->", "<!-- end of figures -->"
 
 Result = Mapping[str, Any]
@@ -32,46 +35,110 @@ HEADLINES = {
     ("events-append-32", "events appended one at a time, 32 clients"): "Event store: appends, 32 writers",
 }
 
+# The same for the table at the top of the page: at most 20.
+MAIN = {
+    ("small-1-page-cache", "rate"): "Single records, 1 connection",
+    ("small-10-page-cache", "rate"): "Single records, 10 connections",
+    ("small-100-page-cache", "rate"): "Single records, 100 connections",
+    ("small-10-synced", "rate"): "Single records, synced, 10 connections",
+    ("bulk-produce-1024-page-cache", "rate"): "Bulk produce",
+    ("bulk-produce-1024-page-cache-ssl", "rate"): "Bulk produce over TLS",
+    ("bulk-consume-python", "rate"): "Bulk consume in Python",
+    ("tenant-flood", "a tenant's produce p99 while another floods"): "A tenant's p99 while another floods",
+    ("tenant-fetch", "rate"): "A tenant's Fetch",
+    ("streams-nexmark", "geometric mean"): "Five Nexmark queries",
+    ("streams-scaling", "geometric mean"): "Nexmark with two processes",
+    ("streams-count", "rate"): "Windowed count",
+    ("streams-latency", "p99"): "Input to committed count, p99",
+    ("streams-process", "bids"): "A Python function with state",
+    ("events-append-1", "events appended one at a time, 1 client"): "Events, 1 writer",
+    ("projection-postgresql-event", "projection into PostgreSQL, a statement per event"): "Projection",
+    ("connect-sql", "rate"): "SQL sink",
+    ("connect-nginx", "rate per CPU second"): "Parsing nginx logs, per core",
+    ("capture-postgresql", "rate"): "PostgreSQL capture",
+}
+
+
+def key_of(result: Result) -> tuple[str, str]:
+    return result["row"], result["name"].rpartition(": ")[2]
+
 
 def section(result: Result) -> str:
     if result["against"] != APACHE_KAFKA:
-        return f"Peer: {result['against']}"
-    return f"Peer: {APACHE_KAFKA}, {'three nodes' if 'nodes-3' in result['row'] else 'one node'}"
+        return str(result["against"])
+    return f"{APACHE_KAFKA}, {'three nodes' if 'nodes-3' in result['row'] else 'one node'}"
+
+
+def ratio_chart(results: Sequence[Result]) -> str:
+    """Every ratio; inverted where less is better."""
+    lanes: dict[str, list[Mark]] = {}
+    for result in results:
+        if ratio := result["ratio"]:
+            advantage = ratio if result["better"] == "higher" else 1 / ratio
+            mark = Mark(", ".join(key_of(result)), advantage, result["met"] is False)
+            lanes.setdefault(section(result), []).append(mark)
+    return chart(dict(sorted(lanes.items(), key=lambda lane: lane[0].lower())))
+
+
+def page_figures(results: Sequence[Result]) -> str:
+    """The chart, the main rows, and then all figures."""
+    by_key = {key_of(result): result for result in results}
+    chosen = [(label, by_key[key]) for key, label in MAIN.items() if key in by_key]
+    rows = [(label, each["against"], value(each, "moldau"), *verdict(each), ceiling(each)) for label, each in chosen]
+    parts = [
+        f"![All ratios, by peer. The tables below have the same figures.](../images/{CHART.name})",
+        table(("", "peer", "Moldau", "ratio", "target", "met", "limit"), rows),
+    ]
+    if unchecked := sum(result.get("commit") is None for result in results):
+        parts.append(
+            f"† {unchecked} figures were stored without the checks of the [method](#method). Do not rely on them."
+        )
+    return "\n\n".join([*parts, "## All figures", all_figures(results)])
 
 
 def all_figures(results: Sequence[Result]) -> str:
     """A count of the targets that were met, then one table for each peer."""
     verdicts = [result["met"] for result in results if result["met"] is not None]
     parts = [f"{sum(verdicts)} of {len(verdicts)} targets are met."]
-    head = ("row", "figure", "Moldau", "peer", "ratio", "target", "met", "spread", "JIT", "rounds", "date")
+    head = ("row", "figure", "Moldau", "peer", "ratio", "target", "met", "spread", "JIT", "rounds", "commit", "limit")
     for title in dict.fromkeys(map(section, results)):
-        parts += [f"### {title}", table(head, [cells(each) for each in results if section(each) == title])]
+        parts += [f"### Peer: {title}", table(head, [cells(each) for each in results if section(each) == title])]
     return "\n\n".join(parts)
 
 
-def cells(result: Result) -> tuple[str, ...]:
+def verdict(result: Result) -> tuple[str, str, str]:
+    """The ratio, the target, and whether it is met."""
     bounds = []
     if result["target"] is not None:
         bounds.append(f"{'≥' if result['better'] == 'higher' else '≤'} {result['target']}")
     if result["limit"] is not None:
         bounds.append(f"Moldau < {result['limit']} {result['unit']}")
+    ratio = "" if result["ratio"] is None else f"{result['ratio']:.2f}"
+    met = {True: "yes", False: "**no**", None: ""}[result["met"]]
+    return ratio if result.get("commit") else f"{ratio}†", ", ".join(bounds), met
+
+
+def ceiling(result: Result) -> str:
+    return f"{value(result, 'ceiling')}: {result['ceiling_of']}" if result.get("ceiling") else ""
+
+
+def cells(result: Result) -> tuple[str, ...]:
     return (
         f"`{result['row']}`",
-        result["name"].rpartition(": ")[2],
+        key_of(result)[1],
         value(result, "moldau"),
         value(result, "peer"),
-        "" if result["ratio"] is None else f"{result['ratio']:.2f}",
-        ", ".join(bounds),
-        {True: "yes", False: "**no**", None: ""}[result["met"]],
+        *verdict(result),
         f"{result['spread']:.0%}",
         "" if result["jit_cores"] is None else f"{result['jit_cores']:.0%}",
         str(result["rounds"]),
-        result["date"],
+        result.get("commit") or "",
+        ceiling(result),
     )
 
 
 def headlines(results: Sequence[Result]) -> str:
-    by_key = {(result["row"], result["name"].rpartition(": ")[2]): result for result in results}
+    by_key = {key_of(result): result for result in results}
     chosen = [(label, by_key[key]) for key, label in HEADLINES.items()]
     rows = [
         (label, value(result, "moldau"), value(result, "peer"), result["against"], f"`{result['row']}`")
@@ -105,13 +172,21 @@ def with_figures(page: str, figures: str) -> str:
 def pages() -> dict[Path, str]:
     """The pages as they should be for the stored results."""
     results = json.loads(RESULTS.read_text())
-    figures = {ROOT / "docs" / "internals" / "benchmarks.md": all_figures, ROOT / "README.md": headlines}
-    return {path: with_figures(path.read_text(), render(results)) for path, render in figures.items()}
+    figures = {PAGE: page_figures, ROOT / "README.md": headlines}
+    texts = {path: with_figures(path.read_text(), render(results)) for path, render in figures.items()}
+    return {**texts, CHART: ratio_chart(results)}
 
 
 def merged(stored: Sequence[Result], measured: Sequence[Result]) -> list[Result]:
-    """`stored` with the measured figures replaced in place, and new ones at the end."""
-    return list({(result["row"], result["name"]): result for result in (*stored, *measured)}.values())
+    """`stored` with the measured rows replaced in place, and new ones at the end."""
+    new = {result["row"] for result in measured}
+    rows = dict.fromkeys(result["row"] for result in (*stored, *measured))
+    return [result for row in rows for result in (measured if row in new else stored) if result["row"] == row]
+
+
+def rows_at(commit: str | None) -> set[str]:
+    """The rows whose stored figures are from this commit."""
+    return {result["row"] for result in json.loads(RESULTS.read_text()) if commit and result.get("commit") == commit}
 
 
 def save(measured: Sequence[Result]) -> None:

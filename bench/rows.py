@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import time
 from dataclasses import dataclass, field
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
-from bench.figures import Better, Figure
+from bench.ceilings import echo_server, loopback_copy, synced_appends
+from bench.figures import Better, Ceiling, Figure
 from bench.sides import PARTITIONS, PLAINTEXT, Side, Usage, librdkafka, produce_bulk, run_program
 
 GB = 1e9
@@ -39,6 +40,7 @@ class Measured:
 
     values: dict[Figure, float]
     usage: Usage
+    is_rising: bool = False  # the side's own warm-up has not finished
 
 
 class Row(Protocol):
@@ -53,6 +55,27 @@ class Row(Protocol):
     def warm_up(self, side: Side, scale: Scale) -> None: ...
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured: ...
+
+
+@runtime_checkable
+class HasCeilings(Protocol):
+    """A row that measures what limits its figures, after each round."""
+
+    def ceilings(self, side: Side) -> dict[Figure, Ceiling]: ...
+
+
+@runtime_checkable
+class HasJvms(Protocol):
+    """A row that keeps JVMs of its own running. It gets unmeasured rounds until they are warm."""
+
+    def jvm_pids(self, side: Side) -> list[int]: ...
+
+
+@runtime_checkable
+class Closable(Protocol):
+    """A row that keeps processes between its rounds."""
+
+    def close(self) -> None: ...
 
 
 def size_label(size: int) -> str:
@@ -166,6 +189,14 @@ class SmallProduce:
             used,
         )
 
+    def ceilings(self, side: Side) -> dict[Figure, Ceiling]:
+        if self.partitions * self.topics * self.nodes > 1 or self.over != PLAINTEXT:
+            return {}
+        found = [echo_server(self.connections)]
+        if self.mode == "synced":
+            found.append(synced_appends(side.broker.directory, self.connections))
+        return {self.rate: min(found, key=lambda each: each.value)}
+
     def _run(self, side: Side, seconds: float) -> dict[str, float]:
         return run_program(
             "produce_load",
@@ -232,6 +263,9 @@ class BulkProduce:
             values[self.memory] = side.memory_bytes() / 1e6
         side.delete_topic(topic)
         return Measured(values, used)
+
+    def ceilings(self, side: Side) -> dict[Figure, Ceiling]:
+        return {self.rate: loopback_copy()} if self.mode == "page-cache" and self.nodes == 1 else {}
 
 
 @dataclass(slots=True)
@@ -317,6 +351,9 @@ class BulkConsume:
             {self.rate: answer["mb_per_second"], self.cpu: used.cpu_seconds / answer["bytes"] * GB},
             used,
         )
+
+    def ceilings(self, side: Side) -> dict[Figure, Ceiling]:
+        return {self.rate: loopback_copy()}
 
 
 @dataclass(slots=True)
@@ -470,9 +507,9 @@ def all_rows() -> list[Row]:
     """Every row, in the order it runs. docs/internals/benchmarks.md describes them."""
     return [
         Start(),
-        SmallProduce(1, "page-cache", p50_target=1.3),
-        SmallProduce(10, "page-cache", rate_target=1.1, cpu_target=0.7),
-        SmallProduce(100, "page-cache", rate_target=0.8, cpu_target=1.0),
+        SmallProduce(1, "page-cache", rate_target=1.5, p50_target=1.3),
+        SmallProduce(10, "page-cache", rate_target=1.5, cpu_target=0.7),
+        SmallProduce(100, "page-cache", rate_target=1.5, cpu_target=1.0),
         SmallProduce(1, "synced", rate_target=1.3),
         SmallProduce(10, "synced", rate_target=5.0),
         SmallProduce(100, "synced", rate_target=10.0),

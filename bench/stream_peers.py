@@ -1,7 +1,7 @@
 """Stream programs beside other stream processors: Nexmark beside Flink SQL, and a processor beside Quix Streams.
 
 Each side is one process that runs a job again in every round, as a new application, from the same topics of one Moldau
-broker. The results of every run are checked. A round of `streams-nexmark` takes about a minute; two are enough.
+broker. The results of every run are checked.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ INPUTS = {
 }
 SQL = installation.HERE / "flink_sql"
 RISING_FROM = 1.05  # a JVM is warm once a run's rate is below this multiple of its best one so far
-WARM_UP_S = 600.0  # no further pass over the queries begins after this time
+WARM_UP_S = 1800.0  # no further pass over the queries begins after this time
 CLOSING_ID = 0  # of the last event of a topic, which closes the windows before it
 
 
@@ -83,7 +83,7 @@ class PeerRow(ABC):
     def _run(self, side: Side, job: str) -> Usage:
         """Raises ClientFailed if the results are wrong."""
         used = self._run_unchecked(side, job, self._broker.bootstrap)
-        results, self._read_until[job] = _results(self._broker.bootstrap, job, self._read_until.get(job, 0))
+        results, self._read_until[job] = committed_results(self._broker.bootstrap, job, self._read_until.get(job, 0))
         if wrong := difference(EXPECTED[job](self._topics), results):
             raise ClientFailed(f"{job} of {side.name} produced {wrong}")
         return used
@@ -101,8 +101,9 @@ class Nexmark(PeerRow):
     def __init__(self) -> None:
         super().__init__()
         what, peer = "Nexmark over JSON, exactly once", f"Flink SQL {installation.FLINK_VERSION}"
-        self.rates = {query: Figure(f"{what}: {query}", UNIT, "synced", Better.HIGHER, 2.0, peer) for query in INPUTS}
-        self.mean = Figure(f"{what}: geometric mean", UNIT, "synced", Better.HIGHER, 5.0, peer)
+        self.rates = {query: Figure(f"{what}: {query}", UNIT, "synced", Better.HIGHER, 4.0, peer) for query in INPUTS}
+        self.mean = Figure(f"{what}: geometric mean", UNIT, "synced", Better.HIGHER, 7.0, peer)
+        self._is_rising = False
         self._nearly_empty: MoldauBroker
         self._start_s: dict[tuple[str, str], float] = {}  # the CPU time of a job with one record per topic
 
@@ -114,14 +115,15 @@ class Nexmark(PeerRow):
         if not self._topics:
             events = scale.bulk_bytes * 3 // 2000
             # Only 8 % of the events are persons and auctions: so few would measure little but the start of a job.
-            self._topics = {**generate(4 * events), "bids": generate(events)["bids"]}
+            self._topics = {**generate(4 * events, bids=False), "bids": generate(events)["bids"]}
             self._broker, self._nearly_empty = (self._start_broker(side, name, INPUTS) for name in ("both", "empty"))
             for topic, frame in self._topics.items():
-                _produce(self._broker.bootstrap, topic, _with_closing_event(frame))
-                _produce(self._nearly_empty.bootstrap, topic, frame.head(1))
+                produce_events(self._broker.bootstrap, topic, with_closing_event(frame))
+                produce_events(self._nearly_empty.bootstrap, topic, frame.head(1))
         self._start_process(side, self._command(side))
         limit_s = WARM_UP_S if side.name == "peer" and scale.warm_jvm else 0.0
         if (rising := warm_up(INPUTS, partial(self._warm_up_run, side), limit_s)) and limit_s:
+            self._is_rising = True
             print(f"{self.name}: NOT WARM: the peer's rate still rises for {', '.join(rising)}", file=sys.stderr)
         for query in INPUTS:
             self._start_s[side.name, query] = self._run_unchecked(side, query, self._nearly_empty.bootstrap).cpu_seconds
@@ -142,7 +144,7 @@ class Nexmark(PeerRow):
             seconds = max(used[query].cpu_seconds - self._start_s[side.name, query], used[query].cpu_seconds / 4)
             rates[self.rates[query]] = sum(self._topics[topic].height for topic in topics) / seconds
         total = Usage(sum(each.seconds for each in used.values()), sum(each.cpu_seconds for each in used.values()))
-        return Measured({**rates, self.mean: geometric_mean(rates.values())}, total)
+        return Measured({**rates, self.mean: geometric_mean(rates.values())}, total, self._is_rising)
 
     def _peer_job(self, bootstrap: str, application: str, job: str) -> str:
         script = self._broker.directory / f"{application}.sql"
@@ -194,7 +196,7 @@ class Processor(PeerRow):
             bids = generate(scale.bulk_bytes // 2000)["bids"]
             self._topics = {self.topic: bids}
             self._broker = self._start_broker(side, "both", [self.job])
-            _produce(self._broker.bootstrap, self.topic, bids, bids["bidder"].cast(pl.String))
+            produce_events(self._broker.bootstrap, self.topic, bids, bids["bidder"].cast(pl.String))
         if side.name == "peer":  # its measurement begins at the first record, and it compiles nothing
             self._start_process(side, installation.quix_command())
         else:
@@ -252,20 +254,25 @@ def flink_script(query: str, bootstrap: str, application: str, checkpoints: Path
     return Template(text).substitute(options, checkpoints=checkpoints)
 
 
-def _with_closing_event(frame: pl.DataFrame) -> pl.DataFrame:
+def with_closing_event(frame: pl.DataFrame) -> pl.DataFrame:
+    """Append an event that is late enough to close all windows."""
     ids = [pl.lit(CLOSING_ID, pl.Int64).alias(name) for name in ("id", "auction", "bidder") if name in frame.columns]
     category = [pl.lit(0, pl.Int64).alias("category")] if "category" in frame.columns else []  # q3 skips it
     return pl.concat([frame, frame.tail(1).with_columns(pl.col("at") + 60_000, *ids, *category)])
 
 
-def _produce(bootstrap: str, topic: str, frame: pl.DataFrame, keys: Iterable[str | None] | None = None) -> None:
+def produce_events(
+    bootstrap: str, topic: str, frame: pl.DataFrame, keys: Iterable[str | None] | None = None, partition: int = 0
+) -> None:
+    """Write each row as JSON, with its time."""
     producer = confluent_kafka.Producer(
         {"bootstrap.servers": bootstrap, "linger.ms": 50, "compression.type": "lz4", "enable.idempotence": True}
     )
-    for value, key, at in zip(json_values(frame), repeat(None) if keys is None else keys, frame["at"], strict=False):
+    values = (value for part in frame.iter_slices(100_000) for value in json_values(part))
+    for value, key, at in zip(values, repeat(None) if keys is None else keys, frame["at"], strict=False):
         while True:
             try:
-                producer.produce(topic, value, key, timestamp=at)
+                producer.produce(topic, value, key, partition, timestamp=at)
                 break
             except BufferError:
                 producer.poll(0.1)
@@ -273,7 +280,7 @@ def _produce(bootstrap: str, topic: str, frame: pl.DataFrame, keys: Iterable[str
         raise ClientFailed(f"the broker did not take the records of {topic}")
 
 
-def _results(bootstrap: str, topic: str, offset: int) -> tuple[pl.DataFrame, int]:
+def committed_results(bootstrap: str, topic: str, offset: int) -> tuple[pl.DataFrame, int]:
     """The committed results from an offset on, and the end offset. Only Flink closes the closing event's windows."""
     settings = {"bootstrap.servers": bootstrap, "group.id": "results", "enable.partition.eof": True}
     values: list[bytes] = []

@@ -1,22 +1,28 @@
 """The rows of stream programs: a windowed count with exactly once, beside Kafka Streams, and over Avro beside JSON.
 
 Both sides read one partition of a Moldau broker, and are measured by the positions that they commit, from the first
-fifth on: by then the JVM has compiled what matters.
+fifth of a backlog on. Kafka Streams and the program beside it stay up for all rounds.
 """
 
 from __future__ import annotations
 
 import io
 import json
+import subprocess
 import sys
-from collections.abc import Callable, Sequence
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 
 import confluent_kafka
 import fastavro
+import polars as pl
 from confluent_kafka import TopicPartition
 
-from bench.applications import PATIENCE_S, ROOT, running, steady
+from bench.applications import PATIENCE_S, ROOT, cpu_seconds, running, steady
 from bench.figures import Better, Figure
 from bench.rows import Measured, Row, Scale
 from bench.sides import ClientFailed, Side, Usage
@@ -43,13 +49,68 @@ VIEW = {
 }
 
 
-class StreamsCount:
+@dataclass(slots=True)
+class CountProgram:
+    """A running program that counts the topic `views` of its own broker."""
+
+    bootstrap: str
+    process: subprocess.Popen[bytes]
+    records: int = 0
+
+    def next_records(self, count: int) -> range:
+        """The numbers of the records to write next."""
+        self.records += count
+        return range(self.records - count, self.records)
+
+    @contextmanager
+    def usage(self) -> Iterator[Usage]:
+        """What the program uses while the block runs."""
+        used, begun, cpu = Usage(), time.monotonic(), cpu_seconds(self.process.pid)
+        yield used
+        used.seconds, used.cpu_seconds = time.monotonic() - begun, cpu_seconds(self.process.pid) - cpu
+
+
+class ViewCountRow(ABC):
+    """Keeps `bench.view_counts` and its twin for Kafka Streams running until `close`."""
+
+    own_brokers = True
+    arguments: Sequence[str] = ()
+
+    def __init__(self) -> None:
+        self._stack = ExitStack()
+        self.programs: dict[str, CountProgram] = {}
+
+    @abstractmethod
+    def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
+        """Write more records, and measure the side's program."""
+
+    def warm_up(self, side: Side, scale: Scale) -> None:
+        broker = self._stack.enter_context(MoldauBroker(side.broker.directory.with_name(f"for-{side.name}")))
+        for topic in ("views", "counts"):
+            make_topic(broker.bootstrap, topic, 1, {"retention.ms": "-1"})
+        if side.name == "peer":
+            state = str(broker.directory / "state")
+            command, place = foreign.command("java-exactly-once/view-counts", broker.bootstrap, side.name, state)
+        else:
+            command, place = [sys.executable, "-m", "bench.view_counts", broker.bootstrap, side.name], ROOT
+        program = running([*command, *self.arguments], broker.directory / "program.log", place)
+        self.programs[side.name] = CountProgram(broker.bootstrap, self._stack.enter_context(program))
+        self.measure(side, scale, -1)
+
+    def jvm_pids(self, side: Side) -> list[int]:
+        return [self.programs[side.name].process.pid] if side.name == "peer" else []
+
+    def close(self) -> None:
+        self._stack.close()
+
+
+class StreamsCount(ViewCountRow):
     """A windowed count with exactly-once semantics, in Moldau or in Kafka Streams."""
 
     name = "streams-count"
-    own_brokers = True
 
     def __init__(self) -> None:
+        super().__init__()
         what = "10 s windows counted over JSON, exactly once"
         self.rate = Figure(f"{what}: rate", "records/s", "synced", Better.HIGHER, 2.5, PEER)
         self.cpu = Figure(f"{what}: application CPU per million", "s", "synced", target=0.35, against=PEER)
@@ -58,26 +119,12 @@ class StreamsCount:
     def figures(self) -> tuple[Figure, ...]:
         return (self.rate, self.cpu)
 
-    def warm_up(self, side: Side, scale: Scale) -> None:
-        """Write what both sides read. Each round's first fifth warms up its own process."""
-        broker = _broker(side)
-        if broker.data_dir.exists():
-            return
-        with broker:
-            for topic in ("views", "counts"):
-                make_topic(broker.bootstrap, topic, 1, {"retention.ms": "-1"})
-            _produce(broker.bootstrap, _records(scale))
-
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
-        application = f"{side.name}-{round_number}"
-        with _broker(side) as broker:
-            command: Sequence[str]
-            if side.name == "peer":
-                state = str(broker.directory / "state")
-                command, place = foreign.command("java-exactly-once/view-counts", broker.bootstrap, application, state)
-            else:
-                command, place = [sys.executable, "-m", "bench.view_counts", broker.bootstrap, application], ROOT
-            records, used = _run(broker, command, place, application, "views", scale)
+        program = self.programs[side.name]
+        with closing(_group(program.bootstrap, side.name)) as consumer:
+            first = consumer.get_watermark_offsets(TopicPartition("views", 0), PATIENCE_S)[1]
+            _produce(program.bootstrap, program.next_records(_records(scale)))
+            records, used = steady(program.process, lambda: _committed(consumer, "views") - first, _records(scale))
         return Measured({self.rate: records / used.seconds, self.cpu: used.cpu_seconds / records * 1e6}, used)
 
 
@@ -112,8 +159,8 @@ class AvroCount:
                 fastavro.schemaless_writer(out, schema, json.loads(value))
                 return header + out.getvalue()
 
-            _produce(broker.bootstrap, _records(scale))
-            _produce(broker.bootstrap, _records(scale), "views-avro", as_avro)
+            _produce(broker.bootstrap, range(_records(scale)))
+            _produce(broker.bootstrap, range(_records(scale)), "views-avro", as_avro)
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
         application = f"{side.name}-{round_number}"
@@ -131,12 +178,15 @@ def streams_rows() -> list[Row]:
 def _run(
     broker: MoldauBroker, command: Sequence[str], place: Path, application: str, topic: str, scale: Scale
 ) -> tuple[int, Usage]:
-    with running(command, broker.directory / f"{application}.log", place) as process:
-        consumer = confluent_kafka.Consumer({"bootstrap.servers": broker.bootstrap, "group.id": application})
-        try:
-            return steady(process, lambda: _committed(consumer, topic), _records(scale))
-        finally:
-            consumer.close()
+    log = broker.directory / f"{application}.log"
+    with running(command, log, place) as process, closing(_group(broker.bootstrap, application)) as consumer:
+        return steady(process, lambda: _committed(consumer, topic), _records(scale))
+
+
+def _group(bootstrap: str, application: str) -> confluent_kafka.Consumer:
+    """For reading committed offsets. With read_committed, it would back off whenever a transaction is ending."""
+    settings = {"bootstrap.servers": bootstrap, "group.id": application, "isolation.level": "read_uncommitted"}
+    return confluent_kafka.Consumer(settings)
 
 
 def _registry(broker: MoldauBroker, name: str) -> RegistryProcess:
@@ -152,23 +202,29 @@ def _broker(side: Side) -> MoldauBroker:
     return MoldauBroker(side.broker.directory.parent / "both")
 
 
-def _produce(bootstrap: str, records: int, topic: str = "views", encode: Callable[[str], bytes] = str.encode) -> None:
+def views(numbers: range) -> pl.DataFrame:
+    """The key, JSON value and time of these page views. Each key returns after KEYS records."""
+    number = pl.int_range(numbers.start, numbers.stop)
+    user = "user-" + (number * 7919 % KEYS).cast(pl.String).str.zfill(4)
+    at = BEGIN_MS + number * 1000 // PER_SECOND
+    start = "{" + pl.format('"user":"{}","page":"/products/{}","at":{},"agent":"', user, number % 9973, at)
+    return pl.select(key=user, value=start.str.pad_end(RECORD_BYTES - 2, "x") + '"}', at=at)
+
+
+def _produce(bootstrap: str, numbers: range, topic: str = "views", encode: Callable[[str], bytes] = str.encode) -> None:
+    """In one transaction, so that a running program gets them all at once, as a backlog."""
+    transactional = {"transactional.id": "views", "transaction.timeout.ms": int(PATIENCE_S * 1000)}
     producer = confluent_kafka.Producer(
-        {"bootstrap.servers": bootstrap, "linger.ms": 50, "compression.type": "lz4", "enable.idempotence": True}
+        {"bootstrap.servers": bootstrap, "linger.ms": 50, "compression.type": "lz4", **transactional}
     )
-    for number in range(records):
-        user, at = f"user-{number * 7919 % KEYS:04}", BEGIN_MS + number * 1000 // PER_SECOND
-        value = f'{{"user":"{user}","page":"/products/{number % 9973}","at":{at},"agent":"'
-        value += "x" * (RECORD_BYTES - 2 - len(value)) + '"}'
-        data = encode(value)
-        while True:
-            try:
-                producer.produce(topic, data, user, timestamp=at)
-                break
-            except BufferError:
-                producer.poll(0.1)
-    if producer.flush(PATIENCE_S):
-        raise ClientFailed("the records of the stream programs were not taken")
+    producer.init_transactions(PATIENCE_S)
+    producer.begin_transaction()
+    for part in views(numbers).iter_slices(50_000):
+        for user, value, at in part.iter_rows():
+            producer.produce(topic, encode(value), user, 0, None, None, at)
+        if producer.flush(PATIENCE_S):
+            raise ClientFailed("the records of the stream programs were not taken")
+    producer.commit_transaction(PATIENCE_S)
 
 
 def _committed(consumer: confluent_kafka.Consumer, topic: str) -> int:

@@ -32,7 +32,13 @@ Integers = NDArray[np.int64]
 
 
 def generate(
-    events: int, *, seed: int = 0, per_second: float = PER_SECOND, disorder_ms: int = 0, begin_ms: int = BEGIN_MS
+    events: int,
+    *,
+    seed: int = 0,
+    per_second: float = PER_SECOND,
+    disorder_ms: int = 0,
+    begin_ms: int = BEGIN_MS,
+    bids: bool = True,
 ) -> dict[str, pl.DataFrame]:
     """The topics `persons`, `auctions` and `bids`, each in the order of arrival.
 
@@ -48,8 +54,9 @@ def generate(
     topics = {
         "persons": _persons(random, times[is_person]),
         "auctions": _auctions(random, numbers[is_auction] // _ROUND, times[is_auction], open_ms),
-        "bids": _bids(random, numbers[is_bid] // _ROUND, times[is_bid]),
     }
+    if bids:
+        topics["bids"] = _bids(random, numbers[is_bid] // _ROUND, times[is_bid])
     if not disorder_ms:
         return topics
     return {

@@ -1,5 +1,7 @@
 """The figures in the docs are those of bench/results.json, with their targets."""
 
+from xml.etree import ElementTree
+
 import pytest
 
 from bench import report
@@ -8,7 +10,7 @@ from bench.figures import Better, Figure, Rounds
 
 def result(row, moldau, peer, **figure):
     figure = Figure(f"{row}: rate", "MB/s", "synced", Better.HIGHER, **figure)
-    return Rounds(figure, [moldau], [peer], row=row, jit_cores=0.02).as_result()
+    return Rounds(figure, [moldau], [peer], row=row, jit_cores=0.02, commit="0a1b2c3d").as_result()
 
 
 def test_a_missed_target_is_shown_and_counted():
@@ -37,3 +39,15 @@ def test_a_page_without_markers_is_rejected():
 def test_the_pages_show_the_stored_results():
     outdated = [path.name for path, text in report.pages().items() if path.read_text() != text]
     assert outdated == [], "run `python -m bench.report`"
+
+
+def test_a_renamed_figure_does_not_outlive_its_row():
+    old = {**result("a", 1, 1), "name": "a: speed"}
+    assert [each["name"] for each in report.merged([old], [result("a", 2, 1)])] == ["a: rate"]
+
+
+def test_the_chart_shows_half_the_time_like_twice_the_rate():
+    results = [result("a", 2, 1), {**result("b", 1, 2), "better": "lower"}, result("c", 1, 2, against="<x> & y")]
+    circles = ElementTree.fromstring(report.ratio_chart(results)).findall("{*}circle")
+    x = {circle.findtext("{*}title"): int(circle.get("cx")) for circle in circles}
+    assert x["a, rate: 2.00"] == x["b, rate: 2.00"] > x["c, rate: 0.50"]

@@ -1,0 +1,140 @@
+"""The Nexmark queries with `--processes 2`, beside one process. Both have default settings and two partitions.
+
+A run is timed from the first commit of both processes, which have then loaded their code, to its last result.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import time
+from contextlib import ExitStack, closing
+from itertools import count
+from pathlib import Path
+from statistics import geometric_mean
+
+import polars as pl
+from confluent_kafka import Consumer, TopicPartition
+
+from bench.applications import PATIENCE_S, running
+from bench.figures import Better, Ceiling, Figure
+from bench.nexmark.events import generate
+from bench.peers.expected import EXPECTED, difference
+from bench.rows import Measured, Scale
+from bench.sides import ClientFailed, Side, Usage
+from bench.stream_peers import INPUTS, committed_results, produce_events, with_closing_event
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.process import CLOCK_TICKS
+from tests.support.wire.topic_admin import make_topic
+
+PROCESSES = 2
+_POLL_S = 0.02
+
+
+class TwoProcesses:
+    """Its usage is that of the whole machine, because the broker needs the same cores."""
+
+    name = "streams-scaling"
+    own_brokers = True
+
+    def __init__(self) -> None:
+        what, peer = "Nexmark with two processes", "one Moldau process"
+        self.rates = {
+            each: Figure(f"{what}: {each}", "events/s", "synced", Better.HIGHER, 1.6, peer) for each in INPUTS
+        }
+        self.mean = Figure(f"{what}: geometric mean", "events/s", "synced", Better.HIGHER, 1.6, peer)
+        self._stack = ExitStack()
+        self._expected: dict[str, pl.DataFrame] = {}
+        self._events: dict[str, int] = {}
+        self._read_until = dict.fromkeys(INPUTS, 0)
+        self._ceilings: dict[Figure, float] = {}
+        self._numbers = count()
+        self._broker: MoldauBroker
+
+    @property
+    def figures(self) -> tuple[Figure, ...]:
+        return (*self.rates.values(), self.mean)
+
+    def warm_up(self, side: Side, scale: Scale) -> None:
+        if self._expected:
+            return
+        # With this delay, both processes get their partitions in the first rebalance.
+        configs = {"group.initial.rebalance.delay.ms": "1500"}
+        self._broker = self._stack.enter_context(MoldauBroker(side.broker.directory.parent / "both", configs))
+        events = max(scale.bulk_bytes // 125, 2_000_000)
+        topics = {**generate(4 * events, bids=False), "bids": generate(events)["bids"]}
+        for topic, frame in topics.items():
+            make_topic(self._broker.bootstrap, topic, PROCESSES, {"retention.ms": "-1"})
+            for at in range(PROCESSES):
+                part = with_closing_event(frame.gather_every(PROCESSES, at))
+                produce_events(self._broker.bootstrap, topic, part, partition=at)
+        for query, inputs in INPUTS.items():
+            make_topic(self._broker.bootstrap, query, 1, {"retention.ms": "-1"})
+            self._expected[query] = EXPECTED[query](topics)
+            self._events[query] = sum(topics[topic].height for topic in inputs)
+
+    def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
+        processes = PROCESSES if side.name == "moldau" else 1
+        rates, total = {}, Usage()
+        for query, figure in self.rates.items():
+            events, used = self._run(query, processes)
+            rates[figure] = events / used.seconds
+            total = Usage(total.seconds + used.seconds, total.cpu_seconds + used.cpu_seconds)
+            if processes == 1:
+                self._ceilings[figure] = rates[figure] * min(PROCESSES, (os.cpu_count() or 1) / used.cores)
+        return Measured({**rates, self.mean: geometric_mean(rates.values())}, total)
+
+    def ceilings(self, side: Side) -> dict[Figure, Ceiling]:
+        """Twice the rate of one process, or less if it and the broker use more than half of the machine."""
+        rates = self._ceilings and {**self._ceilings, self.mean: geometric_mean(self._ceilings.values())}
+        return {figure: Ceiling("perfect scaling on these cores", rate) for figure, rate in rates.items()}
+
+    def close(self) -> None:
+        self._stack.close()
+
+    def _run(self, query: str, processes: int) -> tuple[int, Usage]:
+        """Raises ClientFailed if the results are wrong."""
+        application, bootstrap = f"{query}-{next(self._numbers)}", self._broker.bootstrap
+        command = [
+            *("env", f"NEXMARK_QUERY={query}", f"NEXMARK_APPLICATION={application}"),
+            *(sys.executable, "-m", "moldau", "streams", "run", "bench.nexmark.program:app"),
+            *("-b", bootstrap, "--http", "", "--once", "--processes", str(processes)),
+        ]
+        log = self._broker.directory / f"{application}.log"
+        # This isolation level does not wait for open transactions.
+        settings = {"bootstrap.servers": bootstrap, "group.id": application, "isolation.level": "read_uncommitted"}
+        with closing(Consumer(settings)) as consumer, running(command, log) as process:
+            before, used = _watch(process, consumer, query)
+        if process.returncode or before > self._events[query] / 2:
+            raise ClientFailed(f"{query} failed, or was too short to be measured:\n{log.read_text()[-4000:]}")
+        results, self._read_until[query] = committed_results(bootstrap, query, self._read_until[query])
+        if wrong := difference(self._expected[query], results):
+            raise ClientFailed(f"{query} with {processes} processes produced {wrong}")
+        return self._events[query] - before, used
+
+
+def _watch(process: subprocess.Popen[bytes], consumer: Consumer, query: str) -> tuple[int, Usage]:
+    """The events that were committed before the measurement began, and the usage from then to the last result."""
+    inputs = [TopicPartition(topic, at) for topic in INPUTS[query] for at in range(PROCESSES)]
+    started: list[TopicPartition] = []
+    deadline = time.monotonic() + PATIENCE_S
+
+    def is_running() -> bool:
+        time.sleep(_POLL_S)
+        if time.monotonic() > deadline:
+            raise ClientFailed(f"{query} does not end")
+        return process.poll() is None
+
+    while len({each.partition for each in started}) < PROCESSES and is_running():
+        started = [each for each in consumer.committed(inputs, PATIENCE_S) if each.offset > 0]
+    begun, busy, end, used = time.monotonic(), _busy_seconds(), 0, Usage()
+    while is_running():
+        if (newest := consumer.get_watermark_offsets(TopicPartition(query, 0), PATIENCE_S)[1]) != end:
+            end, used = newest, Usage(time.monotonic() - begun, _busy_seconds() - busy)
+    return sum(each.offset for each in started), used
+
+
+def _busy_seconds() -> float:
+    user, nice, system, _, _, interrupts, soft_interrupts = map(int, Path("/proc/stat").read_text().split()[1:8])
+    return (user + nice + system + interrupts + soft_interrupts) / CLOCK_TICKS
