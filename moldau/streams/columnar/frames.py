@@ -1,0 +1,42 @@
+"""Operations on frames that run for every batch.
+
+Polars plans a query for `select`, `drop`, `with_columns`, `gather` and `repeat`, and runs it in another thread. That
+costs as much as the work on tens of thousands of rows. These functions give the same results in the calling thread.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+import polars as pl
+
+_CHUNKED_SLOWDOWN = 8  # gathering a row from several chunks costs as much as copying this many into one
+
+
+def select_columns(frame: pl.DataFrame, names: Iterable[str]) -> pl.DataFrame:
+    return pl.DataFrame(list(map(frame.get_column, names)))
+
+
+def drop_columns(frame: pl.DataFrame, *names: str) -> pl.DataFrame:
+    """Return the frame without those of the columns that it has."""
+    frame = frame.clone()
+    for name in set(names).intersection(frame.columns):
+        frame.drop_in_place(name)
+    return frame
+
+
+def take_rows(frame: pl.DataFrame, indexes: npt.NDArray[Any]) -> pl.DataFrame:
+    """Return `frame[indexes]`. No index is negative."""
+    return pl.DataFrame(take_columns(frame.get_columns(), indexes))
+
+
+def take_columns(columns: Iterable[pl.Series], indexes: npt.NDArray[Any]) -> list[pl.Series]:
+    rows, most = pl.Series(indexes.astype(np.uint32, copy=False)), _CHUNKED_SLOWDOWN * len(indexes)
+    return [(column.rechunk() if column.n_chunks() > 1 and len(column) < most else column)[rows] for column in columns]
+
+
+def constant_column(name: str, value: Any, dtype: Any, count: int) -> pl.Series:
+    return pl.Series(name, [value], dtype).new_from_index(0, count)
