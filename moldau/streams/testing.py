@@ -417,7 +417,7 @@ class TestDriver:
         self._memory.close()
         self._engine = StreamEngine(
             self._plan,
-            dict.fromkeys([*inputs, *self._plan.global_topics], self._partitions),
+            dict.fromkeys([*inputs, *self._plan.global_topics, *self._plan.ordered_outputs], self._partitions),
             self._write,
             self._clock,
             formats=self._formats,

@@ -103,6 +103,9 @@ class ExecutionPlan:
         self.lifespans: Sequence[Lifespan] = ()
         self.sql_stages: set[str] = set()  # the names of those that belong to a query
         self.sql_texts: dict[str, list[str]] = {}  # for those that a query names, its `Translation.texts`
+        # Outputs in which each task has a partition of its own, if the counts are equal. Tasks work through a backlog
+        # at different speeds, so a shared partition would not be ordered by time.
+        self.ordered_outputs: list[str] = []
         self.faust_changelogs: dict[str, FaustChangelog] = {}  # by topic
         self.sources: dict[str, list[Step]] = {}
         self.tables: dict[str, TablePlan] = {}

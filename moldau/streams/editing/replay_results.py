@@ -86,7 +86,7 @@ class ReplayResults:
             store.put_or_delete(stored_key, entry)
         elif output in self._scope.stream_outputs and _EARLY not in dict(headers or ()):
             self.streams.add(topic)
-            self._add_result(topic, key, value, time, headers)
+            self._add_result(topic, key, value, time, partition, headers)
 
     def compare(self, storage: ProgramStorage) -> None:
         """Read the output topics."""
@@ -131,20 +131,20 @@ class ReplayResults:
     def due_results(self, topic: str) -> Iterator[Write]:
         """The edit may have changed a result's value, so its key and timestamp identify it."""
         for _, entry in self._entries(_RESULT, topic):
-            key, value, time, headers = decode(entry)
+            key, value, time, partition, headers = decode(entry)
             if written := decode(self._store.get(count_key := _count_key(topic, key, time)) or b""):
                 self._store.put(count_key, encode(written - 1))
             else:
-                yield topic, key, value, time, -1, headers and list(map(tuple, headers))
+                yield topic, key, value, time, partition, headers and list(map(tuple, headers))
 
     def _add_result(
-        self, topic: str, key: bytes | None, value: bytes | None, time: int, headers: Headers | None
+        self, topic: str, key: bytes | None, value: bytes | None, time: int, partition: int, headers: Headers | None
     ) -> None:
         """A retraction cancels its result, because the replay's order decides which results are only temporary."""
         store, index = self._store, _prefix(_INDEX, topic) + sha256(encode((key, value, time))).digest()
         if RETRACTION not in dict(headers or ()):
             number = time_key(next(self._numbers))
-            store.put(_prefix(_RESULT, topic) + number, encode((key, value, time, headers)))
+            store.put(_prefix(_RESULT, topic) + number, encode((key, value, time, partition, headers)))
             store.put(index + number, b"")
             store.put(_count_key(topic, key, time), encode(0))
         elif earlier := next(store.range(index, prefix_end(index)), None):

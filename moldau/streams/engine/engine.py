@@ -300,6 +300,8 @@ class StreamEngine:
         flow = Subtopology(root, write, self._policy(root), self.formats, self.missing_fields)
         self._flows.setdefault((topic, partition), {})[root] = flow
         place = (partition, self.partitions[topic])
+        ordered = (output for output in self.plan.ordered_outputs if self.partitions[output] == place[1])
+        flow.sinks.partitions = dict.fromkeys(ordered, partition)
         for plan in self.plan.tables.values():
             if plan.root is not root:
                 continue

@@ -40,6 +40,7 @@ class SinkWriter:
     def __init__(self, write: RecordWriter, formats: TopicFormats) -> None:
         self._write = write
         self._formats = formats
+        self.partitions: dict[str, int] = {}  # by topic, where the key does not choose the partition
         self._tombstones: dict[SinkNode, deque[int]] = {}  # the origins that are still to be written
 
     def hold_tombstones(self, sinks: Iterable[SinkNode], origins: Sequence[int]) -> None:
@@ -116,6 +117,7 @@ class SinkWriter:
         """`topics` has the topic of each record."""
         frame, write = batch.frame, self._writer(output)
         tombstones = self._tombstones.get(output) if isinstance(output, SinkNode) else None
+        partition = self.partitions.get(output.topic, -1) if isinstance(output, SinkNode) else -1
         values: Sequence[Any] | None = json_values(batch) if output.format == JSON else None
         is_encoded = output.is_encoded or values is not None
         rows = zip(
@@ -133,12 +135,12 @@ class SinkWriter:
                 self._send_tombstone(output, topic, tombstones.popleft(), rejections)
             try:
                 if change is None or change == ChangeKind.INSERT:
-                    write(topic, key, value if is_encoded else encode(value), time, -1, headers)
+                    write(topic, key, value if is_encoded else encode(value), time, partition, headers)
                 elif change == ChangeKind.DELETE:
-                    write(topic, key, None, time, -1, headers)
+                    write(topic, key, None, time, partition, headers)
                 else:
                     marked = [*(each for each in headers or () if each[0] != RETRACTION), (RETRACTION, b"true")]
-                    write(topic, key, value if is_encoded else encode(value), time, -1, marked)
+                    write(topic, key, value if is_encoded else encode(value), time, partition, marked)
             except WriteFailed:
                 raise
             except Exception as error:  # noqa: BLE001 - the value cannot be encoded, or the broker will never accept it

@@ -63,6 +63,7 @@ def _partition_counts(cluster: Admin, plan: ExecutionPlan, ensure: EnsureTopic) 
     partitions = {
         topic: _partitions(cluster, topic) for topic in [*plan.sources, *plan.table_sources, *plan.global_topics]
     }
+    partitions |= {topic: len(cluster.new_topics([topic])[0].partitions) for topic in plan.ordered_outputs}
     for stage in plan.stages:
         if isinstance(stage, JoinPlan):
             partitions.update(_prepare_join(cluster, stage, partitions, plan.internal_topics, ensure))

@@ -243,7 +243,8 @@ class StreamWorker:
             self._warns_of_late = False
             logger.warning(
                 "%s drops late records (%d so far), because their windows had closed or a join had stopped waiting for "
-                "them. Raise grace=, or group by the time instead of using a window, as for several log files. This is "
+                "them. Raise grace=, or group by the time instead of using a window, as for several log files. The "
+                "output of another program may not be ordered by time: then add the windows to that program. This is "
                 "logged only once",
                 *(self._plan.app, count),
             )

@@ -85,6 +85,7 @@ class SqlProgram:
     def complete(self, plan: ExecutionPlan) -> None:
         """Raises SqlError."""
         self._topics.check_plan(plan)
+        plan.ordered_outputs = self._topics.appended
         plan.sql_texts = self._texts
 
     def _add(self, statement: Statement, name: str, *, is_file: bool) -> Stream | None:
@@ -123,7 +124,7 @@ class SqlProgram:
             return NamedQuery(query, statement.columns, dict(self._tables))
         checked_name(statement.name, "a view")
         relation, columns = self._translated(query, statement.columns, translation)
-        self._topics.add_view(statement)
+        self._topics.add_view(statement, relation)
         write_view(statement, relation, columns, translation)
         self._finish(translation)
         source = ViewSource(relation, columns, translation.types)

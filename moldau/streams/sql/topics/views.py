@@ -34,6 +34,7 @@ class WrittenTopics:
     """Checks that each view has a topic of its own. Methods raise SqlError."""
 
     def __init__(self) -> None:
+        self.appended: list[str] = []  # the topics of the views that do not update
         self._views: dict[str, str] = {}  # by topic
         self._tables: list[DeclaredTable] = []
 
@@ -41,11 +42,12 @@ class WrittenTopics:
         if view := self._views.get(table.options.get("dead_letters", "")):
             raise SqlError(f"dead_letters is the topic of the view {view}: choose another topic")
         self._tables.append(table)
-        self._check_event_times()
+        self._check_tables()
 
-    def add_view(self, statement: CreateView) -> None:
+    def add_view(self, statement: CreateView, relation: Relation) -> None:
         """Call it after the view's query has read its tables."""
-        topic = parsed_options(statement, VIEW_OPTIONS)["topic"]
+        options = parsed_options(statement, VIEW_OPTIONS)
+        topic = options["topic"]
         if view := self._views.get(topic):
             raise SqlError(f"the view {view} writes to {topic} too: choose another topic, or use UNION ALL")
         if any(table.options.get("dead_letters") == topic for table in self._tables):
@@ -53,14 +55,19 @@ class WrittenTopics:
         if any(table.is_read and table.options["topic"] == topic for table in self._tables):
             raise SqlError(f"this query or an earlier one reads {topic}, so rows could loop: choose another topic")
         self._views[topic] = statement.name
-        self._check_event_times()
+        if relation.changes is not Changes.UPDATES and not options.get("updating"):
+            self.appended.append(topic)
+        self._check_tables()
 
-    def _check_event_times(self) -> None:
+    def _check_tables(self) -> None:
+        """A rebuild reaches a topic's reader only as corrections, which need an updating view and a primary key."""
         for table in self._tables:
-            if table.time_column and not table.primary_key and (view := self._views.get(table.options["topic"])):
+            topic = table.options["topic"]
+            if (view := self._views.get(topic)) and (topic in self.appended or not table.primary_key):
                 raise SqlError(
-                    f"the topic of the view {view} mixes its input's partitions, so a table with a timestamp would "
-                    f"drop rows as late: select from {view} itself. {COMPUTED_TIME}"
+                    f"a table over the topic of the view {view} would keep outdated rows after a rebuild, unless it "
+                    f"has a PRIMARY KEY and the view updates: select from {view} itself"
+                    + (f". {COMPUTED_TIME}" if table.time_column else "")
                 )
 
     def check_plan(self, plan: ExecutionPlan) -> None:
