@@ -9,6 +9,7 @@ rebuild may write them all again.
 
 With `grace`, the state is bounded, and a result has the timestamp of its left record:
 
+- A record fails if its computed `by` or `right_by` is not its timestamp. Both sides must use the same unit.
 - A left record waits until both sides have passed its time plus `grace`, or are idle. If `grace` is zero, the end of
   the input with `--once` releases it too. After idleness or that end, its result can be corrected for 24 hours, for up
   to `revise_bytes` in each partition.
@@ -23,9 +24,10 @@ The as-of join in the topology. Does not import polars.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import date, timedelta
+from decimal import Decimal
 from typing import Any
 
 from moldau.streams.dsl.join_results import result_type
@@ -33,6 +35,7 @@ from moldau.streams.dsl.stateless import SelectNode
 from moldau.streams.dsl.stream_joins import JoinKey, JoinSide, join_name, join_sides, keys_text
 from moldau.streams.dsl.tables import Register
 from moldau.streams.dsl.topology import (
+    REVISE_BYTES,
     TIMELESS,
     FilterNode,
     OperatorInput,
@@ -45,10 +48,13 @@ from moldau.streams.dsl.values.expression_types import inferred
 from moldau.streams.dsl.values.expressions import Expr, FieldExpr, as_expr, fields_of, record_timestamp
 from moldau.streams.dsl.values.field_types import RECORD_MARK
 from moldau.streams.dsl.values.schema import type_of
+from moldau.streams.dsl.values.timestamps import to_milliseconds
 from moldau.streams.dsl.windows import milliseconds
 
 ASOF_HISTORY = timedelta(hours=1)
 _COMPARISONS = (">=", ">", "<=", "<")
+_UNITS_MS = (1, 1e3, 1e-3, 1e-6)
+_ROUNDING_MS = 1.01  # a timestamp has whole milliseconds, and a float is not exact
 
 
 @dataclass(frozen=True, eq=False)
@@ -63,6 +69,7 @@ class AsofJoinNode(OperatorNode):
     history_ms: int
     revise_bytes: int
     combine: Callable[[Any, Any], Any]
+    checks_times: Sequence[bool]  # for each side, whether its records must pass `check_event_time`
 
     @property
     def shape(self) -> str:
@@ -90,8 +97,10 @@ def add_asof_join(
     name: str,
     grace: timedelta | None,
     history: timedelta,
-    revise_bytes: int,
+    revise_bytes: int = REVISE_BYTES,
+    has_proven_times: bool = False,
 ) -> Step:
+    """`has_proven_times`: the caller knows that `by` is at the same distance from the timestamp on both sides."""
     left, right = steps
     if how not in ("inner", "left"):
         raise ValueError(f"how must be 'inner' or 'left' in an as-of join, not {how!r}")
@@ -107,14 +116,17 @@ def add_asof_join(
     kinds = type_of(order[0], left.value.schema), type_of(order[1], right.value.schema)
     if kinds[0].value != kinds[1].value or kinds[0].family in ("list", "struct"):
         raise TypeError(f"by and right_by need the same scalar type, not {kinds[0].value} and {kinds[1].value}")
-    if grace is not None:
-        for compared, step in zip((by[0], by[0] if by[1] is None else by[1]), steps, strict=True):
-            if compared is not None and type(field := as_expr(compared)) is FieldExpr:
-                _check_event_time(field.name, step)
+    checks_times = [
+        grace is not None
+        and not has_proven_times
+        and compared is not None
+        and not (type(field := as_expr(compared)) is FieldExpr and _is_event_time(field.name, step))
+        for compared, step in zip((by[0], by[0] if by[1] is None else by[1]), steps, strict=True)
+    ]
     value, combine = result_type(left.value, right.value, how, prefix)
     sides = join_sides(steps, keys, how, prefix)
     limits = None if grace is None else milliseconds(grace, "grace"), milliseconds(history, "history"), revise_bytes
-    node = AsofJoinNode(join_name(name, steps, register), sides, how, order, comparison, *limits, combine)
+    node = AsofJoinNode(join_name(name, steps, register), sides, how, order, comparison, *limits, combine, checks_times)
     inputs = [
         OperatorInput(step, side.by, keeps_null_keys=True, is_timed=grace is not None)
         for step, side in zip(steps, sides, strict=True)
@@ -132,15 +144,32 @@ def _order(by: str | Expr | None, step: Step) -> Expr:
     return order
 
 
-def _check_event_time(field: str, step: Step) -> None:
-    """Reject a topic's field that is not its event time. A computed field or timestamp cannot be checked."""
+def _is_event_time(field: str, step: Step) -> bool:
+    """Reject a topic's field that is not its event time. Return False for a computed field or timestamp."""
     what = step.what
-    if isinstance(what, SourceNode) and not callable(what.timestamp) and what.timestamp != field:
-        raise ValueError(
-            f"with grace=, an as-of join compares event times: read {what.topic} with timestamp={field!r}, "
-            "or remove grace="
-        )
+    if isinstance(what, SourceNode) and not callable(what.timestamp):
+        if what.timestamp != field:
+            raise ValueError(
+                f"with grace=, an as-of join compares event times: read {what.topic} with timestamp={field!r}, "
+                "or remove grace="
+            )
+        return True
     if isinstance(what, FilterNode) and step.previous:
-        _check_event_time(field, step.previous)
-    elif isinstance(what, SelectNode) and step.previous and field in what.passed:
-        _check_event_time(what.passed[field], step.previous)
+        return _is_event_time(field, step.previous)
+    if isinstance(what, SelectNode) and step.previous and field in what.passed:
+        return _is_event_time(what.passed[field], step.previous)
+    return False
+
+
+def check_event_time(compared: object, time_ms: int) -> None:
+    """Raise ValueError unless a value is its record's timestamp. A number may be in seconds, or down to nanoseconds."""
+    if isinstance(compared, int | float | Decimal):
+        is_same = any(abs(float(compared) * unit_ms - time_ms) < _ROUNDING_MS for unit_ms in _UNITS_MS)
+    else:
+        is_day = type(compared) is date
+        is_same = to_milliseconds(f"{compared}T00:00Z" if is_day else compared) == time_ms
+    if not is_same:
+        raise ValueError(
+            f"with grace=, an as-of join compares event times, but it got {compared!s:.60} for a record whose "
+            f"timestamp is {time_ms}: read that time with timestamp=, or remove by= or grace="
+        )

@@ -722,7 +722,7 @@ class Stream:
             prefix: Text that is prepended to the names of the right side's fields.
             name: The name of the join's stored state and internal topics. The default is derived from the inputs.
             grace: How far the right records may be out of order. It bounds the state, and needs `by` and `right_by` to
-                be the records' event times, in any precision. Without it, all records are stored.
+                be the records' event times, in any unit. Without it, all records are stored.
             history: With `grace`, how long a replaced right record is kept for left records that are out of order.
             revise_bytes: With `grace`, the size of the left values that each partition keeps to correct their results.
 

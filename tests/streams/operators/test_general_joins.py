@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Callable, Iterable
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Any
 
 import msgspec
@@ -180,6 +180,23 @@ def test_after_its_input_has_ended_an_asof_join_waits_only_for_its_grace(grace: 
         driver.put(topic, Row(1, 2))
     driver.run()
     assert results(driver) == ({} if grace else {(1, 2, START, 1, 2, START): 1})
+
+
+@pytest.mark.parametrize("by", [col("at") * 1000 + 999, col("at") / 1000, col("at").cast(datetime)], ids=str)
+def test_an_asof_join_takes_a_computed_event_time_in_any_unit(by: Any) -> None:
+    driver = TestDriver(program(lambda left, right: left.join_asof(right, "k", by=by, prefix="r_", grace=SECOND)))
+    for topic in "lr":
+        driver.put(topic, Row(1, 2, START + 123))
+    driver.advance(HOUR)
+    assert results(driver).total() == 1
+
+
+@pytest.mark.parametrize("topic", "lr")
+@pytest.mark.parametrize("by", [col("at") + 5000, col("at") // 1000, col("n").cast(datetime)], ids=str)
+def test_an_asof_join_with_grace_rejects_a_computed_time_that_is_not_the_event_time(by: Any, topic: str) -> None:
+    driver = TestDriver(program(lambda left, right: left.join_asof(right, "k", by=by, prefix="r_", grace=SECOND)))
+    with pytest.raises(TaskFailed, match=f"{topic}-0, offset 0: .*compares event times"):
+        driver.send(topic, Row(1, 2, START + 123))
 
 
 def stored(driver: TestDriver) -> dict[bytes, bytes]:

@@ -30,7 +30,7 @@ import polars as pl
 from moldau.streams.aggregation.elements import sort_keys
 from moldau.streams.columnar.batch import HEADERS, ROW, STREAM_TIME, TIME, ColumnBatch, evaluated, row_numbers
 from moldau.streams.columnar.polars_expressions import to_polars
-from moldau.streams.dsl.asof_joins import AsofJoinNode
+from moldau.streams.dsl.asof_joins import AsofJoinNode, check_event_time
 from moldau.streams.dsl.join_results import LEFT, RIGHT
 from moldau.streams.dsl.topology import REVISE_FOR
 from moldau.streams.dsl.values.expressions import fields_of
@@ -149,6 +149,10 @@ class AsofJoin:
         batch = ColumnBatch(frame.with_columns(row_numbers(ROW, frame.height)), self._node.sides[side].value, values)
         columns = batch.with_fields(dict.fromkeys(fields_of(self._node.order[side])))
         order = evaluated(columns, [self._order[side]]).to_series()
+        if self._node.checks_times[side]:
+            for compared, time in zip(order.to_list(), frame[TIME].to_list(), strict=True):
+                if compared is not None:
+                    check_event_time(compared, time)
         keys = iter(sort_keys(order.drop_nulls(), descending=self._node.comparison.startswith("<")))
         return [None if is_null else next(keys) for is_null in order.is_null().to_list()]
 

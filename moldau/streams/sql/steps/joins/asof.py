@@ -9,8 +9,9 @@ from typing import NamedTuple
 
 from sqlglot import exp
 
-from moldau.streams.dsl.asof_joins import ASOF_HISTORY
+from moldau.streams.dsl.asof_joins import ASOF_HISTORY, add_asof_join
 from moldau.streams.dsl.row_versions import topic_table
+from moldau.streams.dsl.stream import Stream
 from moldau.streams.dsl.topology import HISTORY
 from moldau.streams.dsl.values.expressions import Expr, lit, when
 from moldau.streams.dsl.values.field_types import FieldType
@@ -97,18 +98,24 @@ def build_asof_join(node: Join, needed: set[str], translation: Translation) -> R
     is_timed = _looks_back(order, translation) and offset is not None
     is_timed = is_timed and offset == right.times.get(uncast(order.right).name)
     on, right_on = join_keys(match.equalities, translation)
-    stream = left.stream.join_asof(
-        right.stream,
-        match.guarded(on),
-        right_on=right_on,
-        by=translation.compiled(translation.scalars.sort_key(order.left, translation.types)),
-        right_by=translation.compiled(translation.scalars.sort_key(order.right, translation.types)),
+    by, right_by = (
+        translation.compiled(translation.scalars.sort_key(side, translation.types))
+        for side in (order.left, order.right)
+    )
+    step = add_asof_join(
+        (left.stream._step, right.stream._step),
+        (match.guarded(on), right_on),
+        (by, right_by),
+        left.stream._register,
+        prefix="",
         comparison=order.operator,
         how=node.kind,
         name=translation.step_name("join"),
         grace=right.grace if is_timed else None,
         history=ASOF_HISTORY + left.grace,
+        has_proven_times=True,
     )
+    stream = Stream(step, left.stream._register)
     if is_timed:
         if match.equalities:
             translation.warn_of_growth(_LATEST_ROWS, node.at)
