@@ -8,9 +8,11 @@
 | a SQL query with state, or anything that it reads | stops | continues |
 | the text of such a query, if it has a join or a union, or where it reads updated rows | stops | stops |
 | the declared type of a column that such a query reads | stops | stops |
+| the columns of a SQL table with a primary key, or of other rows that a query stores | stops | stops |
+| an unused column of a SQL table that skips records gets another type, or is removed | warns | warns |
 | a table's type; an input topic | stops | continues |
 | expired offsets | stops | reads the input from its beginning |
-| a recreated input topic | stops | reads it from its beginning; if an aggregation rejects that, reset the program |
+| a recreated input topic | stops | reads it from its beginning; a stream's aggregation may need a reset |
 | a new output for a table | stops | writes only later changes |
 | a new SQL view without state, or a stream's new output with `create=True` | stops | writes only later results |
 | the query or the steps of such an output | warns | warns |
@@ -40,6 +42,7 @@ from moldau.streams.dsl.row_metadata import EVERYTHING, stored_metadata
 from moldau.streams.dsl.row_versions import RowVersionsNode, VersionsNode
 from moldau.streams.dsl.sinks import OutputKeysNode
 from moldau.streams.dsl.topology import Step
+from moldau.streams.editing.errors import InputRecreated
 from moldau.streams.editing.manifest import FINGERPRINT_VERSION, Manifest, StoredInput, StoredOutput, StoredStage
 from moldau.streams.editing.program_graph import ANY_TOPIC, ProgramGraph, Stage, state_topic, topic_read_by, topics_of
 from moldau.streams.editing.storage import ProgramStorage, TaskProgress, whole_topic
@@ -135,6 +138,8 @@ class Comparison:
             self.stored.rebuilds,
             output_ids=self._output_ids | ids,
             legacy_offsets=legacy_offsets if self.graph.plan.sql_stages or self.graph.created_streams else None,
+            declared=self.current.declared,
+            skipping=sorted({*self.stored.skipping, *self.current.skipping}),
         )
 
     def include_all(self) -> None:
@@ -183,7 +188,8 @@ class Comparison:
         return [
             topic
             for topic in sorted(set(self.graph.created_streams) - self.unfilled_streams)
-            if self.stored.outputs[topic].logic not in ("", self.current.outputs[topic].logic) and self._consumed
+            if (self.stored.outputs[topic].logic not in ("", self.current.outputs[topic].logic) and self._consumed)
+            or self._corrected_columns(self.graph.sinks[topic])
         ]
 
     @property
@@ -204,6 +210,14 @@ class Comparison:
                     f"topic {topic} has {before} rows, but the program now {now} them, so the old ones would stay. "
                     f"Write to another topic, or run `moldau topic delete {topic}`. Then rebuild"
                 )
+
+    def check_recreated_inputs(self) -> None:
+        """Raise InputRecreated for partial aggregates, which store their input's id and reject another one."""
+        for name, table in self.graph.plan.tables.items():
+            topic = self.graph.plan.stream_of(table.step).topic
+            is_affected = topic in self._recreated and table.changelog in self._existing
+            if is_affected and self._storage.has_records(table.changelog):
+                raise InputRecreated(name, topic)
 
     def has_unread_records(self, repartition_topics: Iterable[str]) -> bool:
         """Records that only pass the time on do not count."""
@@ -282,6 +296,8 @@ class Comparison:
         retyped = [column for column, kind in old.column_types.items() if new.column_types.get(column, kind) != kind]
         if retyped and old.logic != new.logic:  # stored values would neither equal new ones, nor sort among them
             return Difference(Severity.UNUSABLE, f"the type of the column {retyped[0]} has changed")
+        if old.columns and new.columns and old.columns != new.columns and old.logic != new.logic:
+            return Difference(Severity.UNUSABLE, "its stored rows have other columns")
         if old.meaning != new.meaning:
             return Difference(Severity.MEANING, "a step, function, type or topic that leads to it has changed")
         if self.graph.remembered_inputs(stage.step) != self.graph.inputs[stage.step]:
@@ -296,7 +312,15 @@ class Comparison:
             return Difference(Severity.MEANING, "its query, or a table, schema or function that it reads, has changed")
         if old.logic != new.logic:
             return Difference(Severity.FORWARD, "a function, an option or a step on its stream has changed")
+        if corrected := self._corrected_columns([stage.step]):
+            return Difference(Severity.FORWARD, f"records are no longer skipped for the column {corrected[0]}")
         return MIXED if old.is_mixed else None
+
+    def _corrected_columns(self, ends: list[Step]) -> list[str]:
+        """Return the former declarations that may have made records unreadable. Unused ones are in no fingerprint."""
+        topics = self._consumed.intersection(self.stored.skipping, map(topic_read_by, self.graph.before(ends)))
+        old, new = self.stored.declared, self.current.declared
+        return sorted(column for topic in topics for column in old.get(topic, ()) if column not in new.get(topic, ()))
 
     def _may_have_moved(self, old_query: str, query: str) -> bool:
         """The inputs of a SQL query, and queries without names, are known by positions that an edit may swap."""

@@ -57,6 +57,7 @@ class ProgramEditor:
     def prepare(self, storage: ProgramStorage, mode: OnEdit, resources: ReplayResources) -> Manifest:
         """Create the program's topics, and store and return its manifest. Raises StateMismatch and TaskFailed."""
         comparison = first = self.compare(storage)
+        comparison.check_recreated_inputs()
         if mode is not OnEdit.KEEP_STATE and comparison.has_lost_offsets():
             raise OffsetsLost(self.graph.plan.app)
         if mode is not OnEdit.KEEP_STATE:

@@ -42,6 +42,19 @@ class HistoryMissing(StateMismatch):
         )
 
 
+class InputRecreated(StateMismatch):
+    """State can be neither kept nor rebuilt."""
+
+    def __init__(self, step: str, topic: str) -> None:
+        MoldauError.__init__(
+            self,
+            f"step {step!r} was computed from topic {topic}, which was deleted and created again. Its state can be "
+            f"neither kept nor rebuilt. Delete all state with `{RESET}`, and start again. The output topics keep "
+            "their old rows, unless you delete them too. To keep the state of the other steps, give this step or its "
+            "view a new name, and start with --keep-state",
+        )
+
+
 class OffsetsLost(StateMismatch):
     """The program has state, but its group has no offsets."""
 

@@ -18,10 +18,11 @@ from typing import Any, get_origin
 
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
 from moldau.streams.dsl.async_steps import AsyncNode
+from moldau.streams.dsl.captured_tables import captured_row
 from moldau.streams.dsl.plan import JoinPlan, OperatorPlan
 from moldau.streams.dsl.stateless import BranchArm, BranchNode, PeekNode
 from moldau.streams.dsl.stream_joins import StreamJoinNode
-from moldau.streams.dsl.topology import InputNode, SourceNode, Step, needs_retractions
+from moldau.streams.dsl.topology import InputNode, OperatorNode, SourceNode, Step, needs_retractions
 from moldau.streams.dsl.values.column_functions import ColumnFunctionExpr
 from moldau.streams.dsl.values.expressions import Expr, LiteralExpr, OperationExpr
 from moldau.streams.dsl.values.row_formats import row_format
@@ -35,7 +36,7 @@ from moldau.streams.engine.frontiers import flow_name
 _IGNORED = frozenset(
     {"errors", "dead_letters", "idle_ms", "keep_ms", "revise_ms", "revise_bytes", "history_ms", "history_rows"}
     | {"concurrency", "timeout_ms", "retries", "combine", "output", "text", "is_named", "partitioned_by_key"}
-    | {"snapshot_wait_ms", "new_topic"}
+    | {"snapshot_wait_ms", "new_topic", "checks_times"}
 )
 # Fields whose change leaves stored state valid.
 _LOGIC_ONLY = frozenset({"grace_ms", "ttl_ms", "early_ms", "emits_each", "ahead_ms"})
@@ -50,6 +51,14 @@ def program_manifest(graph: ProgramGraph) -> Manifest:
     for step in graph.stages:
         if step.label in graph.plan.sql_stages:
             manifest.stages[step.label].column_types = _column_types(graph.before([step]))
+            if isinstance(step.what, OperatorNode):
+                manifest.stages[step.label].columns = [list(end.value.schema) for end in (*graph.inputs[step], step)]
+    for topic, roots in sorted(graph.plan.sources.items()):
+        forms = filter(None, (row_format((captured_row(root) or root.value).type) for root in roots))
+        if columns := {f"{name} {kind}" for form in forms for name, kind in form.columns.items()}:
+            manifest.declared[topic] = sorted(columns)
+            if any(graph.plan.stream_of(root).tolerant for root in roots):
+                manifest.skipping.append(topic)
     for topic in graph.sinks:
         tables = sorted(map(prints.meaning, graph.table_sinks(topic)))
         writers = sorted({flow_name(graph.task_root(sink)) for sink in graph.stream_sinks(topic)})

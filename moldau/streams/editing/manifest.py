@@ -20,6 +20,7 @@ class StoredStage(msgspec.Struct, omit_defaults=True):
         is_mixed: Earlier records were processed with other logic.
         query: The fingerprint of the text of its SQL query, if it has one.
         column_types: For a step of SQL, the type of each column of the tables and views that lead to it.
+        columns: For an operator of SQL, the columns of the rows that it takes and emits.
     """
 
     topics: list[str]
@@ -30,6 +31,7 @@ class StoredStage(msgspec.Struct, omit_defaults=True):
     is_mixed: bool = False
     query: str = ""
     column_types: dict[str, str] = {}
+    columns: list[list[str]] = []
 
 
 class StoredOutput(msgspec.Struct, omit_defaults=True):
@@ -75,6 +77,8 @@ class Manifest(msgspec.Struct):
     unfinished: UnfinishedRebuild | None = None
     output_ids: dict[str, str] = {}  # of the topics that hold all rows of their tables or streams
     legacy_offsets: dict[str, int] | None = None  # by TOPIC-PARTITION, those without frontiers; others show a downgrade
+    declared: dict[str, list[str]] = {}  # by the topics of SQL tables, the columns with their types
+    skipping: list[str] = []  # those of these topics whose unreadable records are or were skipped
     version: int = FINGERPRINT_VERSION
 
     @property

@@ -70,6 +70,12 @@ class Rebuild:
         logger.info("rebuilding %s", ", ".join([*names, *(f"output {each}" for each in sorted(filled))]))
         if not scope.has_versions:
             logger.warning("a table's topic has lost its history, so older records look up the rows that it has now")
+        for topic in scope.outputs_read_again():
+            logger.warning(
+                "the program reads its own output %s, and a rebuild does not pass through a topic: the steps after it "
+                "keep the earlier results. Let them read the stream itself instead of the topic",
+                topic,
+            )
         with closing(Replay(scope, storage, resources, since)) as replay:
             progress = replay.run(
                 history, comparison.progress, closed_windows(scope.stream_outputs, comparison, storage)

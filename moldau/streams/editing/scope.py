@@ -63,6 +63,12 @@ class RebuildScope:
         ends = [each for step in self.replaced for each in self.graph.remembered_inputs(step)]
         return self.graph.before([*ends, *self._table_sinks()], self._is_seed) - self.seeds
 
+    def outputs_read_again(self) -> list[str]:
+        """The outputs whose readers in the program are not corrected. A table that is read as a table is."""
+        graph = self.graph
+        streams = (topic for topic, roots in graph.plan.sources.items() if not all(root.is_table for root in roots))
+        return sorted(self.stream_outputs.intersection(graph.input_topics) | self.table_outputs.intersection(streams))
+
     def _table_sinks(self) -> list[Step]:
         return [sink for topic in self.table_outputs for sink in self.graph.table_sinks(topic)]
 

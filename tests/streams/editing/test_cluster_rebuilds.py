@@ -156,6 +156,19 @@ def test_a_recreated_input_or_lost_offsets_stop_the_program(cluster) -> None:
     make_topic(cluster.connection.bootstrap, "in", 2)
     with pytest.raises(StateMismatch, match="topic in, which was deleted and created again"):
         cluster.run(large(0))
+    cluster.put(e=("w", 1000))
+    cluster.run(large(0), OnEdit.KEEP_STATE)
+    assert cluster.output("cents")[-1] == ("w", 1000)
+
+
+def test_after_a_recreated_input_only_commands_that_work_are_advised(cluster) -> None:
+    cluster.run(totals())
+    cluster.admin.delete_topic("in")
+    make_topic(cluster.connection.bootstrap, "in", 2)
+    for mode in OnEdit.KEEP_STATE, OnEdit.REBUILD, OnEdit.STOP:
+        with pytest.raises(StateMismatch, match=r"created again.*streams reset") as stop:
+            cluster.run(totals(), mode)
+        assert "streams run" not in str(stop.value)
 
 
 def test_rebuilding_all_repairs_state_that_was_kept_by_mistake(cluster) -> None:

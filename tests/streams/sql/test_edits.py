@@ -215,3 +215,62 @@ def test_state_cannot_be_kept_after_a_column_has_changed_its_type(query, kind, a
     for number in 1, 2:
         driver.send("t", {"id": number, "status": "new"})
     assert sorted(json.loads(row)["n"] for row in current_rows(driver.read("v"))) == answers
+
+
+@pytest.mark.filterwarnings("ignore:.*grows without bound")
+@pytest.mark.parametrize(("old", "new"), [("n INT", "n INT, m INT"), ("n INT, m INT", "n INT"), ("n INT", "m INT")])
+@pytest.mark.parametrize(
+    ("key", "query", "rows"),
+    [
+        ("PRIMARY KEY", "SELECT count(*) AS c FROM t", 1),
+        ("", "FROM t QUALIFY row_number() OVER (PARTITION BY id ORDER BY _offset DESC) = 1", 1),
+        ("", "SELECT a.* FROM t a LEFT JOIN t b USING (id)", 4),
+    ],
+)
+def test_state_cannot_be_kept_after_its_rows_have_gained_or_lost_a_column(old, new, key, query, rows):
+    script = f"CREATE TABLE t (id TEXT {key}, {{}}); CREATE MATERIALIZED VIEW v AS {query}"
+    driver = TestDriver(app_of(script.format(old)))
+    driver.send("t", {"id": "a", "n": 1, "m": 1}, key="a")
+    with pytest.raises(StateMismatch, match=r"--rebuild`$"):
+        driver.restart(app_of(script.format(new)), keep_state=True)
+    driver.restart(app_of(script.format(new)), rebuild=True)
+    driver.send("t", {"id": "a", "n": 2, "m": 2}, key="a")
+    assert len(list(current_rows(driver.read("v")))) == rows
+
+
+@pytest.mark.parametrize("corrected", [", note TEXT", ""])
+@pytest.mark.parametrize("errors", ["skip", "stop"])
+def test_a_rebuild_includes_the_records_that_were_skipped_for_an_unused_column(corrected, errors, caplog):
+    script = SCRIPT.replace(", note TEXT)", "{}) WITH (errors = '{}')")
+    script += "CREATE MATERIALIZED VIEW prices AS SELECT price FROM bids"
+    driver = started(script.format(", note INT", "skip"))
+    driver.send("bids", {"item": "lamp", "price": 1000, "note": "urgent"})
+    driver.restart(app_of(script.format(", note INT, added INT", errors)))
+    assert "note" not in caplog.text
+    driver.restart(app_of(script.format(f"{corrected}, added INT", errors)))
+    assert "skipped for the column note INTEGER" in caplog.text
+    assert "output 'prices'" in caplog.text
+    driver.restart(rebuild=True)
+    assert totals(driver) == [2222]
+
+
+def test_an_unused_column_of_a_table_that_skips_nothing_needs_no_rebuild():
+    driver = started()
+    for records in driver._log("bids"):
+        records[:] = [None] * len(records)  # a replay would fail
+    driver.restart(app_of(SCRIPT.replace("note TEXT", "note INT")), rebuild=True)
+    assert totals(driver) == [222]
+
+
+def test_a_rebuild_warns_of_an_output_that_python_reads_again(caplog):
+    def program(script):
+        app = app_of(script)
+        app.stream("totals").to("copies")
+        return app
+
+    driver = TestDriver(program(SCRIPT))
+    driver.send("bids", {"item": "lamp", "price": 1})
+    driver.restart(program(SCRIPT), rebuild=True)
+    assert "reads its own output" not in caplog.text
+    driver.restart(program(SCRIPT.replace("> 0", "> 5")), rebuild=True)
+    assert "reads its own output totals" in caplog.text
