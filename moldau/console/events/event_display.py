@@ -3,8 +3,9 @@
 Any rule for the topic hides the errors of parked events. A rule for its keys disables the Streams tab, because the keys
 are the names of streams.
 
-The console has no encryption keys, so personal fields read `(encrypted)`. The Messages tab still shows each subject in
-`moldau.personal`. Mask it with `**.subject`.
+The console has no encryption keys, so personal fields read `(encrypted)`. The Messages tab shows each subject in
+`moldau.personal`, and the store's own records, unless the topic has a rule. A rule for keys also hides the headers
+there that repeat the names of streams.
 
 Implementation:
 Turns stored events into what pages show.

@@ -4,17 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
+from functools import partial
 from typing import Any, NamedTuple
 
 import msgspec
 
-from moldau.console.records.masking import FieldMask, TopicMask, mask_fields
+from moldau.console.records.masking import HIDDEN, UNDECODED, FieldMask, TopicMask, apply_rules
+from moldau.console.records.schema_names import RecordNames, SchemaNames
 from moldau.core.protocol.batch import Record
 from moldau.serialization.errors import InvalidData
 from moldau.serialization.formats import FORMATS, DataFormat
+from moldau.serialization.masked_paths import PERSONAL_ENVELOPE, STORE_PREFIXES, STREAM_HEADERS, masked_by_all_paths
 from moldau.serialization.schema_decoder import DecodedValue
 from moldau.serialization.schemas import exact_json
-from moldau.serialization.schemas.exact_json import OPAQUE_BYTES, UNKNOWN_FIELDS
 
 Headers = Iterable[tuple[str, bytes | None]]
 
@@ -24,11 +27,10 @@ Decode = Callable[[bytes, Headers, bool], DecodedValue | None]
 NUMBERS_FROM = frozenset(b"{[0123456789-tfn")
 CONTROLS = bytes(set(range(0x20)) - set(b"\t\n\r"))
 CONTROLS_SHARE = 10  # data with more than one control character per this many bytes is binary
-UNDECODED = "Hidden: some fields of this topic are masked, and this cannot be decoded."
 _SCHEMA_FORMATS = {each.schema_type: each.name for each in FORMATS.values() if each.schema_type}
 _SPELLINGS = frozenset({"json", "text", "uuid", "bytes", "hex", "base64"})  # formats that show the bytes themselves
 BINARY_FORMATS = FORMATS.keys() - _SPELLINGS - set(_SCHEMA_FORMATS.values())
-OPAQUE_FIELDS = (("**", OPAQUE_BYTES), ("**", UNKNOWN_FIELDS))  # undecoded data may contain a masked field
+_STORE_PREFIXES = tuple(map(str.encode, STORE_PREFIXES))
 
 
 class DisplayContent(NamedTuple):
@@ -101,25 +103,44 @@ class DisplayDecoder:
     """
 
     def __init__(
-        self, topic: str, mask: TopicMask, decode: Decode | None = None, key_format: str = "", value_format: str = ""
+        self,
+        topic: str,
+        mask: TopicMask,
+        decode: Decode | None = None,
+        key_format: str = "",
+        value_format: str = "",
+        names: SchemaNames | None = None,
     ) -> None:
+        self._names = names
         self._key_format, self._value_format = FORMATS.get(key_format), FORMATS.get(value_format)
         self._topic = topic
         self._mask = mask
         self._decode = decode
 
     def shown(self, partition: int, record: Record) -> DisplayRecord:
-        mask = self._mask
+        mask = self._mask_of(record) if self._mask else self._mask
         pairs = [(name, None if value is None else bytes(value)) for name, value in record.headers]
         key = self._content(record.key, pairs, mask.key, is_key=True)
         value = self._content(record.value, pairs, mask.value, is_key=False)
-        headers = [(name, self._header(name, content)) for name, content in pairs]
+        headers = [(name, self._header(mask, name, content)) for name, content in pairs]
         size = len(record.key or b"") + len(record.value or b"")
         masked = any(each.kind != "null" and each.raw is None for each in (key, value, *(one for _, one in headers)))
         return DisplayRecord(self._topic, partition, record.offset, record.timestamp, key, value, headers, size, masked)
 
-    def _header(self, name: str, value: bytes | None) -> DisplayContent:
-        instead = self._mask.header_text(name)
+    def _mask_of(self, record: Record) -> TopicMask:
+        """Extend the rules to the places where an event store repeats keys and fields."""
+        mask = self._mask
+        if bytes(record.key or b"").startswith(_STORE_PREFIXES):
+            whole = [FieldMask(whole=True)]
+            return TopicMask(whole, whole, {name.lower(): HIDDEN for name, _ in record.headers})
+        if mask.key:
+            mask = replace(mask, headers=dict.fromkeys(STREAM_HEADERS, mask.key[0].text) | dict(mask.headers))
+        if f'"{PERSONAL_ENVELOPE}"'.encode() in bytes(record.value or b""):
+            mask = replace(mask, value=[*mask.value, FieldMask(fields=((PERSONAL_ENVELOPE,),))])
+        return mask
+
+    def _header(self, mask: TopicMask, name: str, value: bytes | None) -> DisplayContent:
+        instead = mask.header_text(name)
         if value is None:
             return NULL
         if instead is not None:
@@ -140,14 +161,14 @@ class DisplayDecoder:
         found = self._decoded(data, headers, is_key) or plain(data)
         if not parts:
             return found
-        if not found.structured or found.problem:
-            return DisplayContent("masked", None, UNDECODED, None)
-        try:
-            value = found.value
-            for part in parts:
-                opaque = OPAQUE_FIELDS if found.kind == "protobuf" else ()
-                value = mask_fields(value, (*part.fields, *opaque), part.text)
-        except RecursionError:
+        value = None
+        if found.structured and not found.problem:
+            names = self._names.of(data, headers, is_key=is_key) if self._names else RecordNames()
+            with suppress(RecursionError):
+                if names is not None:
+                    mask = partial(apply_rules, parts, names.synonyms)
+                    value = masked_by_all_paths(found.value, mask, names.type_names)
+        if not isinstance(value, dict | list):
             return DisplayContent("masked", None, UNDECODED, None)
         return DisplayContent(found.kind, value, json_text(value), None, found.schema, warning=found.warning)
 

@@ -12,9 +12,10 @@ hides the whole key or value. Masking is not access control: any other client wi
 
 - Fields that match no rule are shown. Names are case-sensitive, and JSON inside a string is not inspected.
 - A flattened field such as `bank.iban` is masked like a nested one.
-- A path follows the JSON that the topic's page shows. That has the type's name around a Protobuf message that is not
-  the first of its file, and in some Avro unions: `address.Home.street`. `**.street` always covers it.
-- A field that a schema has renamed needs a rule for each name.
+- A path may omit what wraps a row: JsonConverter's `payload`, a change event's `before` and `after`, and the names of
+  Protobuf messages and Avro union branches. So `address.street` covers `after.address.Home.street`.
+- A rule also hides a field's other names: its Avro aliases, and the names of its Protobuf number, in all versions of
+  the schema that you may read.
 - A record with masked fields cannot be resent.
 - In a topic with masked fields, data that cannot be decoded is hidden completely. That includes MessagePack, because
   you cannot choose the format of a key or value with a rule.
@@ -34,14 +35,18 @@ import tomllib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
+from itertools import product
 from pathlib import Path
 from typing import Any
 
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.text import decode_text
 from moldau.serialization.changes.headers import TEXTS_HEADER, VALUES_HEADER
+from moldau.serialization.schemas.exact_json import OPAQUE_BYTES, UNKNOWN_FIELDS
 
 HIDDEN = "•••"
+UNDECODED = "Hidden: some fields of this topic are masked, and this cannot be decoded."
+_OPAQUE_FIELDS = (("**", OPAQUE_BYTES), ("**", UNKNOWN_FIELDS))  # undecoded data may contain a masked field
 _KEYS = frozenset({"topics", "value", "key", "headers", "text"})
 
 FieldPath = tuple[str, ...]
@@ -150,6 +155,24 @@ def _part(where: str, given: Any, text: str) -> FieldMask:
 
 def _names(given: Any) -> bool:
     return isinstance(given, list) and all(isinstance(each, str) and each for each in given)
+
+
+def apply_rules(rules: Sequence[FieldMask], synonyms: Mapping[str, frozenset[str]], value: Any) -> Any:
+    """Return a decoded key or value without what the rules hide. `synonyms` has all names of each renamed field."""
+    if value is None or not rules:
+        return value
+    for rule in rules:
+        if rule.whole:
+            return rule.text
+    if not isinstance(value, dict | list):
+        return UNDECODED
+    try:
+        for rule in rules:
+            paths = (path for field in rule.fields for path in product(*(synonyms.get(name, [name]) for name in field)))
+            value = mask_fields(value, (*paths, *_OPAQUE_FIELDS), rule.text)
+    except RecursionError:
+        return UNDECODED
+    return value
 
 
 def mask_fields(value: Any, fields: Sequence[FieldPath], text: str) -> Any:

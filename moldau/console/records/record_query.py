@@ -15,6 +15,7 @@ from moldau.console.records.display import Decode, DisplayDecoder, Headers
 from moldau.console.records.filter_expressions import InvalidFilter, compile_expression
 from moldau.console.records.record_search import RecordSearch, SearchRequest
 from moldau.console.records.record_view import parse_view
+from moldau.console.records.schema_names import SchemaNames
 from moldau.console.services import registry_client
 from moldau.serialization.schema_decoder import DecodedValue, SchemaDecoder
 
@@ -97,7 +98,9 @@ def search(context: PageContext, asked: SearchRequest, reader: BulkReader) -> Re
     """It decodes with the registry, if there is one, the topic's masking rules and the request's formats."""
     topic, view = asked.topic, parse_view(context.lists)
     mask = context.options.masking.of(topic)
-    records = DisplayDecoder(topic, mask, _decode(context, topic, reader), view.key_format, view.value_format)
+    decode = _decode(context, topic, reader)
+    names = SchemaNames(context.login.store["decoder's registry"], topic) if decode else None
+    records = DisplayDecoder(topic, mask, decode, view.key_format, view.value_format, names)
     return RecordSearch(asked, reader, records, context.login.ended)
 
 
@@ -107,6 +110,7 @@ def _decode(context: PageContext, topic: str, reader: BulkReader) -> Decode | No
     if "decoder" not in context.login.store:
         client = registry_client(context.registry, context.login.connection.settings)
         context.login.on_close.append(client.close)
+        context.login.store["decoder's registry"] = client
         context.login.store["decoder"] = SchemaDecoder(client)
     decoder: SchemaDecoder = context.login.store["decoder"]
     topic_ids: dict[str, bytes] = context.login.store.setdefault("decoded topic ids", {})

@@ -22,6 +22,7 @@ from moldau.eventstore.events.personal import ENVELOPE
 from moldau.eventstore.logs.log import IMPORT_KEY, EventLog
 from moldau.eventstore.logs.topic_log import TopicLog
 from moldau.eventstore.records import CAUSATION_ID, CORRELATION_ID
+from moldau.serialization.masked_paths import STORE_PREFIXES, masked_by_all_paths
 from moldau.serialization.schemas import exact_json
 from moldau.sql.documents.table import document_table
 from moldau.sql.errors import QueryError
@@ -29,7 +30,6 @@ from moldau.sql.run import QueryRun
 from moldau.sql.tables import Scan, ScannedTable
 from moldau.sql.topics.decoding import DecodedRecord, RecordMask
 from moldau.sql.topics.log import Chunks
-from moldau.sql.topics.table import STORE_PREFIXES
 from moldau.streams.columnar.headers import unpack_headers
 from moldau.streams.columnar.records import RecordColumns
 
@@ -138,12 +138,13 @@ def _split_metadata(stored: bytes) -> tuple[str, str, str]:
 
 
 def _masked(mask: RecordMask, stream: str, headers: dict[str, bytes | None], data: str) -> tuple[tuple[Any, ...], str]:
-    record = mask(DecodedRecord(stream, exact_json.loads(data), list(headers.items())))
+    record = mask(DecodedRecord(stream, None, list(headers.items())))
+    value = masked_by_all_paths(exact_json.loads(data), lambda row: mask(DecodedRecord(None, row, [])).value)
     masked_headers = dict(record.headers)
     *first, correlation, causation, metadata = _described(str(record.key), masked_headers)
     if record.key != stream or any(masked_headers.get(name) != headers.get(name) for name in (_ID, _METADATA)):
         correlation = causation = None  # they contain the ids and streams of other events
-    return (*first, correlation, causation, metadata), exact_json.dumps(record.value).decode()
+    return (*first, correlation, causation, metadata), exact_json.dumps(value).decode()
 
 
 def _without_envelope(data: str) -> str:

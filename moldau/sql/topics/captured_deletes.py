@@ -23,9 +23,9 @@ from moldau.serialization.changes.snapshot_marks import (
     SnapshotState,
     find_mark,
 )
+from moldau.serialization.changes.wrappers import is_envelope
 from moldau.serialization.schemas import exact_json
 from moldau.sql.filters import Mask
-from moldau.sql.topics.captured import is_envelope
 from moldau.sql.topics.table import TopicBatch
 
 # A flattened row may have no other sign than the placeholder of an omitted value, as text or as encoded bytes.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import chain
 from typing import Any, NamedTuple
 
@@ -16,6 +16,8 @@ from moldau.serialization.changes.column_values import dump_json
 from moldau.serialization.changes.events import RowHeaders
 from moldau.serialization.changes.headers import TEXTS_HEADER, TYPES_HEADER, VALUES_HEADER
 from moldau.serialization.changes.payloads import CACHED_SCHEMAS, UNREADABLE
+from moldau.serialization.changes.wrappers import is_envelope, is_wrapped
+from moldau.serialization.masked_paths import PERSONAL_ENVELOPE, STREAM_HEADERS, masked_by_all_paths
 from moldau.serialization.schemas import exact_json
 from moldau.serialization.wire_format import KEY_HEADER, VALUE_HEADER, frame, schema_topics
 from moldau.sql.documents.batches import Unreadable
@@ -24,14 +26,11 @@ from moldau.sql.documents.usage import FieldUsage
 from moldau.sql.run import QueryRun
 from moldau.sql.topics import captured
 from moldau.sql.topics.avro_upgrades import Upgrade
-from moldau.sql.topics.field_paths import rewrapped, unwrapped
 from moldau.sql.topics.schemas import TopicSchemas
 from moldau.streams.columnar.headers import Header
 
 _ROW_HEADERS = (TYPES_HEADER, VALUES_HEADER, TEXTS_HEADER)
 DECODING_HEADERS = (KEY_HEADER, VALUE_HEADER, *_ROW_HEADERS)  # they change what a record's bytes mean
-# These parts of an event repeat the names of streams, which are keys.
-_STREAM_HEADERS, _PERSONAL_ENVELOPE = ("moldau.metadata", "moldau.expect"), "moldau.personal"
 _MSGPACK_MAPS = frozenset({*range(0x81, 0x90), 0xDE, 0xDF})  # first bytes
 
 _row_headers = lru_cache(CACHED_SCHEMAS)(RowHeaders)
@@ -83,7 +82,7 @@ class TopicDecoder:
         if payload.upgrade is None or type(value) is Unreadable:
             return value
         payload.upgrade(value)
-        return self._masked(value, is_key=False)  # defaults are masked too
+        return self._masked_payload(payload._replace(value=value), is_key=False)  # defaults are masked too
 
     def _restored(self, payload: _Payload, headers: list[Header]) -> Any:
         value, types, is_avro, problem, *_ = payload
@@ -92,7 +91,7 @@ class TopicDecoder:
         value = self._masked_payload(payload, is_key=False)
         if payload.message and type(value) is dict:
             value = value[payload.message]
-        if captured.is_wrapped(value):
+        if is_wrapped(value):
             with suppress(*UNREADABLE):
                 types = captured.wrapped_types(exact_json.dumps(value["schema"]))
             value = value["payload"]
@@ -110,7 +109,7 @@ class TopicDecoder:
             return data
         payload = self._payload(data, headers, is_key=is_key)
         value = self._masked_payload(payload, is_key=is_key)
-        if is_key and captured.is_wrapped(value):
+        if is_key and is_wrapped(value):
             return value["payload"]
         if frame(data, headers, is_key=is_key) is not None or value != payload.value:
             return value
@@ -121,31 +120,26 @@ class TopicDecoder:
         if self.mask is None:
             return headers
         key, _, masked, _ = self.mask(DecodedRecord("stream", None, headers))
-        masked = masked if key == "stream" else [header for header in masked if header[0] not in _STREAM_HEADERS]
+        masked = masked if key == "stream" else [header for header in masked if header[0] not in STREAM_HEADERS]
         if self._is_named("_headers"):
             self._warn_if_used("_headers", dict(headers), dict.fromkeys(dict(headers)) | dict(masked))
         return masked
 
     def _masked_payload(self, payload: _Payload, *, is_key: bool) -> Any:
-        """A rule may name a field with or without its Protobuf message or the branches of Avro unions."""
-        value, paths = payload.value, (self._key_schemas if is_key else self.schemas).paths
+        if self.mask is None:
+            return payload.value
+        paths = (self._key_schemas if is_key else self.schemas).paths
         names = paths.branches if payload.is_avro else {payload.message} - {""}
-        if self.mask is not None and names:
-            value = rewrapped(self._masked(unwrapped(value, names), is_key=is_key), value, names)
-        return self._masked(value, is_key=is_key)
+        return masked_by_all_paths(payload.value, partial(self._masked, self.mask, is_key=is_key), names)
 
-    def _masked(self, value: Any, *, is_key: bool) -> Any:
-        if self.mask is None or value is None:
-            return value
+    def _masked(self, mask: RecordMask, value: Any, *, is_key: bool) -> Any:
         if is_key:
-            masked = self.mask(DecodedRecord(value, None, [], self._key_schemas.paths.synonyms)).key
+            masked = mask(DecodedRecord(value, None, [], self._key_schemas.paths.synonyms)).key
         else:
-            masked = self.mask(DecodedRecord(None, value, [], self.schemas.paths.synonyms)).value
+            masked = mask(DecodedRecord(None, value, [], self.schemas.paths.synonyms)).value
         self._warn_if_used("_key" if is_key else "_value", value, masked)
-        if type(masked) is dict and _PERSONAL_ENVELOPE in masked:
-            masked = {**masked, _PERSONAL_ENVELOPE: None}
-        if captured.is_wrapped(masked):  # a rule may name a field with or without `payload`
-            return {**masked, "payload": self._masked(masked["payload"], is_key=is_key)}
+        if type(masked) is dict and PERSONAL_ENVELOPE in masked:
+            masked = {**masked, PERSONAL_ENVELOPE: None}
         return masked
 
     def _warn_if_used(self, name: str, value: Any, masked: Any) -> None:
@@ -160,7 +154,7 @@ class TopicDecoder:
             self._run.warn(f"{self._topic}: {part} is masked, so conditions, joins and aggregates see the mask")
 
     def _described(self, value: Any, types: ColumnType, is_avro: bool, headers: RowHeaders) -> Any:
-        row = value.get("after") if captured.is_envelope(value) else value
+        row = value.get("after") if is_envelope(value) else value
         has_exact_values = type(row) is dict and self.mask is None  # they would replace masked ones
         if has_exact_values and headers.values:
             row.update(exact_json.loads(dump_json(headers.values)))

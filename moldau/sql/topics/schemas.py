@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Sequence
+from contextlib import suppress
 from functools import cached_property
-from http import HTTPStatus
 from typing import Any, NamedTuple
 
 from moldau.serialization.changes import column_types
 from moldau.serialization.changes.column_types import UNKNOWN_TYPE, ColumnType
 from moldau.serialization.changes.payloads import UNREADABLE
+from moldau.serialization.masked_paths import FieldPaths, parse_registered
 from moldau.serialization.registry_client import RegisteredSchema, RegistryClient, RegistryRejected, RegistryUnreachable
-from moldau.serialization.schema_decoder import fetch_references
-from moldau.serialization.schemas import ParsedSchema, parse
+from moldau.serialization.schemas import ParsedSchema
 from moldau.serialization.schemas.avro import AvroSchema
 from moldau.serialization.schemas.errors import SchemaError
 from moldau.sql.documents.batches import Unreadable
@@ -22,7 +21,6 @@ from moldau.sql.documents.shapes import Shape
 from moldau.sql.errors import QueryError
 from moldau.sql.run import QueryRun
 from moldau.sql.topics.avro_upgrades import Upgrade, upgrade_of
-from moldau.sql.topics.field_paths import FieldPaths
 from moldau.sql.topics.schema_shapes import declared_shape, message_shape
 
 _LOOKUPS_MAX = 1000  # binary data can look like any number of ids
@@ -45,10 +43,9 @@ class TopicSchemas:
     """Of either the keys or the values. If they are masked, `paths` covers all versions of each schema in use."""
 
     def __init__(self, run: QueryRun, topic: str, part: str, *, is_masked: bool) -> None:
-        self.paths = FieldPaths()
         self._is_masked = is_masked
         self._subject = f"{topic}-{part}"
-        self._searched_subjects: set[str] = set()
+        self.paths = FieldPaths(self._subject, run.check)
         self._run = run
         self._topic = topic
         self._schemas: dict[tuple[int | str, str], TopicSchema | Unreadable] = {}
@@ -93,9 +90,8 @@ class TopicSchemas:
             else:
                 registered = registry.schema_by_guid(name, topic=topics)
             schema = self._parsed(registry, registered)
-            if self._is_masked and registered.kind != "JSON":
-                self.paths.add(schema.parsed)
-                self._find_renames(registry, registered.id, topics)
+            if self._is_masked:
+                self.paths.add_versions(registry, schema.parsed, registered.id, topics)
             return schema
         except RegistryUnreachable as error:
             # In a topic without schemas, a damaged record that looks like it has an id must not fail the query.
@@ -106,23 +102,10 @@ class TopicSchemas:
         except (RegistryRejected, SchemaError) as error:
             return Unreadable(f"schema {name}: {error}")
 
-    def _find_renames(self, registry: RegistryClient, schema_id: int, topics: str) -> None:
-        """If this fails, the records of the schema must not be decoded."""
-        subjects = {self._subject}
-        with _unless_invisible():
-            uses = registry.uses(schema_id, deleted=True, topic=topics) if schema_id >= 0 else []
-            subjects.update(subject for subject, _ in uses)
-        for subject in sorted(subjects - self._searched_subjects):
-            with _unless_invisible():
-                for version in registry.versions(subject, deleted=True):
-                    self._run.check()
-                    self.paths.add(self._parsed(registry, registry.version(subject, version, deleted=True)).parsed)
-            self._searched_subjects.add(subject)
-
     def _parsed(self, registry: RegistryClient, schema: RegisteredSchema) -> TopicSchema:
         if warning := schema.fields.get("warning"):
             self._run.warn(f"{self._topic}: {warning}")
-        parsed: Any = parse(schema.kind, schema.text, fetch_references(registry, schema), strict=False)
+        parsed: Any = parse_registered(registry, schema)
         captured = UNKNOWN_TYPE
         with suppress(*UNREADABLE):
             if schema.kind == "AVRO" and "io.debezium." in schema.text:
@@ -130,15 +113,6 @@ class TopicSchemas:
             elif schema.kind == "JSON" and "connect." in schema.text:
                 captured = column_types.from_json_schema(parsed.document.root)
         return TopicSchema(parsed, captured)
-
-
-@contextmanager
-def _unless_invisible() -> Iterator[None]:
-    try:
-        yield
-    except RegistryRejected as error:
-        if error.status not in (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND):
-            raise
 
 
 def _layout(schema: ParsedSchema, latest: ParsedSchema) -> Layout:

@@ -12,8 +12,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from moldau.core.protocol.event_records import RECEIPT_PREFIX
 from moldau.serialization.changes.payloads import UNREADABLE
+from moldau.serialization.changes.wrappers import is_wrapped
+from moldau.serialization.masked_paths import STORE_PREFIXES
 from moldau.serialization.schemas import exact_json
 from moldau.sql.documents.batches import Decoded
 from moldau.sql.documents.columns import VALUE
@@ -22,7 +23,6 @@ from moldau.sql.documents.table import DocumentTable
 from moldau.sql.filters import NULL, OFFSET, PARTITION, TIMESTAMP
 from moldau.sql.run import QueryRun
 from moldau.sql.tables import Scan, ScannedTable
-from moldau.sql.topics.captured import is_wrapped
 from moldau.sql.topics.decoding import DECODING_HEADERS, RecordMask, TopicDecoder
 from moldau.sql.topics.log import positions, selected
 from moldau.streams.columnar.headers import Header, unpack_headers
@@ -38,8 +38,6 @@ RECORD_COLUMNS = pa.schema(
         HEADERS: pa.map_(pa.string(), pa.string()),
     }
 )
-
-STORE_PREFIXES = (RECEIPT_PREFIX, "moldau.forgotten.")  # of the keys of an event store's own records
 
 _CORRECTION_HEADERS = ("moldau.retraction", "moldau.revision")
 _NEEDS_DECODING = r'^\x01|\x00|"payload"'

@@ -1,0 +1,146 @@
+"""The paths by which a masking rule may mean a field: by its names in other versions, or without what wraps it.
+
+SQL and the console's pages both mask through this module, so that neither shows what the other hides.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Container, Iterable, Iterator
+from contextlib import contextmanager
+from http import HTTPStatus
+from typing import Any
+
+from moldau.core.protocol.event_records import RECEIPT_PREFIX
+from moldau.serialization.changes.wrappers import is_envelope, is_wrapped
+from moldau.serialization.registry_client import RegisteredSchema, RegistryClient, RegistryRejected
+from moldau.serialization.schema_decoder import fetch_references
+from moldau.serialization.schemas import ParsedSchema, parse
+from moldau.serialization.schemas.avro.codec import is_unambiguous
+from moldau.serialization.schemas.avro.types import AvroArray, AvroMap, AvroRecord, AvroType, AvroUnion
+
+# An event store repeats keys and fields where no rule expects them: in its own records, and in these parts of events.
+STORE_PREFIXES = (RECEIPT_PREFIX, "moldau.forgotten.")
+STREAM_HEADERS = ("moldau.metadata", "moldau.expect")
+PERSONAL_ENVELOPE = "moldau.personal"
+
+
+class FieldPaths:
+    """`synonyms` has all names for each name of a renamed field or record, wherever that is nested.
+
+    `branches` has the type names with which the JSON form of an Avro union wraps a value that may have fields.
+    `check` is called between requests, and may raise to end them.
+    """
+
+    def __init__(self, subject: str = "", check: Callable[[], None] = lambda: None) -> None:
+        self._subject = subject
+        self._check = check
+        self._added_versions: set[tuple[str, int]] = set()
+        self.synonyms: dict[str, frozenset[str]] = {}
+        self.branches: set[str] = set()
+        self._by_number: dict[tuple[str, int], str] = {}
+
+    def add_versions(self, registry: RegistryClient, schema: ParsedSchema, schema_id: int, topics: str) -> None:
+        """Add a schema and its other versions. If this raises, the schema's records must not be shown."""
+        if schema.kind == "JSON":
+            return
+        self._add(schema)
+        subjects = {self._subject}
+        with _unless_invisible():
+            uses = registry.uses(schema_id, deleted=True, topic=topics) if schema_id >= 0 else []
+            subjects.update(subject for subject, _ in uses)
+        for subject in sorted(subjects):
+            with _unless_invisible():
+                for version in registry.versions(subject, deleted=True):
+                    if (subject, version) not in self._added_versions:
+                        self._check()
+                        self._add(parse_registered(registry, registry.version(subject, version, deleted=True)))
+                        self._added_versions.add((subject, version))
+
+    def _add(self, schema: Any) -> None:
+        """`schema` is a ParsedSchema."""
+        if schema.kind == "AVRO":
+            self._add_avro(schema.type, set())
+        elif schema.kind == "PROTOBUF" and schema.name:
+            file = schema.linked.pool.FindMessageTypeByName(schema.name).file
+            self._add_messages(file.message_types_by_name.values(), set())
+
+    def _add_avro(self, kind: AvroType, seen: set[AvroType]) -> None:
+        match kind:
+            case AvroArray(items=inner) | AvroMap(values=inner):
+                self._add_avro(inner, seen)
+            case AvroUnion():
+                for branch in kind.branches:
+                    if isinstance(branch, AvroRecord | AvroArray | AvroMap) and not is_unambiguous(kind):
+                        self.branches.add(branch.label)
+                    self._add_avro(branch, seen)
+            case AvroRecord() if kind not in seen:
+                seen.add(kind)
+                self._join({name.short for name in (kind.name, *kind.aliases)})
+                for field in kind.fields:
+                    self._join({field.name, *field.aliases})
+                    self._add_avro(field.type, seen)
+
+    def _add_messages(self, messages: Iterable[Any], seen: set[str]) -> None:
+        for message in messages:
+            if message is not None and message.full_name not in seen:
+                seen.add(message.full_name)
+                for field in message.fields:
+                    self._join({field.name, self._by_number.setdefault((message.full_name, field.number), field.name)})
+                self._add_messages([*message.nested_types, *(field.message_type for field in message.fields)], seen)
+
+    def _join(self, names: set[str]) -> None:
+        if len(names) > 1:
+            joined = frozenset(names.union(*(self.synonyms.get(name, ()) for name in names)))
+            self.synonyms.update(dict.fromkeys(joined, joined))
+
+
+def parse_registered(registry: RegistryClient, schema: RegisteredSchema) -> ParsedSchema:
+    return parse(schema.kind, schema.text, fetch_references(registry, schema), strict=False)
+
+
+@contextmanager
+def _unless_invisible() -> Iterator[None]:
+    try:
+        yield
+    except RegistryRejected as error:
+        if error.status not in (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND):
+            raise
+
+
+def masked_by_all_paths(value: Any, mask: Callable[[Any], Any], type_names: Collection[str] = ()) -> Any:
+    """Apply `mask` with and without envelopes and `type_names`: Protobuf messages or the branches of Avro unions."""
+    if value is None:
+        return None
+    if type_names:
+        value = _rewrapped(masked_by_all_paths(_unwrapped(value, type_names), mask), value, type_names)
+    # The rows come first, because the mask may hide what identifies their envelope.
+    if rows := ("payload",) if is_wrapped(value) else ("before", "after") if is_envelope(value) else ():
+        value = value | {name: masked_by_all_paths(value[name], mask) for name in rows if name in value}
+    return mask(value)
+
+
+def _unwrapped(value: Any, type_names: Container[str]) -> Any:
+    """Return a copy in which each {TYPE_NAME: INNER} is only INNER."""
+    if name := _wrapper(value, type_names):
+        return _unwrapped(value[name], type_names)
+    if type(value) is dict:
+        return {field: _unwrapped(inner, type_names) for field, inner in value.items()}
+    return [_unwrapped(item, type_names) for item in value] if type(value) is list else value
+
+
+def _rewrapped(masked: Any, original: Any, type_names: Container[str]) -> Any:
+    """Undo `_unwrapped(original)`, except in the parts that a mask has replaced."""
+    if type(masked) in (dict, list) and (name := _wrapper(original, type_names)):
+        return {name: _rewrapped(masked, original[name], type_names)}
+    if type(masked) is type(original) is dict:
+        return {field: _rewrapped(inner, original.get(field), type_names) for field, inner in masked.items()}
+    if type(masked) is type(original) is list:
+        return [_rewrapped(item, before, type_names) for item, before in zip(masked, original, strict=True)]
+    return masked
+
+
+def _wrapper(value: Any, type_names: Container[str]) -> str:
+    if type(value) is not dict or len(value) != 1:
+        return ""
+    [(name, inner)] = value.items()
+    return str(name) if name in type_names and type(inner) in (dict, list) else ""
