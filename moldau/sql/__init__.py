@@ -5,7 +5,7 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from moldau.sql.errors import QueryCancelled, QueryError, require_sql_extra
+from moldau.sql.errors import ClusterError, QueryCancelled, QueryError, require_sql_extra
 from moldau.sql.limits import Limits
 
 if TYPE_CHECKING:
@@ -14,7 +14,17 @@ if TYPE_CHECKING:
     from moldau.sql.report import Progress
     from moldau.sql.result import Result
 
-__all__ = ["Database", "Limits", "Progress", "QueryCancelled", "QueryError", "Result", "connect", "query"]
+__all__ = [
+    "ClusterError",
+    "Database",
+    "Limits",
+    "Progress",
+    "QueryCancelled",
+    "QueryError",
+    "Result",
+    "connect",
+    "query",
+]
 
 _MODULES = {
     "Database": "database",

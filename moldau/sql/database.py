@@ -14,24 +14,26 @@ import duckdb
 import pyarrow as pa
 
 from moldau.client.config import Connection
+from moldau.client.errors import LoginFailed, NotFound, Unreachable, UnsupportedApi
 from moldau.client.pipeline.parts import PartAddress
-from moldau.serialization.registry_client import RegistryClient
+from moldau.core.base.errors import CorruptData, KafkaError
+from moldau.serialization.registry_client import RegistryClient, RegistryRejected, RegistryUnreachable
 from moldau.sql.catalog import Catalog, OpenTable, macro_of
 from moldau.sql.declarations.script import Declarations
-from moldau.sql.errors import QueryError
+from moldau.sql.errors import ClusterError, QueryError
 from moldau.sql.execution import DISABLED_OPTIMIZERS, SESSION_FUNCTIONS, Execution, own_tables, query_error
 from moldau.sql.limits import Limits
 from moldau.sql.report import Progress
 from moldau.sql.result import Result, no_rows
-from moldau.sql.run import QueryRun
+from moldau.sql.run import QueryRun, Snapshots
 from moldau.sql.statements import Statement, split_statements
 from moldau.sql.tables import ScannedTable, quoted
 from moldau.sql.topics.decoding import RecordMask
 from moldau.sql.topics.latest import latest_table
-from moldau.sql.topics.log import TopicSnapshot
 from moldau.sql.topics.table import records_table, topic_table
 
 _WATCH_S = 0.05
+_OF_BROKERS = (Unreachable, LoginFailed, KafkaError, NotFound, UnsupportedApi, CorruptData)
 _LOCKS = (
     "autoinstall_known_extensions = false",
     "autoload_known_extensions = false",
@@ -65,7 +67,7 @@ class Database:
         self._catalog = Catalog(connection)
         self._definitions: list[str] = []
         self._run: QueryRun | None = None
-        self._snapshots: dict[str, TopicSnapshot] | None = None
+        self._snapshots: Snapshots | None = None
         self._busy = threading.RLock()
         self._pending_locks = list(_LOCKS) if self.limits.is_locked else []
         self._resources = ExitStack()
@@ -95,7 +97,7 @@ class Database:
             self.registry.close()
 
     def query(self, text: str, parameters: Sequence[Any] | Mapping[str, Any] | None = None) -> Result:
-        """Run statements over the records that are committed when each topic is first opened.
+        """Run statements over the records that are committed at the start. All topics end at the same moment.
 
         Args:
             text: One or more statements in DuckDB's dialect.
@@ -105,11 +107,15 @@ class Database:
             The rows of the last statement.
 
         Raises:
-            QueryError: A statement is not valid, or has failed.
+            QueryError: A statement is not valid, or has failed. The other two are its subclasses.
             QueryCancelled: `cancel` was called, or the time limit was reached.
-            MoldauError: The cluster cannot be reached, or has rejected the login or a request.
+            ClusterError: The cluster cannot be reached, or has rejected the login or a request.
         """
-        with self._running(text) as run:
+        with _cluster_errors(), self._running(text) as run:
+            values = parameters.values() if isinstance(parameters, Mapping) else parameters or ()
+            for source in (run.text, *self.declarations.texts, *values):
+                if isinstance(source, str):
+                    run.snapshots.expect(source)
             result = no_rows()
             for statement in self._allowed_statements(text):
                 result = self._execute(run, statement, parameters if statement.has_parameters else None)
@@ -120,14 +126,18 @@ class Database:
         return result
 
     @contextmanager
-    def snapshot(self) -> Iterator[None]:
+    def snapshot(self, text: str = "") -> Iterator[None]:
         """Let all queries in a `with` block read the same records, as the statements of one `query` do.
 
+        Args:
+            text: The block's queries, or the names of its topics. By default it covers all topics, which takes longer.
+
         Yields:
-            Nothing. Each topic ends at the offsets that it had when the block first used it.
+            Nothing. All topics end where they did when the block first used one of them.
         """
         outer = self._snapshots
-        self._snapshots = {} if outer is None else outer
+        self._snapshots = outer or Snapshots(has_all_topics=not text)
+        self._snapshots.expect(text)
         try:
             yield
         finally:
@@ -145,7 +155,7 @@ class Database:
 
     def table_names(self) -> list[str]:
         """Return the sorted names of the topics, and of the tables and views that were created here."""
-        with self._busy:
+        with _cluster_errors(), self._busy:
             return sorted({*self._catalog.topics(with_internal=False), *self._catalog.tables, *own_tables(self.duckdb)})
 
     def column_names(self, table: str) -> list[str]:
@@ -246,6 +256,14 @@ class Database:
                 )
             if run.stop_reason:
                 self.duckdb.interrupt()
+
+
+@contextmanager
+def _cluster_errors() -> Iterator[None]:
+    try:
+        yield
+    except (*_OF_BROKERS, RegistryUnreachable, RegistryRejected) as error:
+        raise ClusterError(str(error)) from error
 
 
 def _open_events(masks: Callable[[str], RecordMask | None] | None, run: QueryRun, *names: str) -> ScannedTable:

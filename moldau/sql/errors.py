@@ -16,6 +16,10 @@ class QueryCancelled(QueryError):
     """A query was cancelled, or has reached its time limit."""
 
 
+class ClusterError(QueryError):
+    """The cluster or its registry cannot be reached, or has rejected the login or a request. See its `__cause__`."""
+
+
 class ColumnsChanged(Exception):
     """A scan has met values that do not fit the columns of its table. The statement starts again with new columns."""
 

@@ -19,6 +19,10 @@ class Limits:
         describe_records_max: How many records DESCRIBE reads to find fields.
         clock_skew_s: How far the brokers' clocks may differ or jump back. With LogAppendTime, a scan ends this long
             after the latest time that its condition allows. None reads to the end.
+        transaction_wait_s: How long a query looks for a moment without a commit in progress, and then waits for the
+            open transactions that hide committed ones. After that, it runs with a warning.
+        commit_skew_s: How far apart the markers of one commit may reach their partitions. A query waits this long
+            if it finds an open transaction that writes nothing.
         is_locked: Allow only a single query, without files, temporary files, networks, extensions or settings.
     """
 
@@ -29,4 +33,6 @@ class Limits:
     columns_max: int = 1000
     describe_records_max: int = 1_000_000
     clock_skew_s: float | None = 300
+    transaction_wait_s: float = 2
+    commit_skew_s: float = 0.25
     is_locked: bool = False

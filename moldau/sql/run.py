@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+import re
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 
 import duckdb
@@ -13,7 +14,24 @@ from moldau.serialization.registry_client import RegistryClient
 from moldau.sql.filters import OFFSET, TIMESTAMP
 from moldau.sql.limits import Limits
 from moldau.sql.report import ScanReport
-from moldau.sql.topics.log import TopicLog, TopicSnapshot
+from moldau.sql.topics.log import TopicLog
+from moldau.sql.topics.snapshots import TopicSnapshot, take_snapshots
+
+
+@dataclass
+class Snapshots:
+    """Those of a query, or of a block of queries. DuckDB asks for tables one by one, so `words` foretell the topics."""
+
+    has_all_topics: bool = False
+    words: set[str] = field(default_factory=set)
+    topics: dict[str, TopicSnapshot] = field(default_factory=dict)
+
+    def expect(self, text: str) -> None:
+        self.words.update(re.findall(r"\w+", text.lower()), re.findall(r"[\w.-]+", text.lower()))
+
+    def is_missing(self, topic: str) -> bool:
+        is_expected = topic.lower() in self.words or (self.has_all_topics and not topic.startswith("__"))
+        return is_expected and topic not in self.topics
 
 
 class QueryRun(ScanReport):
@@ -36,7 +54,7 @@ class QueryRun(ScanReport):
         self.registry = registry
         self.limits = limits
         self.engine = engine
-        self.snapshots: dict[str, TopicSnapshot] = {}
+        self.snapshots = Snapshots()
         self._logs: dict[str, TopicLog] = {}
 
     def topic(self, name: str) -> TopicLog:
@@ -51,10 +69,22 @@ class QueryRun(ScanReport):
             self.limits.clock_skew_s,
             has_limit=self.limits.rows_max is not None or "limit" in text,
             has_filter=TIMESTAMP in text or OFFSET in text,
-            snapshot=self.snapshots.get(name),
+            snapshot=self._snapshot(name),
         )
-        self.snapshots.setdefault(name, log.snapshot)
         return self._logs.setdefault(name, log)
+
+    def _snapshot(self, name: str) -> TopicSnapshot:
+        topics = self.snapshots.topics
+        if name not in topics:
+            topics |= take_snapshots(self._with_live_servers_first, name, self.snapshots.is_missing, self.limits, self)
+        if topics[name].taken_s > min(snapshot.taken_s for snapshot in topics.values()):
+            self.warn(f"{name} ends later than the other topics, because it is new or its name is computed")
+        if topics[name].may_be_torn:
+            self.warn(
+                f"{name}: the query may see only a part of the newest transactions, "
+                "because another one stays open or commits never pause"
+            )
+        return topics[name]
 
     @cached_property
     def _with_live_servers_first(self) -> Connection:

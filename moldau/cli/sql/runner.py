@@ -14,7 +14,7 @@ from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.output import message, printable
 from moldau.cli.sql.outputs import write_result
 from moldau.cli.sql.progress import query_with_progress
-from moldau.sql import Database, QueryError, Result
+from moldau.sql import ClusterError, Database, QueryError, Result
 from moldau.sql.declarations.tokens import split_statements
 from moldau.sql.tables import quoted
 
@@ -34,6 +34,8 @@ class ScriptRunner:
         for statement in split_statements(text):
             try:
                 result = query_with_progress(self.database, statement)
+            except ClusterError as error:  # the cause has its own hint and exit code
+                raise error.__cause__ or error from None
             except QueryError as error:
                 raise CliError(_with_place(str(error), statement, file)) from error
             for warning in result.warnings:
@@ -53,7 +55,8 @@ class ScriptRunner:
 
     def run_all(self, scripts: Sequence[tuple[str, str]], path: str | None) -> None:
         """`scripts` are texts with their file names. Nothing is written unless all statements succeed."""
-        with _destination(path) as file, self.database.snapshot(), ExitStack() as stack:
+        snapshot = self.database.snapshot("\n".join(text for text, _ in scripts))
+        with _destination(path) as file, snapshot, ExitStack() as stack:
             results = [stack.enter_context(closing(result)) for script in scripts for result in self.results(*script)]
             views = [] if results else self.database.declarations.materialized_views
             count = len(results or views)

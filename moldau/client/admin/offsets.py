@@ -25,11 +25,17 @@ class OffsetAndTimestamp(NamedTuple):
 
 
 def list_offsets(
-    brokers: BrokerPool, leaders: Mapping[PartitionKey, int], times: Mapping[PartitionKey, int], *, strict: bool = False
+    brokers: BrokerPool,
+    leaders: Mapping[PartitionKey, int],
+    times: Mapping[PartitionKey, int],
+    *,
+    strict: bool = False,
+    read_committed: bool = False,
 ) -> dict[PartitionKey, OffsetAndTimestamp]:
     """The first offset at or after a timestamp (ms, LATEST or EARLIEST) in each partition.
 
     Partitions without a leader or with an error are omitted; unless `strict`, also those whose leader is unreachable.
+    With `read_committed`, LATEST is the last stable offset.
     """
     by_leader: dict[int, dict[str, list[ListOffsetsPartition]]] = {}
     for key, time_ms in times.items():
@@ -38,7 +44,7 @@ def list_offsets(
             topics.setdefault(key[0], []).append(ListOffsetsPartition(key[1], timestamp=time_ms))
     found: dict[PartitionKey, OffsetAndTimestamp] = {}
     for leader, topics in by_leader.items():
-        request = ListOffsetsRequest(-1, topics=[ListOffsetsTopic(*each) for each in topics.items()])
+        request = ListOffsetsRequest(-1, int(read_committed), [ListOffsetsTopic(*each) for each in topics.items()])
         try:
             response = brokers.node(leader).ask(request, ListOffsetsResponse)
         except Unreachable:

@@ -23,7 +23,7 @@ from moldau.console.sql.messages import QueryEvent, QueryFailure, QueryJob, Quer
 from moldau.console.sql.record_masks import record_mask
 from moldau.console.sql.results import displayed
 from moldau.core.base.orphans import signal_when_orphaned
-from moldau.sql import Database, Limits
+from moldau.sql import ClusterError, Database, Limits
 from moldau.sql.products.programs import ProgramTable, open_program_table
 
 THREADS = 2
@@ -63,7 +63,8 @@ def outcome_of(database: Database, job: QueryJob) -> QueryEvent:
     except Exception as error:
         if isinstance(error, MemoryError) or str(error).startswith("Out of Memory") or "File too large" in str(error):
             return QueryFailure(job.limits.memory_message)
-        if (known := describe_error(error)) is None:
+        cause = error.__cause__ if isinstance(error, ClusterError) else None
+        if (known := describe_error(cause or error)) is None:
             raise
         return QueryFailure(block(known[1][:MESSAGE_MAX]))
 

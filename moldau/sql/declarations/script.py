@@ -21,6 +21,7 @@ class Declarations:
     def __init__(self, database: Host) -> None:
         self._database = database
         self._schema: DeclaredSchema | None = None
+        self.texts: set[str] = set()  # of the declarations so far, which name their topics
 
     @property
     def materialized_views(self) -> list[str]:
@@ -36,6 +37,7 @@ class Declarations:
             from moldau.sql.declarations.schema import DeclaredSchema
 
             self._schema = DeclaredSchema(self._database)
+        self.texts.update(statement for statement in statements if _DECLARATION.match(words_of(statement)))
         for statement in statements:
             yield from self._schema.statements(statement) if self._is_ours(statement) else [statement]
 

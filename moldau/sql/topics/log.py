@@ -1,4 +1,4 @@
-"""Fetches the committed records of a topic, up to the offsets at which it ended when it was opened."""
+"""Fetches the committed records of a topic, up to the offsets of its snapshot."""
 
 from __future__ import annotations
 
@@ -8,19 +8,21 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from typing import NamedTuple, TypeVar
+from typing import TypeVar
 
 import numpy as np
 
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition, OffsetOutOfRange
-from moldau.client.errors import UNKNOWN_TOPIC, Unreachable
+from moldau.client.errors import UNKNOWN_TOPIC, OffsetsUnknown, Unreachable
 from moldau.client.model import EARLIEST, LATEST
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.batch import APPEND_TIME
 from moldau.sql.errors import QueryError
 from moldau.sql.filters import NULL, OFFSET, PARTITION, TIMESTAMP, Mask, RecordFilter
+from moldau.sql.limits import Limits
 from moldau.sql.report import ScanReport
+from moldau.sql.topics.snapshots import TopicSnapshot, take_snapshots
 from moldau.streams.columnar.records import Numbers, RecordColumns, columns, columns_without_kernels
 
 T = TypeVar("T")
@@ -48,13 +50,6 @@ _ELECTING = (
 )
 
 
-class TopicSnapshot(NamedTuple):
-    ranges: Mapping[int, range]
-    topic_id: bytes
-    with_open_transaction: list[int]
-    taken_s: float
-
-
 class TopicLog:
     """`ranges` has the offsets of each partition. `has_limit` and `has_filter` are guesses that affect only speed."""
 
@@ -75,18 +70,8 @@ class TopicLog:
         self.name = name
         self._connection = connection
         self._report = report
-        self.snapshot = snapshot or self._take_snapshot()
-        self.ranges, self._id, self._open, self._opened_s = self.snapshot
-
-    def _take_snapshot(self) -> TopicSnapshot:
-        with BulkReader(self._connection) as reader:
-            partitions = list(range(self._with_retries(lambda: reader.partitions(self.name))))
-            topic_id = reader.topic_id(self.name)
-        written = self._offsets(partitions, LATEST, with_open=True)  # first, so that new records do not count
-        ends, starts = self._offsets(partitions, LATEST), self._offsets(partitions, EARLIEST)
-        ranges = {partition: range(starts[partition], ends[partition]) for partition in partitions}
-        with_open = [partition for partition in partitions if ends[partition] < written[partition]]
-        return TopicSnapshot(ranges, topic_id, with_open, time.monotonic())
+        self._snapshot = snapshot or take_snapshots(connection, name, lambda _: False, Limits(), report)[name]
+        self.ranges = self._snapshot.ranges
 
     @property
     def offset_count(self) -> int:
@@ -94,13 +79,14 @@ class TopicLog:
 
     def read(self, filter: RecordFilter | None = None) -> Chunks:
         """Yield the records that pass a filter, in the order of their offsets within each partition."""
-        ranges = self.ranges if filter is None else self._narrowed(filter)
+        self._add_offline_partitions(filter)
+        ranges = dict(self.ranges) if filter is None else self._narrowed(filter)
         for partition, records in self._fetch(ranges):
             if filter is not None:
                 records = selected(records, filter.matches(positions(partition, records)))
             if len(records):
                 yield partition, records
-        self._warn_of_open_transactions()
+        self._warn_of_open_transactions(ranges)
 
     def sample(self) -> Chunks:
         """Yield the first and the last records of some partitions."""
@@ -112,9 +98,24 @@ class TopicLog:
             parts = self._parts(dict(sampled), _START_FETCH_BYTES, ScanReport())
             yield from _chunks(parts, sampled, columns if needs_kernels else columns_without_kernels)
 
-    def _warn_of_open_transactions(self) -> None:
+    def _add_offline_partitions(self, condition: RecordFilter | None) -> None:
+        """Wait for the leaders of only those that the scan needs."""
+        for partition in range(self._snapshot.partition_count):
+            if partition in self.ranges or (condition is not None and _excludes(condition, partition)):
+                continue
+            try:
+                start, end = (self._offsets([partition], timestamp)[partition] for timestamp in (EARLIEST, LATEST))
+            except KafkaError as error:
+                if error.code not in (*_ELECTING, ErrorCode.KAFKA_STORAGE_ERROR):
+                    raise
+                raise OffsetsUnknown(f"{error}; WHERE _partition <> {partition} reads the other partitions") from error
+            if self.ranges.setdefault(partition, range(start, end)):
+                self._report.warn(f"{self.name}: partition {partition} was offline at the start, so it ends later")
+
+    def _warn_of_open_transactions(self, ranges: Mapping[int, range]) -> None:
         """A transaction that has ended during the scan was only in flight."""
-        ends = self._offsets(self._open, LATEST) if self._open else {}
+        partitions = [partition for partition in self._snapshot.with_open_transaction if partition in ranges]
+        ends = self._offsets(partitions, LATEST) if partitions else {}
         if blocked := [partition for partition, end in ends.items() if end <= self.ranges[partition].stop]:
             self._report.warn(
                 f"{self.name}: the records after the start of an open transaction are not read, "
@@ -125,7 +126,7 @@ class TopicLog:
         ranges: dict[int, range] = {}
         by_earliest_ms: dict[int, list[int]] = {}
         by_latest_ms: dict[int, list[int]] = {}
-        for partition, offsets in self.ranges.items():
+        for partition, offsets in list(self.ranges.items()):
             (low, high), (earliest, latest) = (condition.bounds(name, partition) for name in (OFFSET, TIMESTAMP))
             if low <= high and earliest <= latest:
                 ranges[partition] = range(int(max(offsets.start, low)), int(min(offsets.stop, high + 1)))
@@ -196,12 +197,18 @@ class TopicLog:
                     before = left[part.partition]
                     after = left[part.partition] = range(part.next_position, before.stop)
                     progress.advance(len(before) - len(after), sum(batch.size for batch in part.batches))
-                    yield part._replace(batches=[batch for batch in part.batches if batch.base_offset < before.stop])
+                    stops = self._snapshot.skipped.get(part.partition, {})
+                    batches = [
+                        batch
+                        for batch in part.batches
+                        if batch.base_offset < min(before.stop, stops.get(batch.producer_id, before.stop))
+                    ]
+                    yield part._replace(batches=batches)
 
     def _warn_of_compaction(self, part: FetchedPartition, report: ScanReport) -> None:
         """A broker does not tell when a gap has formed. A record after the query's end may have caused it."""
         is_suspect = part.first_gap is not None and part.first_gap < self.ranges[part.partition].stop < part.end
-        if is_suspect and time.monotonic() - self._opened_s >= _COMPACTION_MIN_S:
+        if is_suspect and time.monotonic() - self._snapshot.taken_s >= _COMPACTION_MIN_S:
             report.warn(f"{self.name}: if compaction has run during the query, keys updated meanwhile may be missing")
 
     def _next_parts(self, reader: BulkReader) -> list[FetchedPartition]:
@@ -227,7 +234,7 @@ class TopicLog:
 
     def _require_same_topic(self, reader: BulkReader) -> None:
         current = reader.topic_id(self.name)
-        if any(current) and any(self._id) and current != self._id:
+        if any(current) and any(self._snapshot.topic_id) and current != self._snapshot.topic_id:
             raise QueryError(f"topic {self.name} was deleted and created again during the query")
 
     def _start_after(self, error: OffsetOutOfRange) -> int:
@@ -239,10 +246,10 @@ class TopicLog:
         self._report.warn(f"{self.name}: the oldest records were deleted before the query could read them")
         return start
 
-    def _offsets(self, partitions: list[int], timestamp: int, *, with_open: bool = False) -> dict[int, int]:
+    def _offsets(self, partitions: list[int], timestamp: int) -> dict[int, int]:
         keys = [(self.name, partition) for partition in partitions]
         with BulkReader(self._connection) as reader:
-            offsets = self._with_retries(lambda: reader.offsets(keys, timestamp, with_open=with_open))
+            offsets = self._with_retries(lambda: reader.offsets(keys, timestamp))
         return {partition: offset for (_, partition), offset in offsets.items()}
 
     def _with_retries(self, request: Callable[[], T]) -> T:
@@ -256,7 +263,15 @@ class TopicLog:
                     raise QueryError(f"topic {self.name} does not exist. SHOW TABLES lists the tables.") from None
                 if error.code not in _ELECTING or time.monotonic() > deadline_s:
                     raise
+            except Unreachable:  # a dead leader stays in the metadata until it is fenced
+                if time.monotonic() > deadline_s:
+                    raise
             time.sleep(_POLL_S)
+
+
+def _excludes(condition: RecordFilter, partition: int) -> bool:
+    low, high = condition.bounds(OFFSET, partition)
+    return low > high
 
 
 def positions(partition: int, records: RecordColumns) -> dict[str, Numbers]:

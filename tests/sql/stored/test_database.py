@@ -82,8 +82,9 @@ def test_a_scan_can_be_cancelled_and_its_errors_keep_their_class(database) -> No
     database.add_table("failing", lambda run: ScannedTable(rows.schema, failing))
     with pytest.raises(sql.QueryCancelled):
         database.query("SELECT sum(n) FROM endless")
-    with pytest.raises(Unreachable):
+    with pytest.raises(sql.ClusterError) as raised:
         database.query("FROM failing")
+    assert isinstance(raised.value.__cause__, Unreachable)
 
 
 def test_a_locked_database_runs_only_limited_queries(topics, tmp_path) -> None:

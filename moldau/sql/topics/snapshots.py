@@ -1,0 +1,160 @@
+"""Fixes the offsets at which the topics of a query end, for all of them at one moment."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+from moldau.client.admin.metadata import topic_metadata
+from moldau.client.admin.offsets import list_offsets
+from moldau.client.config import Connection
+from moldau.client.errors import UNKNOWN_TOPIC, Unreachable, raise_for_error
+from moldau.client.model import EARLIEST, LATEST, PartitionKey, operation_names
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import ErrorCode
+from moldau.core.protocol.batch import read_batches
+from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData
+from moldau.core.protocol.messages.metadata import MetadataResponseTopic
+from moldau.sql.errors import QueryError
+from moldau.sql.limits import Limits
+from moldau.sql.report import ScanReport
+from moldau.sql.topics.transaction_tail import TransactionTail
+
+_POLL_S = 0.005
+_FETCH_BYTES = 4 << 20
+
+_Tails = Mapping[PartitionKey, TransactionTail]
+
+
+@dataclass
+class TopicSnapshot:
+    """`ranges` lacks the partitions that were offline. `skipped` is that of each partition's TransactionTail."""
+
+    topic_id: bytes
+    partition_count: int
+    taken_s: float
+    ranges: dict[int, range] = field(default_factory=dict)
+    skipped: dict[int, dict[int, int]] = field(default_factory=dict)
+    with_open_transaction: list[int] = field(default_factory=list)
+    may_be_torn: bool = False
+
+
+def take_snapshots(
+    connection: Connection, name: str, may_use: Callable[[str], bool], limits: Limits, report: ScanReport
+) -> dict[str, TopicSnapshot]:
+    """Return the snapshots of the topic `name`, and of the other readable topics that the query may use."""
+    with BrokerPool(connection) as brokers:
+        [own] = topic_metadata(brokers, [name]).topics
+        if own.error_code in (*UNKNOWN_TOPIC, ErrorCode.INVALID_TOPIC_EXCEPTION):
+            raise QueryError(f"topic {name} does not exist. SHOW TABLES lists the tables.")
+        raise_for_error(own.error_code, resource=f"topic {name}")
+        others = {
+            topic.name: topic
+            for topic in topic_metadata(brokers, None).topics
+            if topic.name and may_use(topic.name) and "READ" in operation_names(topic.topic_authorized_operations)
+        }
+        return _Partitions(brokers, others | {name: own}, limits, report).snapshots()
+
+
+class _Partitions:
+    """A partition whose offsets cannot be listed is offline, and is not asked again."""
+
+    def __init__(
+        self, brokers: BrokerPool, topics: Mapping[str, MetadataResponseTopic], limits: Limits, report: ScanReport
+    ) -> None:
+        self._brokers = brokers
+        self._topics = topics
+        self._limits = limits
+        self._report = report
+        self._leaders = {
+            (name, partition.partition_index): partition.leader_id
+            for name, topic in topics.items()
+            for partition in topic.partitions
+        }
+
+    def snapshots(self) -> dict[str, TopicSnapshot]:
+        starts, written = self._offsets(EARLIEST), self._offsets(LATEST)  # first, so that new records do not count
+        tails = self._tails()
+        self._wait_for_skipped(tails)
+        now_s = time.monotonic()
+        topics = {
+            name: TopicSnapshot(topic.topic_id, len(topic.partitions), now_s) for name, topic in self._topics.items()
+        }
+        for key in sorted(self._leaders):
+            snapshot, partition, tail = topics[key[0]], key[1], tails[key]
+            snapshot.ranges[partition], snapshot.skipped[partition] = range(starts[key], tail.end), tail.skipped
+            snapshot.may_be_torn |= tail.may_be_torn
+            if tail.end < written[key]:
+                snapshot.with_open_transaction.append(partition)
+        return topics
+
+    def _tails(self) -> _Tails:
+        """Try one moment after another, until no commit is in progress at one."""
+        deadline_s = time.monotonic() + self._limits.transaction_wait_s
+        while True:
+            is_last = time.monotonic() >= deadline_s
+            stable = self._offsets(LATEST, read_committed=True)
+            high, later = self._offsets(LATEST), self._offsets(LATEST)
+            tails = {key: TransactionTail(stable[key], stable[key], high[key], later[key]) for key in later}
+            for _ in self._follow(tails, deadline_s):
+                if not is_last and any(tail.may_be_torn for tail in tails.values()):
+                    break
+            else:
+                return tails
+
+    def _follow(self, tails: _Tails, deadline_s: float) -> Iterator[None]:
+        """Read the tails until they are decided or have stayed silent. Yields after each round of fetches."""
+        silent_at_s = time.monotonic() + self._limits.commit_skew_s
+        left = {key: tail for key, tail in tails.items() if not tail.is_decided}
+        while left:
+            self._report.check()
+            sent_s, responses = time.monotonic(), dict(self._fetch(left))
+            for key, tail in list(left.items()):
+                data = responses.get(key)
+                for batch in read_batches(data.records, cut_tail=True) if data and data.records else ():
+                    tail.add(batch)
+                if tail.is_decided or (data and tail.position >= data.high_watermark and sent_s >= silent_at_s):
+                    del left[key]
+                elif data is None or sent_s > max(deadline_s, silent_at_s):
+                    left.pop(key).may_be_torn = True
+            yield
+            if not any(data.records for data in responses.values()):
+                time.sleep(_POLL_S)
+
+    def _wait_for_skipped(self, tails: _Tails) -> None:
+        """A broker returns the committed records after an open transaction only when that has ended."""
+        deadline_s = time.monotonic() + self._limits.transaction_wait_s
+        while any(tail.skipped for tail in tails.values()):
+            stable = self._offsets(LATEST, read_committed=True)
+            blocked = {key: offset for key, offset in stable.items() if offset < tails[key].end}
+            if not blocked or time.monotonic() >= deadline_s:
+                for key, offset in blocked.items():
+                    tails[key].end, tails[key].may_be_torn = offset, True
+                return
+            time.sleep(_POLL_S)
+
+    def _offsets(self, timestamp: int, *, read_committed: bool = False) -> dict[PartitionKey, int]:
+        self._report.check()
+        times = dict.fromkeys(self._leaders, timestamp)
+        listed = list_offsets(self._brokers, self._leaders, times, read_committed=read_committed)
+        self._leaders = {key: self._leaders[key] for key in listed}
+        return {key: offset for key, (offset, _) in listed.items()}
+
+    def _fetch(self, tails: _Tails) -> Iterator[tuple[PartitionKey, PartitionData]]:
+        """Yield the responses without an error. BulkReader would drop the markers."""
+        by_leader: dict[int, dict[str, FetchTopic]] = {}
+        for (name, partition), tail in tails.items():
+            topics = by_leader.setdefault(self._leaders[name, partition], {})
+            topic = topics.setdefault(name, FetchTopic(name, self._topics[name].topic_id, []))
+            topic.partitions.append(FetchPartition(partition, -1, tail.position, partition_max_bytes=_FETCH_BYTES))
+        for leader, topics in by_leader.items():
+            names = {topic.topic_id: name for name, topic in topics.items()}
+            request = FetchRequest(max_wait_ms=0, min_bytes=0, max_bytes=4 * _FETCH_BYTES, topics=list(topics.values()))
+            with suppress(Unreachable):
+                for response in self._brokers.node(leader).ask(request, FetchResponse).responses:
+                    name = response.topic or names[response.topic_id]
+                    yield from (
+                        ((name, data.partition_index), data) for data in response.partitions if not data.error_code
+                    )
