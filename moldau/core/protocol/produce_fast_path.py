@@ -8,12 +8,14 @@ to it. Flexible versions only (9 and later).
 from __future__ import annotations
 
 import struct
+from collections.abc import Callable
 from typing import Any
 
 import msgspec
 
 from moldau.core.protocol import codec
 from moldau.core.protocol.decoder_generator import Decoder
+from moldau.core.protocol.framing import HEAD
 from moldau.core.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from moldau.core.protocol.primitives import SHORT_LIMIT, Buffer
 
@@ -23,6 +25,7 @@ ID_BYTES = 16
 NAME_AT = 8  # after the transactional id, acks, timeout and topic count
 ONE = 2  # a compact count of one
 TAGS = bytes(3)  # of partition, topic and request: none
+RESPONSE_BODY_AT = 9  # after the size, the correlation id and the header's tags
 
 
 class SingleBatchProduce(msgspec.Struct, gc=False):
@@ -34,6 +37,10 @@ class SingleBatchProduce(msgspec.Struct, gc=False):
     key: bytes
     index: int
     records: Any  # a memoryview of the input, as in `ProduceRequest`
+
+    def without_records(self) -> SingleBatchProduce:
+        """A copy that does not refer to the input."""
+        return msgspec.structs.replace(self, records=None)
 
     def whole(self) -> ProduceRequest:
         parts = [PartitionProduceData(self.index, self.records)]
@@ -48,7 +55,7 @@ class SingleBatchProduce(msgspec.Struct, gc=False):
 # By the length byte of the name: transactional id, acks, timeout, topics, name, partitions, index, size of the records.
 _BY_NAME = tuple(struct.Struct(f">bhibx{max(0, n - 1)}sbiBB").unpack_from for n in range(SHORT_LIMIT))
 _BY_ID = struct.Struct(f">bhib{ID_BYTES}sbiBB").unpack_from
-_TAGS = struct.Struct(f"{len(TAGS)}s").unpack_from
+read_tags = struct.Struct(f"{len(TAGS)}s").unpack_from
 
 # Responses: topics, name length, name, partitions, index, error, base offset, append time, log start offset, record
 # errors; the remaining fields are zero.
@@ -84,7 +91,7 @@ def decoder(_cls: type[ProduceRequest], version: int) -> Decoder:
                 and size
                 and key
                 and stop + len(TAGS) == end
-                and _TAGS(buffer, stop)[0] == TAGS
+                and read_tags(buffer, stop)[0] == TAGS
             ):
                 if not by_id:
                     topic = key.decode()
@@ -103,3 +110,21 @@ def encode_response(single: SingleBatchProduce, base_offset: int, append_time_ms
         size = len(key)
         return _NAMED[size](ONE, size + 1, key, ONE, single.index, 0, base_offset, append_time_ms, log_start_offset, 1)
     return _WITH_ID(ONE, key, ONE, single.index, 0, base_offset, append_time_ms, log_start_offset, 1)
+
+
+# A plain tuple, because it is unpacked for each request:
+# - a reader of frame size, `api_key << 16 | version`, correlation id, common bytes, partition, and two bytes of varint
+# - the common bytes: from the client id to the partition count
+# - the position of the varint, which is the size of the records plus one
+# - a writer of size, correlation id, common bytes, partition, base offset, append time, log start offset, and 1
+# - the response's size and its common bytes
+RepeatedLayout = tuple[Callable[[Buffer], tuple[Any, ...]], bytes, int, Callable[..., bytes], int, bytes]
+
+
+def repeated_layout(header: bytes, single: SingleBatchProduce) -> RepeatedLayout:
+    """The layout of whole frames that have the header, acks, timeout and topic of `single`, and of their responses."""
+    topic = bytes([ONE, len(single.key) + 1] if single.topic else [ONE]) + single.key + bytes([ONE])
+    common = header[HEAD.size :] + struct.pack(">xhi", single.acks, single.timeout_ms) + topic
+    request = struct.Struct(f">iii{len(common)}sIBB")
+    response = struct.Struct(f">iix{len(topic)}si2xqqqB8x")
+    return request.unpack_from, common, request.size - 2, response.pack, response.size - 4, topic

@@ -10,6 +10,11 @@ from typing import Any, Protocol
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import WEIGHT, Pending
+from moldau.core.protocol import codec
+from moldau.core.protocol.messages.produce import ProduceResponse
+
+# Kafka's timeout counts for the other replicas only; here the leader's own disk is waited for, which takes a moment.
+SHORTEST_MS = 500
 
 
 class OffsetWaiter(Protocol):
@@ -57,6 +62,17 @@ class DelayedProduce(DelayedResponse):
         if code is not ErrorCode.REQUEST_TIMED_OUT:  # after a timeout the batch is in the log, and its offset is valid
             part.base_offset = -1
             part.log_append_time_ms = -1
+
+
+class DelayedSingleProduce(DelayedProduce):
+    """The already encoded response to a `SingleBatchProduce`. The `part` of its wait is the API version."""
+
+    __slots__ = ()
+
+    def failed(self, part: Any, code: ErrorCode) -> None:
+        """Decode the response again to put the error into it."""
+        self.response = codec.decoder(ProduceResponse, part)(self.response, 0, len(self.response))[0]
+        super().failed(self.response.responses[0].partition_responses[0], code)
 
 
 class LegacyDelayedProduce(DelayedProduce):

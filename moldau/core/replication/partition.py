@@ -40,6 +40,7 @@ NEVER_MS = 1 << 62
 SUSPICIOUS_REPEATS = 2
 HIGH_WATERMARK = -1  # its value in DeleteRecords
 NO_FAILURES: dict[int, int] = {}  # shared, never written to: most partitions never have any
+_NO_ERROR = ErrorCode.NONE  # looking up an enum member is slow in Python 3.11
 _NOT_ENOUGH = Refusal(ErrorCode.NOT_ENOUGH_REPLICAS, "Fewer replicas are in sync than min.insync.replicas requires")
 _LOST_TAIL = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, "This replica lost records and is giving up leadership")
 
@@ -414,7 +415,7 @@ class Partition(LocalReplica):
         while waits and waits[0][0] <= offset:
             _, who, part = waits.popleft()
             try:
-                who.settled(part, ErrorCode.NONE)
+                who.settled(part, _NO_ERROR)
             except Exception:
                 log.exception(FAILED, self.topic, self.index)
 

@@ -23,7 +23,7 @@ from moldau.core.base.executors import Executor
 from moldau.core.base.ids import ZERO_UUID
 from moldau.core.log.producer_state.state_manager import DuplicateBatch
 from moldau.core.log.validation.batch_validator import single_batch_size
-from moldau.core.protocol import codec, produce_fast_path
+from moldau.core.protocol import produce_fast_path
 from moldau.core.protocol.messages.produce import (
     BatchIndexAndErrorMessage,
     LeaderIdAndEpoch,
@@ -37,7 +37,12 @@ from moldau.core.protocol.messages.produce import (
 )
 from moldau.core.protocol.produce_fast_path import SingleBatchProduce, encode_response
 from moldau.core.replication.append.conditional_log import ConditionalLog
-from moldau.core.replication.delayed_operations import DelayedProduce, LegacyDelayedProduce
+from moldau.core.replication.delayed_operations import (
+    SHORTEST_MS,
+    DelayedProduce,
+    DelayedSingleProduce,
+    LegacyDelayedProduce,
+)
 from moldau.core.replication.partition import Partition
 from moldau.core.server.dispatch.api_registry import decodes_with, handles
 from moldau.core.server.dispatch.context import RequestContext
@@ -57,8 +62,6 @@ ZSTD_SINCE = 7
 RECORD_ERRORS_SINCE = 8
 LEADER_HINTS_SINCE = 10
 TOPIC_IDS_SINCE = 13
-# Kafka's timeout counts for the other replicas only; here the leader's own disk is waited for, which takes a moment.
-SHORTEST_MS = 500
 
 # Errors from the validator or the log include the log start offset; earlier errors do not.
 _WITH_LOG_START = frozenset(
@@ -131,17 +134,6 @@ def _response_of(single: SingleBatchProduce) -> ProduceResponse:
     topic = TopicProduceResponse(single.topic, ZERO_UUID if single.topic else single.key)
     topic.partition_responses.append(PartitionProduceResponse(single.index))
     return ProduceResponse([topic])
-
-
-class DelayedSingleProduce(DelayedProduce):
-    """The already encoded response to a `SingleBatchProduce`. The `part` of its wait is the API version."""
-
-    __slots__ = ()
-
-    def failed(self, part: Any, code: ErrorCode) -> None:
-        """Decode the response again to put the error into it."""
-        self.response = codec.decoder(ProduceResponse, part)(self.response, 0, len(self.response))[0]
-        super().failed(self.response.responses[0].partition_responses[0], code)
 
 
 def _produce(ctx: RequestContext, request: ProduceRequest, version: int) -> Any:

@@ -60,7 +60,8 @@ class ResponseQueue:
         self._call_soon = call_soon
         self.due = False  # the head is complete and a send is scheduled
         # (Pending, correlation id, endpoint) or (encoded chunks, 0, None), oldest first. The head is always a Pending,
-        # and is not done unless a send is scheduled. Read-only for other classes.
+        # and is not done unless a send is scheduled. Other classes only read it, except that
+        # `RepeatedProduce` adds itself to an empty queue, and later calls `send_only` or `replace_first`.
         self.queue: deque[tuple[Any, int, Any]] = deque()
         self.held_bytes = 0
         self.waiting_bytes = 0  # total weight of the pending responses
@@ -87,6 +88,22 @@ class ResponseQueue:
         else:
             self._budget.charge(weight)
         answer.then(self._on_completed)
+
+    def send_only(self, frame: bytes) -> bool:
+        """Send `frame` for the weightless pending response at the head. Returns False if others are queued too."""
+        queue = self.queue
+        if len(queue) != 1 or self.closed:
+            return False
+        queue.pop()
+        self._outbox.write(frame)
+        self._on_fewer_waiting()
+        return True
+
+    def replace_first(self, answer: Pending[Any]) -> None:
+        """Wait for `answer` instead of the weightless pending response at the head."""
+        _, correlation, endpoint = self.queue.popleft()
+        self.wait(answer, correlation, endpoint)
+        self.queue.rotate()
 
     def close(self) -> None:
         """Release held responses and abandon pending ones."""

@@ -22,9 +22,11 @@ from moldau.core.net.send_queue import SendQueue
 from moldau.core.protocol.api_keys import API_VERSIONS_KEY
 from moldau.core.protocol.framing import HEAD, HeaderReader, parse_request_header
 from moldau.core.protocol.messages.api_versions import ApiVersion
+from moldau.core.replication.delayed_operations import DelayedSingleProduce
 from moldau.core.server.authentication.deleted_users import must_close
 from moldau.core.server.dispatch.api_registry import FETCH, ApiEndpoint
 from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.network.repeated_produce import RepeatedProduce
 from moldau.core.server.network.response_queue import ResponseQueue
 from moldau.core.server.network.session_login import SessionLogin
 from moldau.core.server.quotas.throttling import apply_quotas
@@ -41,6 +43,9 @@ ALTER_USER_SCRAM_CREDENTIALS_KEY = 51
 SIZE_BYTES = SIZE.size
 HEAVY_MS = 20  # a request that blocks the loop this long mutes its connection equally long, leaving others half
 TURN_MAX = 256  # requests handled for one connection before yielding to the others
+# A template costs as much as it saves on a few requests, so a client whose requests never match rarely gets a new one.
+TEMPLATE_INTERVAL = 64
+TEMPLATE_HEADER_MAX = 512  # bytes; a client chooses the size of its headers
 _unpack_size = SIZE.unpack_from
 _unpack_head = HEAD.unpack_from
 HEAD_BYTES = HEAD.size
@@ -69,10 +74,12 @@ class ClientSession(asyncio.BufferedProtocol):
         "_mutes",
         "_outbox",
         "_paused",
+        "_repeated",
         "_responses",
         "_table",
         "_transport",
         "_unhandled",
+        "_until_template",
         "last_active_ms",
         "listener_name",
         "login",
@@ -90,6 +97,8 @@ class ClientSession(asyncio.BufferedProtocol):
         self.login: SessionLogin
         self._unhandled = UnhandledBytes(connections.pool)
         self._headers = HeaderReader()
+        self._repeated: RepeatedProduce | None = None
+        self._until_template = TEMPLATE_INTERVAL  # single batches that take the general path first
         self._mutes = 0  # active throttle timers
         self._paused = False
         self._admitted = False
@@ -136,6 +145,7 @@ class ClientSession(asyncio.BufferedProtocol):
 
     def _use_principals_table(self) -> None:
         """Dispatch for the principal that has just logged in. Raises PermissionError if it may not connect."""
+        self._repeated = None
         self._table = self.login.enter_tenant(self._mute) or self._connections.table
 
     def tenants_changed(self) -> None:
@@ -174,10 +184,20 @@ class ClientSession(asyncio.BufferedProtocol):
         """No error from receiving or handling a request propagates beyond this method."""
         try:
             partial = self._unhandled.partial
-            if partial is None:
-                self._receive(self._connections.pool.shared_view, size)
-            else:
+            if partial is not None:
                 self._receive_more(partial, size)
+                return
+            connections, repeated = self._connections, self._repeated
+            if repeated is not None and not self._responses.queue:
+                if repeated.take(connections.pool.shared_view, size, self._table):
+                    connections.requests += 1
+                    self.last_active_ms = connections.now_ms
+                    if self._outbox.waiting or not connections.responses_max:
+                        self._pause()
+                    return
+                if repeated.outdated:
+                    self._repeated = None
+            self._receive(connections.pool.shared_view, size)
         except CorruptData as error:
             self._log_and_finish(error)
         except Exception:
@@ -319,6 +339,12 @@ class ClientSession(asyncio.BufferedProtocol):
             self._responses.send(response.value, correlation, endpoint)
         else:
             self._responses.wait(response, correlation, endpoint)
+            if type(response) is DelayedSingleProduce and self._repeated is None:
+                self._until_template -= 1
+                if self._until_template <= 0 and body - start <= TEMPLATE_HEADER_MAX:
+                    self._until_template = TEMPLATE_INTERVAL
+                    header = bytes(view[start:body])
+                    self._repeated = RepeatedProduce(ctx, endpoint, request, header, self._responses, self._mute)
         if account is not None:
             account.request_time.used += (perf_counter_ns() - began_ns) * account.weight
 
@@ -481,6 +507,7 @@ class ClientSession(asyncio.BufferedProtocol):
         self._transport.abort()
 
     def _free_resources(self) -> None:
+        self._repeated = None
         self._outbox.close()
         self._unhandled.discard()
         self._responses.close()

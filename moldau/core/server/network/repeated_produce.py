@@ -1,0 +1,156 @@
+"""Fast path for a connection that keeps sending single batches to one topic, one request at a time.
+
+Such requests differ only in their correlation id, partition and records. Once the general path has authorized, mapped
+and appended one, the next ones are compared with its bytes instead of being decoded and dispatched. That halves the
+interpreter's work for a request.
+
+This path only appends. A request that differs, or that would be rejected, is left unchanged to the general path, and so
+is every request once the dispatch table, the authorizer or the principal has changed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.protocol.produce_fast_path import (
+    RESPONSE_BODY_AT,
+    TAGS,
+    SingleBatchProduce,
+    read_tags,
+    repeated_layout,
+)
+from moldau.core.replication.delayed_operations import SHORTEST_MS, DelayedSingleProduce
+from moldau.core.replication.partition import Partition
+from moldau.core.replication.replica_manager import LedPartition
+from moldau.core.server.dispatch.api_registry import ApiEndpoint, DispatchTable
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.network.response_queue import ResponseQueue
+from moldau.core.server.quotas.throttling import apply_quotas
+from moldau.core.server.tenant_limits.account import SMALL_BYTES
+
+_NO_TAGS = (TAGS,)
+
+
+class RepeatedProduce(DelayedSingleProduce):
+    """A connection's template of a Produce request. It is also the pending response of each request that it takes."""
+
+    __slots__ = (
+        "_authorizer",
+        "_client_id",
+        "_ctx",
+        "_endpoint",
+        "_frame",
+        "_frame_max",
+        "_handle",
+        "_layout",
+        "_mute",
+        "_principal",
+        "_request",
+        "_responses",
+        "_timeout_ms",
+        "_topic",
+        "_topics",
+        "_wait",
+        "outdated",
+    )
+
+    def __init__(
+        self,
+        ctx: RequestContext,
+        endpoint: ApiEndpoint,
+        request: SingleBatchProduce,
+        header: bytes,
+        responses: ResponseQueue,
+        mute: Callable[[int], None],
+    ) -> None:
+        """`request` was just accepted, so its `topic` is the stored name. `header` is its request header."""
+        super().__init__(b"", 0)
+        self.weight = 0  # there is at most one for each connection
+        self.outdated = False  # later requests are unlikely to match
+        services = ctx.services
+        self._ctx, self._responses, self._mute = ctx, responses, mute
+        self._endpoint, self._handle = endpoint, endpoint.handle
+        self._authorizer, self._principal, self._client_id = services.authorizer, ctx.principal, ctx.client_id
+        self._request = request.without_records()
+        self._layout = repeated_layout(header, request)
+        self._frame_max = services.config.socket_request_max_bytes
+        self._topics: dict[Any, list[LedPartition]] = (
+            services.replicas.by_name if request.topic else services.replicas.by_id
+        )
+        self._topic = request.topic or request.key
+        self._timeout_ms = max(request.timeout_ms, SHORTEST_MS)
+        self._wait = Partition.wait_committed if request.acks < 0 else Partition.wait_written
+        self._frame = b""  # the response, if all goes well
+
+    def take(self, view: memoryview, end: int, table: DispatchTable) -> bool:
+        """Handle `view[:end]` if it is exactly one such request with its size. No response may be queued."""
+        read, template, at, pack_response, response_size, response_head = self._layout
+        frame_size, api, correlation, common, index, size, more = read(view)
+        if size > 127:
+            size += (more - 1) << 7
+            at += 1
+        ctx, endpoint, stop = self._ctx, self._endpoint, end - 3
+        services = ctx.services
+        partitions = self._topics.get(self._topic)
+        if (
+            common != template
+            or frame_size != end - 4
+            or at + size != stop
+            or more > 127
+            or frame_size > self._frame_max
+            or read_tags(view, stop) != _NO_TAGS
+            or table.ready.get(api) is not endpoint
+            or endpoint.handle is not self._handle
+            or services.authorizer is not self._authorizer
+            or ctx.principal is not self._principal
+            or partitions is None
+            or index >= len(partitions)
+            or (partition := partitions[index]) is None
+            or partition.gate is not None
+        ):
+            self.outdated = True
+            return False
+        replicas, shared, account, quotas = services.replicas, endpoint.shared, ctx.account, services.quotas
+        if partition.guarded or replicas.refused or shared.sampling or (quotas is not None and quotas.timing):
+            return False
+        records = view[at + 1 : stop]
+        if account is not None and not (account.untimed and frame_size <= SMALL_BYTES and account.admits(records)):
+            return False
+        log = partition.log
+        offset = log.append(records, partition.leader_epoch)
+        if type(offset) is not int:
+            return False  # a duplicate, invalid or transactional batch: the log is unchanged
+        shared.requests += 1
+        if account is not None:
+            account.untimed -= 1
+            account.produced.used += frame_size
+        self._frame = pack_response(
+            response_size, correlation, response_head, index, offset, log.append_time, log.start_offset, 1
+        )
+        self.deadline_ms = replicas.now_ms + self._timeout_ms
+        if quotas is not None:
+            ctx.client_id = self._client_id
+            begun = ctx.client(quotas).begin(self._request, frame_size, replicas.now_ms)
+            if begun is not None:
+                pending = self._ordinary_response()
+                self._wait(partition, log.end_offset, pending, endpoint.version)
+                throttled = apply_quotas(ctx, quotas, endpoint, pending, begun, self._mute)
+                self._responses.wait(throttled, correlation, endpoint)
+                return True
+        self._responses.queue.append((self, correlation, endpoint))
+        self._wait(partition, log.end_offset, self, None)
+        return True
+
+    def settled(self, part: Any, code: ErrorCode) -> None:  # noqa: ARG002 - required by the protocol
+        if (code or not self._responses.send_only(self._frame)) and not self.done:
+            pending = self._ordinary_response()
+            self._responses.replace_first(pending)
+            pending.settled(self._endpoint.version, code)
+
+    def _ordinary_response(self) -> DelayedSingleProduce:
+        """What the general path would have returned for the current request."""
+        pending = DelayedSingleProduce(self._frame[RESPONSE_BODY_AT:], self.deadline_ms)
+        pending.remaining = 1
+        return pending
