@@ -30,7 +30,9 @@ from numba.extending import intrinsic
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
-BLOCK = 32  # bytes that `special_bytes` examines
+BLOCK = 32  # bytes that are examined at once; LLVM splits them where the registers are narrower
+CACHE_LINE = 64
+_VECTOR = ir.VectorType(ir.IntType(8), BLOCK)
 
 
 def kernel(function: _Function) -> _Function:
@@ -72,6 +74,16 @@ def _address(context: Any, builder: Any, kind: Any, array: Any, at: Any) -> Any:
     return builder.gep(context.make_array(kind)(context, builder, array).data, [at])
 
 
+def _block(context: Any, builder: Any, kind: Any, array: Any, at: Any) -> Any:
+    return builder.load(builder.bitcast(_address(context, builder, kind, array, at), _VECTOR.as_pointer()), align=1)
+
+
+def _bits(builder: Any, flags: Any) -> Any:
+    """The result of a comparison of blocks as a number, in which the lowest bit stands for the first byte."""
+    bits = builder.bitcast(flags, ir.IntType(BLOCK))
+    return builder.zext(bits if sys.byteorder == "little" else builder.bitreverse(bits), ir.IntType(64))
+
+
 def _byte_at(_typing: Any, data: Any, _at: Any) -> Any:
     """`data[at]` as a signed number, without the test for a negative index."""
 
@@ -96,18 +108,24 @@ def _special_bytes(_typing: Any, data: Any, _at: Any) -> Any:
     """A bit for each of BLOCK bytes that is a quote, a backslash, a control character or not ASCII."""
 
     def generate(context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
-        vector, bits = ir.VectorType(ir.IntType(8), BLOCK), ir.IntType(BLOCK)
-        block = builder.load(
-            builder.bitcast(_address(context, builder, data, *arguments), vector.as_pointer()), align=1
-        )
+        block = _block(context, builder, data, *arguments)
         quotes, backslashes, others = (
-            builder.icmp_signed(test, block, ir.Constant(vector, [ord(character)] * BLOCK))
+            builder.icmp_signed(test, block, ir.Constant(_VECTOR, [ord(character)] * BLOCK))
             for test, character in (("==", '"'), ("==", "\\"), ("<", " "))
         )
-        found = builder.bitcast(builder.or_(builder.or_(quotes, backslashes), others), bits)
-        return builder.zext(found if sys.byteorder == "little" else builder.bitreverse(found), ir.IntType(64))
+        return _bits(builder, builder.or_(builder.or_(quotes, backslashes), others))
 
     return (types.uint64(data, types.int64), generate) if data.layout == "C" else None
+
+
+def _different_bytes(_typing: Any, data: Any, _at: Any, _other: Any) -> Any:
+    """A bit for each of BLOCK bytes that differs between two positions."""
+
+    def generate(context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
+        blocks = (_block(context, builder, data, arguments[0], at) for at in arguments[1:])
+        return _bits(builder, builder.icmp_unsigned("!=", *blocks))
+
+    return (types.int64(data, types.int64, types.int64), generate) if data.layout == "C" else None
 
 
 def _copy_bytes(_typing: Any, source: Any, _at: Any, target: Any, _to: Any, _count: Any) -> Any:
@@ -123,7 +141,44 @@ def _copy_bytes(_typing: Any, source: Any, _at: Any, target: Any, _to: Any, _cou
     return (signature, generate) if source.layout == target.layout == "C" else None
 
 
+def _prefetch(_typing: Any, data: Any, _at: Any) -> Any:
+    """Ask the processor to load a cache line. It is only a hint, so the position may be outside the array."""
+
+    def generate(context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
+        address, option = _address(context, builder, data, *arguments), ir.IntType(32)
+        declaration = ir.FunctionType(ir.VoidType(), [address.type, option, option, option])
+        function = builder.module.declare_intrinsic("llvm.prefetch", [address.type], declaration)
+        builder.call(function, [address, option(0), option(3), option(1)])  # for reading, into all levels, as data
+        return context.get_dummy_value()
+
+    return (types.void(data, types.int64), generate) if data.layout == "C" else None
+
+
+def _rarely(_typing: Any, _condition: Any) -> Any:
+    """The condition. The compiler then keeps its registers for the other branch."""
+
+    def generate(_context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
+        flag = ir.IntType(1)
+        expect = builder.module.declare_intrinsic("llvm.expect", [flag], ir.FunctionType(flag, [flag, flag]))
+        return builder.call(expect, [arguments[0], flag(0)])
+
+    return types.boolean(types.boolean), generate
+
+
+def _stack_numbers(_typing: Any, count: Any) -> Any:
+    """A pointer to a constant number of uninitialized integers, which is valid until the kernel returns."""
+
+    def generate(_context: Any, builder: Any, _signature: Any, _arguments: Any) -> Any:
+        return cgutils.alloca_once(builder, ir.IntType(64), count.literal_value)  # type: ignore[no-untyped-call]
+
+    return (types.CPointer(types.int64)(count), generate) if isinstance(count, types.IntegerLiteral) else None
+
+
 byte_at: Any = intrinsic(_byte_at)
 word_at: Any = intrinsic(_word_at)
 special_bytes: Any = intrinsic(_special_bytes)
+different_bytes: Any = intrinsic(_different_bytes)
 copy_bytes: Any = intrinsic(_copy_bytes)
+prefetch: Any = intrinsic(_prefetch)
+rarely: Any = intrinsic(_rarely)
+stack_numbers: Any = intrinsic(_stack_numbers)

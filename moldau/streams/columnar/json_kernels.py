@@ -2,6 +2,9 @@
 
 They accept one-line objects in the usual notations. For anything else the caller decodes whole values. Whatever they
 accept, msgspec must accept too, with the same result. Every scan stops at a line feed, which follows each value.
+
+The objects of a batch mostly repeat their names and notation. So `project` keeps a layout of the members that it has
+accepted, and recognizes each in later objects with one comparison. Every value is still validated.
 """
 
 from __future__ import annotations
@@ -12,7 +15,17 @@ from typing import Any
 import numpy as np
 from numba.cpython.unsafe.numbers import trailing_zeros
 
-from moldau.streams.columnar.jit import BLOCK, byte_at, scanner, special_bytes, word_at
+from moldau.streams.columnar.jit import (
+    BLOCK,
+    byte_at,
+    different_bytes,
+    prefetch,
+    rarely,
+    scanner,
+    special_bytes,
+    stack_numbers,
+    word_at,
+)
 
 # JSON types, of fields and of values.
 TEXT, INTEGER, FRACTION, LITERAL, NULL, NESTED, ANYTHING = 1, 2, 3, 4, 5, 6, 7
@@ -32,9 +45,15 @@ _ESCAPED = np.zeros(256, np.uint8)  # what a backslash and one character stand f
 _ESCAPED[list(b'"\\/bfnrt')] = list(b'"\\/\b\f\n\r\t')
 _QUOTE, _BACKSLASH, _SPACE, _COMMA, _COLON = 34, 92, 32, 44, 58
 _OPEN, _CLOSE, _MINUS, _POINT, _ZERO, _NINE = 123, 125, 45, 46, 48, 57
+_ENDS_MEMBER = np.isin(np.arange(256), [_COMMA, _CLOSE])
 _HIGH_BITS, _ZEROS, _TENS = (np.uint64(0x0101_0101_0101_0101 * octet) for octet in (0x80, _ZERO, 0x80 - 10))
 _POWERS = 10 ** np.arange(9)
 _PATTERN_BYTES = 16
+_AHEAD_BYTES = 2048  # how early data is prefetched
+# The layout has an entry for each of the first members of an object, as it last was. A member's prefix is the text
+# between the value before it and its own, such as `, "price": `.
+_PREFIX_AT, _PREFIX_SIZE, _FIELD, _KIND, _BIT, _COLUMN, _ENTRY = range(7)
+_LAYOUT_SIZE = 128 * _ENTRY
 _TRUE = np.frombuffer(b"true", np.uint8)
 _FALSE = np.frombuffer(b"false", np.uint8)
 _NULL = np.frombuffer(b"null", np.uint8)
@@ -128,18 +147,23 @@ def _after(data: Any, at: int, word: Any) -> int:
 
 
 @scanner
-def _leading_digits(word: Any) -> Any:
-    """(count, value) of the digits with which eight bytes begin."""
+def _digit_count(word: Any) -> Any:
+    """With how many digits eight bytes begin."""
     digits = word ^ _ZEROS
     others = ((digits + _TENS) | digits) & _HIGH_BITS  # a carry can only mark later bytes too
-    count = np.int64(trailing_zeros(others)) >> 3  # type: ignore[call-arg]
+    return np.int64(trailing_zeros(others)) >> 3  # type: ignore[call-arg]
+
+
+@scanner
+def _digits_value(word: Any, count: int) -> Any:
+    """The number that the first `count` of eight bytes spell."""
     if not count:
-        return 0, 0
-    digits <<= np.uint64(64 - 8 * count)
+        return 0
+    digits = (word ^ _ZEROS) << np.uint64(64 - 8 * count)
     # Each step joins neighbours: to numbers of two, four and eight digits.
-    digits = (digits * np.uint64(10) + (digits >> np.uint64(8))) & np.uint64(0x00FF_00FF_00FF_00FF)
-    digits = (digits * np.uint64(100) + (digits >> np.uint64(16))) & np.uint64(0x0000_FFFF_0000_FFFF)
-    return count, np.int64((digits * np.uint64(10_000) + (digits >> np.uint64(32))) & np.uint64(0xFFFF_FFFF))
+    digits = digits * np.uint64(10 << 8 | 1) >> np.uint64(8) & np.uint64(0x00FF_00FF_00FF_00FF)
+    digits = digits * np.uint64(100 << 16 | 1) >> np.uint64(16) & np.uint64(0x0000_FFFF_0000_FFFF)
+    return np.int64(digits * np.uint64(10_000 << 32 | 1) >> np.uint64(32))
 
 
 @scanner
@@ -149,10 +173,11 @@ def _number(data: Any, at: int) -> Any:
     at += negative
     begin, value = at, np.int64(0)
     if at + 16 <= len(data):
-        count, value = _leading_digits(word_at(data, at))
+        count = _digit_count(word_at(data, at))
+        value = _digits_value(word_at(data, at), count)
         if count == 8:
-            more, rest = _leading_digits(word_at(data, at + 8))
-            count, value = count + more, value * _POWERS[more] + rest
+            more = _digit_count(word_at(data, at + 8))
+            count, value = count + more, value * _POWERS[more] + _digits_value(word_at(data, at + 8), more)
         at += count
     while _ZERO <= byte_at(data, at) <= _NINE:
         if value > _MAX_TENTH:
@@ -312,6 +337,98 @@ def _field(data: Any, begin: int, end: int, names: Any, name_ends: Any, ignored:
 
 
 @scanner
+def _name(data: Any, at: int, expected: Any, names: Any, name_ends: Any, patterns: Any, flags: int) -> Any:
+    """(field or -1, position of the value) of the member at `at`; the position is -1 if its name is not accepted."""
+    if (
+        expected < np.uint64(len(patterns))
+        and at + _PATTERN_BYTES <= len(data)
+        and word_at(data, at) & patterns[expected, 2] == patterns[expected, 0]
+        and word_at(data, at + 8) & patterns[expected, 3] == patterns[expected, 1]
+    ):
+        field = np.int64(expected)
+        end = at + 1 + name_ends[expected + np.uint64(1)] - name_ends[expected]
+    else:
+        if byte_at(data, at) != _QUOTE:
+            return -1, -1
+        end = _text_end(data, at + 1) if flags & IS_CLOSED else _plain_end(data, at + 1)
+        if end < 0 or byte_at(data, end) != _QUOTE or byte_at(data, end + 1) != _COLON:
+            return -1, -1
+        field = np.int64(_field(data, at + 1, end, names, name_ends, np.int64(0)))
+        if field < 0 and flags & IS_CLOSED:
+            return -1, -1
+        if field < 0 and flags & CHECKS_CASE and _field(data, at + 1, end, names, name_ends, np.int64(_CASE)) >= 0:
+            return -1, -1
+    return field, end + (3 if byte_at(data, end + 2) == _SPACE else 2)
+
+
+@scanner
+def _repeated_members(
+    data: Any,
+    at: int,
+    layout: Any,
+    entry: int,
+    known: int,
+    seen: int,
+    record: Any,
+    numbers: Any,
+    ends: Any,
+    present: Any,
+) -> Any:
+    """Read the members that are as in the layout and hold plain ASCII or a small natural number, which most do.
+
+    Returns the next position, the next entry, the fields seen, and whether the next member has its entry's prefix.
+    """
+    last = len(data) - 3 * BLOCK  # leaves room for a prefix, a quote and a block
+    while entry < known and not rarely(at > last):
+        size, column = layout[entry + _PREFIX_SIZE], layout[entry + _COLUMN]
+        differences = different_bytes(data, at, layout[entry + _PREFIX_AT]) & (1 << size) - 1
+        if rarely(differences | seen & layout[entry + _BIT]):
+            break
+        prefetch(data, at + _AHEAD_BYTES)
+        begin = at + size
+        if layout[entry + _KIND] == INTEGER:
+            word = word_at(data, begin)
+            count, more = _digit_count(word), 0
+            if count == 8:
+                more = _digit_count(word_at(data, begin + 8))
+            end = begin + count + more
+            if (
+                rarely(not _ENDS_MEMBER[byte_at(data, end)])
+                or rarely(count == 0)
+                or rarely((byte_at(data, begin) == _ZERO) & (count > 1))
+            ):
+                return at, entry, seen, True
+            if column >= 0:
+                number = _digits_value(word, count)
+                if more:
+                    number = number * _POWERS[more] + _digits_value(word_at(data, begin + 8), more)
+                numbers[column, record], present[column, record] = number, True
+            at = end
+        else:
+            if rarely(layout[entry + _KIND] != TEXT) or rarely(byte_at(data, begin) != _QUOTE):
+                return at, entry, seen, True
+            end = begin + 1
+            special = special_bytes(data, end)
+            if not special:
+                end -= BLOCK
+                while not special:
+                    end += 2 * BLOCK
+                    if rarely(end > last):
+                        return at, entry, seen, True
+                    prefetch(data, end + _AHEAD_BYTES)
+                    special = special_bytes(data, end) | special_bytes(data, end + BLOCK) << np.uint64(BLOCK)
+            end += np.int64(trailing_zeros(special))  # type: ignore[call-arg]
+            if rarely(byte_at(data, end) != _QUOTE):
+                return at, entry, seen, True
+            if column >= 0:
+                numbers[column, record], ends[column, record], present[column, record] = begin + 1, end, True
+            at = end + 1
+        seen |= layout[entry + _BIT]
+        entry += _ENTRY
+    return at, entry, seen, False
+
+
+@scanner
 def project(
     data: Any,
     begins: Any,  # of the objects
@@ -328,42 +445,30 @@ def project(
     present: Any,  # given as all false
 ) -> int:
     """Fill the columns. Returns a bit for each that has escapes; -1 if a record may be invalid or has a field twice."""
-    escaped = 0
+    escaped, layout, known = 0, stack_numbers(_LAYOUT_SIZE), np.int64(0)
     for record in range(len(begins)):
-        at = begins[record]
-        if byte_at(data, at) != _OPEN:
-            return -1
-        at += 1
-        seen, expected = 0, np.uint64(0)  # fields usually come in the order of their declaration
+        at, entry, seen, field = begins[record], np.int64(0), np.int64(0), np.int64(-1)
         while True:
-            if (
-                expected < np.uint64(len(kinds))
-                and at + _PATTERN_BYTES <= len(data)
-                and word_at(data, at) & patterns[expected, 2] == patterns[expected, 0]
-                and word_at(data, at + 8) & patterns[expected, 3] == patterns[expected, 1]
-            ):
-                field = np.int64(expected)
-                end = at + 1 + name_ends[expected + np.uint64(1)] - name_ends[expected]
+            at, entry, seen, has_prefix = _repeated_members(
+                data, at, layout, entry, known, seen, np.uint64(record), numbers, ends, present
+            )
+            if not rarely(byte_at(data, at) != _CLOSE):
+                break
+            prefix = at
+            if has_prefix and byte_at(data, at + layout[entry + _PREFIX_SIZE]) != _SPACE:
+                field, at = layout[entry + _FIELD], at + layout[entry + _PREFIX_SIZE]
             else:
-                if byte_at(data, at) != _QUOTE:
+                if byte_at(data, at) != (_COMMA if entry else _OPEN):
                     return -1
-                end = _text_end(data, at + 1) if nullable & IS_CLOSED else _plain_end(data, at + 1)
-                if end < 0 or byte_at(data, end) != _QUOTE or byte_at(data, end + 1) != _COLON:
+                at += 2 if entry and byte_at(data, at + 1) == _SPACE else 1
+                if 0 < entry <= known:
+                    field = layout[entry - _ENTRY + _FIELD]
+                # Fields usually come in the order of their declaration.
+                field, at = _name(data, at, np.uint64(field + 1), names, name_ends, patterns, nullable)
+                if at < 0:
                     return -1
-                field = np.int64(_field(data, at + 1, end, names, name_ends, np.int64(0)))
-                if field < 0 and nullable & IS_CLOSED:
-                    return -1
-                if (
-                    field < 0
-                    and nullable & CHECKS_CASE
-                    and _field(data, at + 1, end, names, name_ends, np.int64(_CASE)) >= 0
-                ):
-                    return -1
-            at = end + 2
-            if byte_at(data, at) == _SPACE:
-                at += 1
             has_escapes = False
-            kind, number, begin = TEXT, at + 1, at
+            kind, number, begin, end = TEXT, at + 1, at, at
             if byte_at(data, at) == _QUOTE:
                 end = _plain_end(data, at + 1)
                 if byte_at(data, end) != _QUOTE:
@@ -377,9 +482,9 @@ def project(
                 kind, number, at = _literal(data, at)
             if at < 0:
                 return -1
+            wanted, column, bit = ANYTHING, -1, 0
             if field >= 0:
                 wanted, column = kinds[np.uint64(field)], places[np.uint64(field)]
-                expected = np.uint64(field + 1)
                 index = column if nullable & IS_CLOSED else field
                 bit = 1 << index if index >= 0 else 0
                 if seen & bit:
@@ -392,15 +497,14 @@ def project(
                 if column >= 0 and kind != NULL:
                     numbers[column, record], ends[column, record], present[column, record] = number, end, True
                     escaped |= np.int64(has_escapes) << column
-            if byte_at(data, at) == _CLOSE:
-                at += 1
-                break
-            if byte_at(data, at) != _COMMA:
-                return -1
-            at += 1
-            if byte_at(data, at) == _SPACE:
-                at += 1
-        if seen & required != required or at != begins[record] + sizes[record]:
+            if not has_prefix and entry <= known and entry < _LAYOUT_SIZE:
+                layout[entry + _PREFIX_AT], layout[entry + _PREFIX_SIZE] = prefix, begin - prefix
+                layout[entry + _FIELD], layout[entry + _BIT], layout[entry + _COLUMN] = field, bit, column
+                layout[entry + _KIND] = kind if wanted == ANYTHING else wanted
+                # The layout ends before a prefix that cannot be compared as one block.
+                known = entry + _ENTRY if begin <= prefix + BLOCK <= len(data) else entry
+            entry += _ENTRY
+        if not entry or seen & required != required or at + 1 != begins[record] + sizes[record]:
             return -1
     return escaped
 

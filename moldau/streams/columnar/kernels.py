@@ -10,14 +10,23 @@ from typing import Any
 
 import numpy as np
 
-from moldau.streams.columnar.jit import byte_at, copy_bytes, scanner
+from moldau.streams.columnar.jit import CACHE_LINE, byte_at, copy_bytes, prefetch, rarely, scanner
 
 _LINE = 10
+_AHEAD_BYTES, _AHEAD_PIECES = 4096, 16  # how early data is prefetched
+_LINES_AT_ONCE = 16
 
 
 @scanner
 def _varint(data: Any, at: int, end: int) -> Any:
     """(value, next position); the position is -1 where the data ends early or the number is too long."""
+    if not rarely(at + 2 > end):  # most have one byte or two
+        short = byte_at(data, at)
+        if short < 0x80:
+            return short >> 1 ^ -(short & 1), at + 1
+        short += (byte_at(data, at + 1) << 7) - 0x80
+        if not rarely(short >= 1 << 14):
+            return short >> 1 ^ -(short & 1), at + 2
     value, shift = np.uint64(0), np.uint64(0)
     while at < end and shift < 64:
         octet = byte_at(data, at)
@@ -37,14 +46,20 @@ def read_records(data: Any, batches: Any, begins: Any, sizes: Any, timestamps: A
     and 1 if the timestamps' deltas apply. `begins` and `sizes` get a row each for keys, values and headers. The size of
     null is -1, as is that of no headers. A line feed replaces their count then, directly after the value.
     """
-    at, record = 0, 0
+    at, record, loaded = 0, np.uint64(0), 0
     for batch in range(len(batches)):
-        end = batches[batch, 0]
+        end, base_offset = batches[batch, 0], batches[batch, 2]
+        base_time, has_deltas = batches[batch, 3], batches[batch, 4]
         for _ in range(batches[batch, 1]):
             size, at = _varint(data, at, end)
             if at < 0 or size < 1 or size > end - at:
                 return batch
             stop = at + size
+            # Each size says where the next one is, so every record would wait for a cache miss.
+            while loaded < stop + _AHEAD_BYTES:
+                for line in range(_LINES_AT_ONCE):
+                    prefetch(data, loaded + line * CACHE_LINE)
+                loaded += _LINES_AT_ONCE * CACHE_LINE
             time, at = _varint(data, at + 1, stop)
             if at < 0:
                 return batch
@@ -60,9 +75,9 @@ def read_records(data: Any, batches: Any, begins: Any, sizes: Any, timestamps: A
             begins[2, record], sizes[2, record] = at, stop - at if stop - at > 1 else -1
             if stop - at == 1:
                 data[at] = _LINE
-            offsets[record] = batches[batch, 2] + offset
-            timestamps[record] = batches[batch, 3] + batches[batch, 4] * time
-            record, at = record + 1, stop
+            offsets[record] = base_offset + offset
+            timestamps[record] = base_time + has_deltas * time
+            record, at = record + np.uint64(1), stop
         if at != end:
             return batch
     return -1
@@ -73,6 +88,9 @@ def concatenate(data: Any, begins: Any, sizes: Any, target: Any, ends: Any) -> N
     """Copy pieces of `data`. `ends` gets 0, and then the position after each."""
     to = ends[0] = 0
     for piece in range(len(begins)):
+        later = min(piece + _AHEAD_PIECES, len(begins) - 1)
+        prefetch(data, begins[later])
+        prefetch(data, begins[later] + sizes[later])
         if sizes[piece] > 0:
             copy_bytes(data, begins[piece], target, to, sizes[piece])
             to += sizes[piece]
