@@ -294,6 +294,13 @@ class DirectoryConfig:
         doc="With sync method auto, up to this many changed files are synced one by one; for more, syncfs is used, "
         "which also syncs the files of other processes.",
     )
+    sync_occasional_files_max: int = option(
+        "moldau.log.sync.occasional.files.max",
+        8,
+        at_least=1,
+        doc="With sync method auto, up to this many changed files and directories are also synced one by one, as long "
+        "as most syncs cover a single file. A rare syncfs can take long, because much else has been written since.",
+    )
     reserve_bytes: int = option(
         "moldau.log.reserve.bytes",
         16 * MIB,

@@ -24,12 +24,13 @@ from moldau.core.base.files import Files, OpenFile
 from moldau.core.base.sync_method import SyncMethod, choose_sync_method
 from moldau.core.log.config import DirectoryConfig
 from moldau.core.log.file_fencing import ignore_files_gone
-from moldau.core.log.file_names import EPOCHS_FILE, PARTITION_FILE
+from moldau.core.log.file_names import EPOCHS_FILE, METADATA_TOPIC, PARTITION_FILE
 from moldau.core.log.log_dirs.disk_reserve import DISK_FULL
 from moldau.core.log.log_reader import LogPosition
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.recovery.checkpoint_files import encode_epochs, encode_partition_metadata, replace_unsynced
 from moldau.core.log.write_path.inline_sync import InlineSyncPolicy
+from moldau.core.log.write_path.syncfs_avoidance import SyncfsAvoidance
 
 logger = logging.getLogger(__name__)
 
@@ -83,6 +84,7 @@ class SyncRounds:
         self._root = root
         self._root_handle = root_handle
         self.syncfs_threshold = sync_method(files, config, root).files_max
+        self._avoidance = SyncfsAvoidance(config.sync_occasional_files_max if config.sync_method == "auto" else 0)
         self.others: SyncRounds | None = None  # the directory's other set
         self._wanted: dict[PartitionLog, None] = {}
         self.running: list[_SyncTarget] | None = None
@@ -209,7 +211,9 @@ class SyncRounds:
         directories: dict[str, Files] = {}
         contents: list[tuple[Files, str, bytes]] = []
         known: list[tuple[Files, str, bytes]] = []  # already written, so syncfs covers it
+        has_metadata = False
         for log in logs:
+            has_metadata = has_metadata or log.topic == METADATA_TOPIC
             for segment in log.take_unsynced():
                 if not segment.durable:
                     segment.durable = True
@@ -223,7 +227,8 @@ class SyncRounds:
                 epochs = encode_epochs(log.leader_epochs.entries)
                 contents.append((log.fencing.files, f"{log.directory}/{EPOCHS_FILE}", epochs))
         handles = [file.handle for file in self._held]
-        many = len(handles) + len(directories) + 2 * (len(contents) + len(known)) > self.syncfs_threshold
+        syncs = len(handles) + len(directories) + 2 * (len(contents) + len(known))
+        many = not self._avoidance.admit(syncs, has_metadata=has_metadata) and syncs > self.syncfs_threshold
         return SyncPlan(
             handles, directories, contents if many else contents + known, self._root_handle if many else None
         )

@@ -11,7 +11,8 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode, Refusal, StorageError
 from moldau.core.log.config import PAGE_CACHE, DirectoryConfig, LogConfig
-from moldau.core.log.file_names import WRITTEN_POINTS_FILE
+from moldau.core.log.file_names import METADATA_TOPIC, WRITTEN_POINTS_FILE
+from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.write_path.inline_sync import ROUNDS, InlineSyncPolicy
 from moldau.core.log.write_path.sync_rounds import (
     LINGER_BYTES_MAX,
@@ -102,6 +103,55 @@ def test_one_filesystem_sync_covers_many_partitions() -> None:
     assert all(log.synced_offset == 2 for log in logs)
     assert rig.files.calls["sync_filesystem"] == 1
     assert "sync_data" not in rig.files.calls
+
+
+def uses_syncfs(rig: LogRig, logs: list[PartitionLog]) -> bool:
+    """Run one round over new records in `logs`."""
+    rig.files.calls.clear()
+    for log in logs:
+        append(log, [b"v"])
+    rig.settle()
+    assert all(log.synced_offset == log.end_offset for log in logs)
+    return "sync_filesystem" in rig.files.calls
+
+
+def after_single_file_rounds(config: DirectoryConfig | None = None) -> tuple[LogRig, list[PartitionLog]]:
+    rig = LogRig(config)
+    logs = [rig.log("orders", index) for index in range(9)]
+    uses_syncfs(rig, [*logs, rig.log(METADATA_TOPIC)])
+    for _ in range(100):
+        uses_syncfs(rig, logs[:1])
+    return rig, logs
+
+
+def test_an_occasional_round_of_a_few_files_is_durable_without_syncfs() -> None:
+    rig, logs = after_single_file_rounds()
+    assert not uses_syncfs(rig, logs[:3])
+    assert not uses_syncfs(rig, [logs[0], rig.log("new")])
+    rig.crash()
+    assert [rig.log("orders", index).end_offset for index in range(3)] == [103, 2, 2]
+    assert rig.log("new").end_offset == 1
+
+
+def test_metadata_changes_do_not_make_a_producer_wait_for_syncfs() -> None:
+    rig, logs = after_single_file_rounds()
+    assert not any(uses_syncfs(rig, [logs[0], rig.log(METADATA_TOPIC)]) for _ in range(50))
+
+
+def test_a_steady_load_on_several_files_returns_to_syncfs() -> None:
+    rig, logs = after_single_file_rounds()
+    methods = [uses_syncfs(rig, logs[:3]) for _ in range(30)]
+    assert not methods[0]
+    assert all(methods[15:])
+
+
+@pytest.mark.parametrize(
+    ("config", "files"),
+    [(None, 9), (DirectoryConfig(sync_occasional_files_max=1), 2), (DirectoryConfig(sync_method="syncfs"), 1)],
+)
+def test_an_occasional_round_above_the_limit_uses_syncfs(config: DirectoryConfig | None, files: int) -> None:
+    rig, logs = after_single_file_rounds(config)
+    assert uses_syncfs(rig, logs[:files])
 
 
 def test_few_files_are_synced_one_by_one() -> None:
