@@ -119,6 +119,7 @@ class ConfigView:
         self._settings: tuple[Mapping[str, str], Mapping[str, str], Mapping[str, str]] = ({}, {}, given)
         self._defaults: tuple[Mapping[str, str], LogConfig] = (given, parse(LogConfig, topic_defaults(given)))
         self._cache: dict[frozenset[tuple[str, str]], tuple[LogConfig, LogConfig]] = {}
+        self._default_rows: tuple[Mapping[str, str] | None, list[tuple[Option, ConfigEntry]]] = (None, [])
 
     # -- effective configs
 
@@ -190,19 +191,27 @@ class ConfigView:
 
     def topic_rows(self, image: MetadataImage, own: Mapping[str, str]) -> list[ConfigEntry]:
         """All configs of a topic with the overrides `own`, sorted by name."""
-        defaults = topic_defaults(self.settings(image))
+        settings = self.settings(image)
+        if self._default_rows[0] is not settings:
+            self._default_rows = (settings, list(self._default_topic_rows(image)))
         rows: list[ConfigEntry] = []
-        for key, option in sorted(topic_options().items()):
-            if option.internal and key not in own:
-                continue
-            value = display_value(option, own.get(key, defaults.get(key, option.text(option.default))))
-            chosen = [ConfigSynonym(key, value, ConfigSource.TOPIC)] if key in own else []
-            names = TOPIC_CONFIG_SYNONYMS.get(key)
-            if names is not None:
-                chosen += self._synonyms(image, names[0][0])
-            source = chosen[0].source if chosen else ConfigSource.DEFAULT
-            rows.append(ConfigEntry(key, value, source, False, value_type(option), chosen, documentation(option)))
+        for option, row in self._default_rows[1]:
+            if row.name in own:
+                value = display_value(option, own[row.name])
+                synonyms = [ConfigSynonym(row.name, value, ConfigSource.TOPIC), *row.synonyms]
+                rows.append(row._replace(value=value, source=ConfigSource.TOPIC, synonyms=synonyms))
+            elif not option.internal:
+                rows.append(row)
         return rows
+
+    def _default_topic_rows(self, image: MetadataImage) -> Iterator[tuple[Option, ConfigEntry]]:
+        defaults = topic_defaults(self.settings(image))
+        for key, option in sorted(topic_options().items()):
+            value = display_value(option, defaults.get(key, option.text(option.default)))
+            names = TOPIC_CONFIG_SYNONYMS.get(key)
+            chosen = [] if names is None else self._synonyms(image, names[0][0])
+            source = chosen[0].source if chosen else ConfigSource.DEFAULT
+            yield option, ConfigEntry(key, value, source, False, value_type(option), chosen, documentation(option))
 
     def broker_rows(self, image: MetadataImage) -> list[ConfigEntry]:
         """All configs of this broker, sorted by name. Unknown keys are listed without their values."""
