@@ -41,7 +41,7 @@ from tests.support.wire import batches
 from tests.support.wire.connection import Closed, Wire, frame
 from tests.support.wire.simple_requests import Topic, fetch_request, new_topic, produce_request
 
-FACTOR, FLOOR_MS = 3, 20.0  # the flooded p99 may be this multiple of the quiet one, or the floor
+FLOODED_P99_MAX_MS = 10.0
 INTERVAL_S = 0.01  # longer than a sync, or the quiet tenant would queue behind itself
 WARM_UP_S = 2.0
 MODES = ("page-cache", "synced")
@@ -66,10 +66,6 @@ class FloodResult(NamedTuple):
     flooded_max_ms: float
     broker_cores: float
     usage: Mapping[str, str]
-
-    @property
-    def allowed_ms(self) -> float:
-        return max(FACTOR * self.quiet_p99_ms, FLOOR_MS)
 
 
 # -- the flood
@@ -225,7 +221,7 @@ def measure(mode: str = "synced", seconds: float = 20.0) -> FloodResult:
 
 @dataclass(slots=True)
 class TenantFlood:
-    """The row of `make bench`. The figure with a limit is the flooded p99 as a part of what is allowed."""
+    """The row of `make bench`."""
 
     mode: str = "synced"
     name: str = "tenant-flood"
@@ -233,11 +229,9 @@ class TenantFlood:
     figures: tuple[Figure, ...] = field(init=False)
 
     def __post_init__(self) -> None:
-        allowed = f"{FACTOR}x quiet or {FLOOR_MS:.0f} ms"
         self.figures = (
             Figure("a tenant's produce p99, quiet", "ms", self.mode),
-            Figure("a tenant's produce p99 while another floods", "ms", self.mode),
-            Figure(f"a tenant's produce p99 while another floods, of {allowed}", "%", self.mode, limit=100),
+            Figure("a tenant's produce p99 while another floods", "ms", self.mode, limit=FLOODED_P99_MAX_MS),
         )
 
     def warm_up(self, side: Side, scale: Scale) -> None:
@@ -248,7 +242,7 @@ class TenantFlood:
             return Measured({}, Usage())
         seconds = 5 * scale.seconds
         found = measure(self.mode, seconds)
-        values = found.quiet_p99_ms, found.flooded_p99_ms, 100 * found.flooded_p99_ms / found.allowed_ms
+        values = found.quiet_p99_ms, found.flooded_p99_ms
         return Measured(dict(zip(self.figures, values, strict=True)), Usage(seconds, found.broker_cores * seconds))
 
 
@@ -262,10 +256,10 @@ def main() -> int:
         found = measure(mode, arguments.seconds)
         print(
             f"{mode}: p99 {found.quiet_p99_ms:.1f} ms quiet, {found.flooded_p99_ms:.1f} ms flooded (at most "
-            f"{found.allowed_ms:.1f}), slowest {found.flooded_max_ms:.0f} ms, broker at {found.broker_cores:.2f} cores"
+            f"{FLOODED_P99_MAX_MS:g}), slowest {found.flooded_max_ms:.0f} ms, broker at {found.broker_cores:.2f} cores"
         )
         print("  the flood: " + ", ".join(f"{key}={value}" for key, value in found.usage.items()))
-        met &= found.flooded_p99_ms <= found.allowed_ms
+        met &= found.flooded_p99_ms <= FLOODED_P99_MAX_MS
     return 0 if met else 1
 
 
