@@ -14,7 +14,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from moldau.sql.documents.scalars import BIGINT, BOOLEAN, DOUBLE, MISFIT, Scalar
+from moldau.sql.documents.scalars import BIGINT, BOOLEAN, DOUBLE, FIXED_POINT, MISFIT, Scalar, fixed_points
 from moldau.sql.documents.shapes import Shape, StructShape, arrow_field
 from moldau.streams.columnar.projection import MAX_FIELDS
 from moldau.streams.columnar.records import ValueSpans, load_kernels
@@ -77,6 +77,8 @@ def _kind(kernels: ModuleType, shape: Shape) -> int:
     """The kernel reads the other types only while they are null."""
     if not isinstance(shape, Scalar):
         return int(kernels.NESTED if isinstance(shape, StructShape) else kernels.NULL)
+    if shape.name == FIXED_POINT:
+        return int(kernels.FRACTION)
     kinds = {BIGINT: kernels.INTEGER, DOUBLE: kernels.FRACTION, BOOLEAN: kernels.LITERAL}
     return int(kernels.TEXT if shape.parse else kinds.get(shape, kernels.NULL))
 
@@ -98,6 +100,8 @@ def _column(kernels: ModuleType, shape: Shape, data: Any, cells: Sequence[Any], 
     texts = pa.LargeStringArray.from_buffers(len(ends), pa.py_buffer(text_ends), pa.py_buffer(characters), validity)
     if shape.parse is not None:
         return shape.parse(texts)
+    if shape.name == FIXED_POINT:
+        return fixed_points(texts, shape.arrow)
     _require_doubles(texts.filter(ends - numbers > _EXACT_DIGITS))
     return texts.cast(pa.float64())
 

@@ -20,6 +20,7 @@ from moldau.serialization.schemas.exact_json import ExactNumber
 MISFIT = (ArithmeticError, TypeError, ValueError)  # what a conversion raises
 DIGITS_MAX = 38
 DOUBLE_DIGITS = 17
+FIXED_POINT = "FIXED_POINT"
 
 _NOT_FINITE = {"NaN": math.nan, "Infinity": math.inf, "-Infinity": -math.inf}
 _DATE = r"^\d{4}-\d\d-\d\d"
@@ -124,6 +125,26 @@ def decimal_type(precision: int, scale: int) -> Scalar:
     return Scalar("DECIMAL", arrow, (Decimal, int, str), _each(Decimal))
 
 
+def fixed_point_type(scale: int) -> Scalar:
+    """Return the type for JSON numbers with at most `scale` digits after the point."""
+    arrow = pa.decimal128(DIGITS_MAX, scale)
+    texts = _each(lambda number: f"{Decimal(repr(number)):f}" if type(number) is float else str(number))
+    return Scalar(
+        FIXED_POINT,
+        arrow,
+        (int, float, ExactNumber),
+        lambda values: fixed_points(pa.array(texts(values), pa.string()), arrow),
+    )
+
+
+def fixed_points(texts: pa.Array, arrow: pa.DataType) -> pa.Array:
+    """Raises one of MISFIT. Arrow's cast alone can overflow."""
+    pattern = rf"^-?0?\d{{0,{DIGITS_MAX - arrow.scale}}}(\.\d{{1,{arrow.scale}}})?$"
+    if pc.match_substring_regex(texts, pattern).false_count:
+        raise ValueError(FIXED_POINT)
+    return texts.cast(arrow)
+
+
 _PLAIN = (bool, int, float, ExactNumber, Decimal, str, bytes)
 
 UNKNOWN = Scalar("NULL", pa.string(), ())
@@ -186,7 +207,7 @@ def _candidates(scalar: Scalar, values: Sequence[Any]) -> Iterator[Scalar]:
         yield from (BOOLEAN, BIGINT, BLOB)
     if scalar in (UNKNOWN, BIGINT):
         yield HUGEINT
-    if scalar in (UNKNOWN, BIGINT, FLOAT):
+    if scalar in (UNKNOWN, BIGINT, FLOAT) or scalar.name == FIXED_POINT:
         yield DOUBLE
     if scalar == DATE_TIME:
         yield from (TIMESTAMP, _TRUNCATING[TIMESTAMPTZ], _TRUNCATING[TIMESTAMP])

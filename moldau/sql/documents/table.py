@@ -18,9 +18,10 @@ import pyarrow as pa
 from moldau.serialization.schemas import exact_json
 from moldau.sql.documents.batches import Decoded, DocumentBatch, Unreadable
 from moldau.sql.documents.columns import OTHER, VALUE, InferredColumns
+from moldau.sql.documents.fixed_point import has_doubles, with_decimals, written_objects
 from moldau.sql.documents.flat_json import flat_columns
 from moldau.sql.documents.scalars import UNKNOWN, text_of
-from moldau.sql.documents.shapes import HOW_TO_DECLARE, Shape, arrow_array, caveats
+from moldau.sql.documents.shapes import HOW_TO_DECLARE, Shape, arrow_array, caveats, field_values
 from moldau.sql.documents.usage import MOVED_FIELDS, FieldUsage
 from moldau.sql.errors import ColumnsChanged, QueryError
 from moldau.sql.run import QueryRun
@@ -102,8 +103,12 @@ class DocumentTable:
 
     def _learn_sample(self) -> None:
         values: list[Any] = []
+        sample: list[DocumentBatch] = []
         for batch in self._read(Scan(self._fixed.names, is_sample=True)):
-            values += (value for value in self._decoded(batch.slice(0, _SAMPLE_ROWS)) if value is not None)
+            head = batch.slice(0, _SAMPLE_ROWS)
+            if present := [value for value in self._decoded(head) if value is not None]:
+                values += present
+                sample.append(head)
             if len(values) >= _SAMPLE_ROWS:
                 break
         readable = [value for value in values if type(value) is not Unreadable]
@@ -114,6 +119,14 @@ class DocumentTable:
             self._columns.shapes.setdefault(VALUE, UNKNOWN)
         for column, cells in self._columns.learn(readable, list(self._columns.shapes), texts=list).items():
             self._warn(self._usage.unit_warnings(column, cells))
+        self._find_decimals(sample)
+
+    def _find_decimals(self, sample: Sequence[DocumentBatch]) -> None:
+        shapes = self._columns.shapes
+        if fields := {column: field for column, field in self._columns.fields.items() if has_doubles(shapes[column])}:
+            rows = written_objects(text for batch in sample for text in batch.texts())
+            for column, field in fields.items():
+                shapes[column] = with_decimals(shapes[column], field_values(rows, field))
 
     def _scan(self, scan: Scan) -> Iterator[pa.Table]:
         if OTHER in scan.columns:

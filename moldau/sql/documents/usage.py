@@ -8,6 +8,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from moldau.sql.documents.aliases import flow_of
 from moldau.sql.documents.scalars import INTEGER_TEXT, JSON, TIME_TEXT, Scalar
 from moldau.sql.documents.shapes import MapShape, Shape, StructShape
 
@@ -83,13 +84,7 @@ class FieldUsage:
 
     def _may_order_by(self, field: str) -> bool:
         is_compared = self.names(field, after=r"(<(?!>)|>|(not\s+)?between\b)")
-        is_renamed = self.names(field, after=r"as\b[\s\S]*\border\s+by\b")
-        return (
-            is_compared
-            or is_renamed
-            or self.names(field, _BEFORE_ORDERED)
-            or bool(_ORDER_WITHOUT_NAME.search(self._text))
-        )
+        return is_compared or self.names(field, _BEFORE_ORDERED) or bool(_ORDER_WITHOUT_NAME.search(self._text))
 
     def _reads_as_json(self, field: str) -> bool:
         return self.names(field, after="->") or self.names(field, r'\bjson_\w+\s*\(\s*[\w."]*', "[,)]")
@@ -99,6 +94,11 @@ class FieldUsage:
             return True  # these casts ignore an offset
         if shape == JSON and self.names(field, after=r"(::|as\s)\s*(text|varchar|string)\b"):  # it keeps the quotes
             return True
-        name = rf'"?(?<!\w){re.escape(field.lower())}(?!\w)"?\s*'
+        flow = flow_of(field.lower(), self._text)
+        is_ordered_unnamed = not self.names(field) and bool(_ORDER_WITHOUT_NAME.search(self._text))
+        return flow.is_compared or is_ordered_unnamed or any(self._uses_as_text(name, shape) for name in flow.names)
+
+    def _uses_as_text(self, field: str, shape: Scalar) -> bool:
+        name = rf'"?(?<!\w){re.escape(field)}(?!\w)"?\s*'
         rest = FieldUsage(re.sub(rf"{name}(::|->>?)|cast\s*\([^()]*{name}as\b|\bas\s+{name}", " ", self._text))
         return rest.names(field) and (shape != INTEGER_TEXT or rest._may_order_by(field))  # most such integers are ids

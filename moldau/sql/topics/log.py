@@ -12,10 +12,12 @@ from typing import TypeVar
 
 import numpy as np
 
+from moldau.client.admin.configs import TOPIC_RESOURCE, describe_configs
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition, OffsetOutOfRange
 from moldau.client.errors import UNKNOWN_TOPIC, OffsetsUnknown, Unreachable
 from moldau.client.model import EARLIEST, LATEST
+from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.batch import APPEND_TIME
 from moldau.sql.errors import QueryError
@@ -76,6 +78,12 @@ class TopicLog:
     @property
     def offset_count(self) -> int:
         return sum(map(len, self.ranges.values()))
+
+    def is_compacted(self) -> bool | None:
+        """Return None if the user may not describe the topic's configs."""
+        with BrokerPool(self._connection) as brokers:
+            [topic] = describe_configs(brokers.any, TOPIC_RESOURCE, [self.name], ["cleanup.policy"])
+        return None if topic.error_code else any("compact" in (config.value or "") for config in topic.configs)
 
     def read(self, filter: RecordFilter | None = None) -> Chunks:
         """Yield the records that pass a filter, in the order of their offsets within each partition."""

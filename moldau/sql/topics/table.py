@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -155,6 +156,8 @@ def topic_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedTa
     reader = TopicReader(run, topic, mask)
     count = reader.log.offset_count
     declared = UNKNOWN if count else reader.decoder.schemas.latest_shape()
+    wants_history = re.search(rf"(?i)\btopic\s*\(\s*('{re.escape(topic)}'|[?$])", run.text)
+    is_compacted = False if wants_history else reader.log.is_compacted()
 
     def batches(scan: Scan) -> Iterator[TopicBatch]:
         for batch in reader.batches(scan):
@@ -162,9 +165,20 @@ def topic_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedTa
                 run.warn(
                     f"{topic}: corrections of earlier results count as rows; latest('{topic}') applies them by key"
                 )
+            elif not scan.is_sample and (is_compacted or (is_compacted is None and _repeats_keys(batch))):
+                run.warn(
+                    f"{topic}: replaced and deleted rows of a compacted topic, such as an updating view's, count too; "
+                    f"write latest('{topic}') for the current rows, or topic('{topic}') for all records"
+                    + ("" if is_compacted else ". Its keys repeat, and you may not read its cleanup.policy")
+                )
             yield batch
 
     return DocumentTable(run, topic, RECORD_COLUMNS, batches).open(declared, count)
+
+
+def _repeats_keys(batch: TopicBatch) -> bool:
+    keys = batch.records.keys
+    return not keys.null_count() and keys.n_unique() < len(keys)
 
 
 def records_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedTable:

@@ -12,7 +12,11 @@ import msgspec
 import pytest
 
 from moldau import sql
+from moldau.sql.documents.scalars import INTEGER_TEXT
+from moldau.sql.documents.usage import FieldUsage
+from moldau.sql.topics.log import TopicLog
 from tests.support.stored_topics import Sent, amid
+from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
 
@@ -77,7 +81,7 @@ def test_values_of_different_types_are_all_kept(topics, database, usual, late, e
 
 
 def test_rounded_numbers_are_reported(topics, database) -> None:
-    topic = topics.new([b'{"a": 0.10000000000000001, "b": 12345678901234567890.12}'])
+    topic = topics.new([b'{"a": 0.10000000000000001, "b": 12345678901234567890.12}', {"a": 0.5, "b": 0.5}])
     (warning,) = database.query(f"FROM {topic}").warnings
     assert "b has more digits" in warning
 
@@ -229,3 +233,53 @@ def test_misleading_uses_of_json_and_intervals_have_a_warning(topics, database) 
 def test_a_rare_field_may_have_the_name_of_its_topic(topics, database) -> None:
     topics.new(amid({"n": 1}, {"n": 2, "alert": "x"}), name="alert")
     assert database.query("SELECT n FROM alert WHERE alert IS NOT NULL LIMIT 1").rows() == [(2,)]
+
+
+@pytest.mark.parametrize(
+    ("query", "warns"),
+    [
+        ("SELECT max(t) FROM (SELECT took AS t FROM logs)", True),
+        ("SELECT took t FROM logs ORDER BY t", True),
+        ("SELECT t: took FROM logs WHERE t > '5'", True),
+        ('WITH a AS (SELECT trim(took) AS "T 1" FROM logs), b AS (SELECT "T 1" u FROM a) SELECT min(u) FROM b', True),
+        ("WITH a(t) AS (FROM logs) SELECT max(t) FROM a", True),
+        ("SELECT max(t) FROM (SELECT took FROM logs) s(t)", True),
+        ("SELECT max(t) FROM (SELECT * RENAME (took AS t) FROM logs)", True),
+        ("SELECT max(t) FROM (SELECT n, t FROM old UNION ALL SELECT n, took FROM logs)", True),
+        ("CREATE VIEW v AS SELECT took AS t FROM logs\nSELECT max(t) FROM v", True),
+        ("SELECT (SELECT took FROM logs LIMIT 1) > '5'", True),
+        ("FROM logs WHERE coalesce(took, '0') > '5'", True),
+        ("FROM logs ORDER BY 1", True),
+        ("SELECT max(t::INT) FROM (SELECT took AS t FROM logs)", False),
+        ("SELECT max(t) FROM (SELECT CAST(took AS INT) AS t FROM logs)", False),
+        ("SELECT took AS t, count(took) AS n FROM logs GROUP BY t HAVING count(took) > 1 ORDER BY n", False),
+        ("SELECT (SELECT n FROM logs WHERE took LIKE '1%') > 5", False),
+    ],
+)
+def test_the_warning_about_quoted_integers_follows_aliases(query: str, warns: bool) -> None:
+    assert bool(list(FieldUsage(query).type_warnings("took", INTEGER_TEXT))) == warns
+
+
+@pytest.mark.parametrize("numbers", [("0.10", "0.20"), ("1234567890123456789.01", "-0.01"), ("0.000000010",)])
+def test_decimals_keep_their_digits(topics, database, numbers) -> None:
+    topic = topics.new(Sent(f'{{"d":{number},"o":{{"l":[{number},null]}}}}'.encode(), number) for number in numbers)
+    for table in (topic, f"latest('{topic}')"):
+        result = database.query(f"SELECT sum(d), sum(o.l[1]) FROM {table}")
+        assert (result.rows(), result.warnings) == ([(sum(map(Decimal, numbers)),) * 2], [])
+
+
+@pytest.mark.parametrize("numbers", [["1.0", "2.5"], ["1.0E-4"], amid("0.50", "0.125"), amid("0.50", "1e40")])
+def test_other_fractions_are_doubles(topics, database, numbers) -> None:
+    topic = topics.new(f'{{"d":{number}}}'.encode() for number in numbers)
+    result = database.query(f"SELECT d FROM {topic} ORDER BY _offset")
+    assert (result.types, result.rows()) == (["DOUBLE"], [(float(number),) for number in numbers])
+
+
+def test_the_revisions_in_a_compacted_topic_have_a_warning(topics, database, monkeypatch) -> None:
+    make_topic(topics.bootstrap, "totals", 1, {"cleanup.policy": "compact"})
+    topics.append("totals", records := [Sent({"n": 1}, "a"), Sent({"n": 2}, "a")])
+    assert "latest('totals')" in database.query("SELECT count(*) FROM totals").warnings[0]
+    for table in ("latest('totals')", "topic('totals')", topics.new(records)):
+        assert not database.query(f"FROM {table}").warnings
+    monkeypatch.setattr(TopicLog, "is_compacted", lambda _: None)
+    assert "latest('totals')" in database.query("FROM totals").warnings[0]

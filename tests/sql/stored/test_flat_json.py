@@ -24,6 +24,7 @@ TEXTS = (
 
 def test_the_kernel_accepts_only_what_fits_without_a_warning() -> None:
     shapes = [shape for shape in vars(scalars).values() if isinstance(shape, scalars.Scalar)]
+    shapes += map(scalars.fixed_point_type, (1, 2, 19, 38))
     shapes += [StructShape({"a": shape}) for shape in shapes]
     accepted = 0
     for shape, text in itertools.product(shapes, [*TEXTS, *(f'{{"a":{text}}}' for text in TEXTS)]):

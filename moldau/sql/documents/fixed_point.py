@@ -1,0 +1,59 @@
+"""Recognizes the decimals among JSON's numbers, such as a view's DECIMAL columns, by how they are written.
+
+All have the same number of digits after the point, and one is not the shortest text of a double, as with 12.50.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from decimal import Decimal
+from typing import Any
+
+import msgspec
+
+from moldau.sql.documents.scalars import DIGITS_MAX, DOUBLE, Scalar, fixed_point_type
+from moldau.sql.documents.shapes import ListShape, Shape, StructShape, field_values
+
+# Only doubles are written with an exponent.
+_decode = msgspec.json.Decoder(float_hook=lambda text: float(text) if "e" in text.lower() else Decimal(text)).decode
+
+
+def has_doubles(shape: Shape) -> bool:
+    if isinstance(shape, Scalar):
+        return shape == DOUBLE
+    return any(map(has_doubles, shape.fields.values() if isinstance(shape, StructShape) else [shape.item]))
+
+
+def written_objects(texts: Iterable[str | None]) -> list[dict[str, Any]]:
+    """Return the JSON objects among the texts, with each fraction as a Decimal."""
+    values = []
+    for text in filter(None, texts):
+        with suppress(msgspec.DecodeError, ValueError, ArithmeticError, RecursionError):
+            values.append(_decode(text))
+    return [value for value in values if type(value) is dict]
+
+
+def with_decimals(shape: Shape, values: Sequence[Any]) -> Shape:
+    """Replace each DOUBLE whose values, from `written_objects`, are decimals."""
+    if isinstance(shape, Scalar):
+        return _number_type([value for value in values if value is not None]) if shape == DOUBLE else shape
+    if isinstance(shape, ListShape):
+        return ListShape(with_decimals(shape.item, [item for items in values if type(items) is list for item in items]))
+    objects = [value for value in values if type(value) is dict]
+    if isinstance(shape, StructShape):
+        fields = shape.fields.items()
+        return StructShape({name: with_decimals(inner, field_values(objects, name)) for name, inner in fields})
+    return replace(shape, item=with_decimals(shape.item, [item for items in objects for item in items.values()]))
+
+
+def _number_type(numbers: Sequence[Any]) -> Scalar:
+    if set(map(type, numbers)) != {Decimal} or not all(map(numbers[0].same_quantum, numbers)):
+        return DOUBLE
+    scale = -numbers[0].as_tuple().exponent
+    if not 0 < scale <= DIGITS_MAX or any(number.adjusted() + scale >= DIGITS_MAX for number in numbers):
+        return DOUBLE
+    is_padded = scale > 1 and any(number.as_tuple().digits[-1] == 0 for number in numbers)
+    is_decimal = is_padded or any(Decimal(repr(float(number))) != number for number in numbers)
+    return fixed_point_type(scale) if is_decimal else DOUBLE
