@@ -44,6 +44,14 @@ class TenantLimitsConfig:
         "The longest time for which a tenant's connection is muted. While a tenant is further ahead of its byte rate, "
         "its batches are rejected with a retriable error and its fetches return no records.",
     )
+    burst_percentage: int = option(
+        "moldau.tenant.request.burst.percentage",
+        25,
+        at_least=1,
+        at_most=100,
+        doc="The share of a broker's time that a tenant with max.request.percentage gets during a burst, or 1.5 times "
+        "its limit if that is more. 100 turns this pacing off.",
+    )
     producer_id_window_ms: int = _positive(
         "moldau.tenant.producer.id.window.ms",
         900_000,

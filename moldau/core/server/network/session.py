@@ -346,7 +346,10 @@ class ClientSession(asyncio.BufferedProtocol):
                     header = bytes(view[start:body])
                     self._repeated = RepeatedProduce(ctx, endpoint, request, header, self._responses, self._mute)
         if account is not None:
-            account.request_time.used += (perf_counter_ns() - began_ns) * account.weight
+            spent_ns = perf_counter_ns() - began_ns
+            account.request_time.used += spent_ns * account.weight
+            if account.pacer is not None:
+                self._mute(account.pacer.charge(spent_ns))
 
     def _error_response(self, endpoint: ApiEndpoint, code: ErrorCode, message: str | None) -> Any:
         """An error-only response, if the API has a top-level error code; otherwise closes the connection."""

@@ -36,6 +36,7 @@ from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata.tenants.limits_config import LOGIN_RATE, MUTATION_RATE, TenantLimitsConfig
 from moldau.core.server.quotas.rates import TokenBucket
+from moldau.core.server.tenant_limits.pacer import LOGIN_NS, BurstPacer
 from moldau.core.server.tenant_limits.producer_ids import RecentProducerIds
 from moldau.core.server.tenant_limits.shared_rate import SharedRate
 from moldau.core.server.tenant_limits.usage import TenantUsage, total_usage
@@ -54,7 +55,7 @@ MAX_PRODUCER_IDS = "max.producer.ids"
 
 PRODUCE = 0  # the API key
 SMALL_BYTES = 2048  # of a Produce request
-UNTIMED = 15  # small Produce requests after each timed one, for a tenant without a request limit
+UNTIMED = 63  # small Produce requests after each timed one, for a tenant without a request limit
 NS_PER_PERCENT = 10_000_000  # of a second
 LOG_INTERVAL_MS = 10_000  # for each limit
 BURST_S = 2  # of logins, and of requests to the controller
@@ -100,6 +101,7 @@ class TenantAccount:
         "fetched",
         "mutations",
         "on_logged",
+        "pacer",
         "produced",
         "request_time",
         "tenant",
@@ -149,6 +151,8 @@ class TenantAccount:
         self.produced.set_limit(limits.produce_bytes_per_second, now_ms)
         self.fetched.set_limit(limits.fetch_bytes_per_second, now_ms)
         self.request_time.set_limit(None if percentage is None else percentage * NS_PER_PERCENT, now_ms)
+        burst = self.config.burst_percentage
+        self.pacer = None if percentage is None or burst == 100 else BurstPacer(self._clock, percentage, burst)
         self._forget_storage_decision()
 
     def measured(self, held: Holdings, now_ms: int) -> bool:
@@ -259,7 +263,8 @@ class TenantAccount:
     def login(self) -> int:
         """Count a login with valid credentials, and return its delay. A new connection does not escape a throttle."""
         wait_ms = self._take(self._logins, LOGIN_RATE, self.config.login_rate)
-        return max(wait_ms, self.throttle(self.request_time, MAX_REQUEST))
+        pause_ms = 0 if self.pacer is None else self.pacer.charge(LOGIN_NS)
+        return max(wait_ms, pause_ms, self.throttle(self.request_time, MAX_REQUEST))
 
     def _take(self, bucket: TokenBucket, setting: str, rate: int) -> int:
         now_ms = self._clock.monotonic_ms()

@@ -7,6 +7,7 @@ from moldau.core.metadata.tenants.limits_config import MUTATION_RATE
 from moldau.core.server.quotas.client_quotas import MutationQuota
 from moldau.core.server.quotas.rates import TokenBucket
 from moldau.core.server.tenant_limits.account import TenantAccount
+from moldau.core.server.tenant_limits.pacer import COMMIT_NS, PARTITION_NS
 from moldau.security.tenants.limit_reached import LimitReached
 
 BURST_S = 10
@@ -37,6 +38,8 @@ class TenantMutationQuota(MutationQuota):
         refused = self._of_user.admit(partitions)
         if refused is None:
             bucket.take(partitions, rate, now_ms)
+            if account.pacer is not None:
+                account.pacer.charge(COMMIT_NS + partitions * PARTITION_NS)
         own_ms = 0 if self._strict else min(bucket.wait_ms(rate, now_ms), account.config.throttle_max_ms)
         self.wait_ms = max(own_ms, self._of_user.wait_ms)
         return refused

@@ -1,0 +1,38 @@
+"""Spreads the bursts of a tenant with a request limit over time. Pure.
+
+The limit allows one second's worth at once. Used without a break, that would fill the loop, and other clients would
+queue at every step of their requests. The pace is always above the limit, so only the limit decides the long-term rate.
+"""
+
+from __future__ import annotations
+
+from moldau.core.base.clock import Clock
+
+NS_PER_MS = 1_000_000
+PAUSE_MIN_MS = 2  # clocks and timers count whole milliseconds
+PAUSE_MAX_MS = 100  # a longer debt is left to the throttle, which tells the client
+HEADROOM = 1.5  # the least pace, as a multiple of the limit
+
+# Estimates of the loop time that a tenant causes outside its timed requests.
+LOGIN_NS = 500_000
+COMMIT_NS = 500_000  # publishing a metadata change, and its response
+PARTITION_NS = 50_000  # opening or deleting a log
+
+
+class BurstPacer:
+    """Shared by a tenant's connections. Each pauses until the work so far is paid for, so they resume in turn."""
+
+    __slots__ = ("_clock", "_ns_per_ms", "_paid_at_ms")
+
+    def __init__(self, clock: Clock, limit_percentage: int, burst_percentage: int) -> None:
+        self._clock = clock
+        self._ns_per_ms = NS_PER_MS * max(burst_percentage, HEADROOM * limit_percentage) / 100
+        self._paid_at_ms = 0.0
+
+    def charge(self, spent_ns: int) -> int:
+        """Count loop time, and return how many milliseconds the connection that caused it must pause."""
+        now_ms = self._clock.monotonic_ms()
+        began_ms = max(self._paid_at_ms, now_ms - spent_ns // NS_PER_MS)
+        self._paid_at_ms = min(began_ms + spent_ns / self._ns_per_ms, now_ms + PAUSE_MAX_MS)
+        pause_ms = int(self._paid_at_ms - now_ms)
+        return pause_ms if pause_ms >= PAUSE_MIN_MS else 0
