@@ -21,6 +21,9 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.batch import ROW, TIME, ColumnBatch
+from moldau.streams.columnar.column_reader import ColumnReader
+from moldau.streams.columnar.frames import take_rows
+from moldau.streams.columnar.grouping import Groups
 from moldau.streams.columnar.model_hooks import read_internal, write_internal
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import ValueSerde, to_json
@@ -50,6 +53,7 @@ class GroupedRows(NamedTuple):
 
     frame: pl.DataFrame
     batch: ColumnBatch
+    groups: Groups | None = None  # of `frame`, if they are known
 
 
 def sort_keys(column: pl.Series, *, descending: bool = False) -> list[bytes]:
@@ -64,7 +68,8 @@ def sort_keys(column: pl.Series, *, descending: bool = False) -> list[bytes]:
             bits = np.where(np.isnan(numbers), np.nan, numbers).view(np.uint64)
             bits = np.where(bits & _TOP_BIT, ~bits, bits | _TOP_BIT)
         else:
-            bits = column.to_physical().cast(pl.Int64).to_numpy().view(np.uint64) ^ _TOP_BIT
+            integers = column if column.dtype == pl.Int64 else column.to_physical().cast(pl.Int64)
+            bits = integers.to_numpy().view(np.uint64) ^ _TOP_BIT
         return (~bits if descending else bits).astype(">u8").view("V8").tolist()  # type: ignore[no-any-return]
     return [key.translate(_INVERTED) for key in keys] if descending else keys
 
@@ -161,7 +166,8 @@ class Elements:
         self._descending = kind in ("last", "top", "max")
         self._size = None if kind == "collect" else aggregate.n or 1
         by = aggregate.by or ([aggregate.of] if kind in ("min", "max") and aggregate.of is not None else [])
-        self._by = {f"\0rank{at}": to_polars(expr, value.schema) for at, expr in enumerate(by)}
+        self._by = {f"\0rank{at}": expr for at, expr in enumerate(by)}
+        self._ranks = ColumnReader(self._by, value.schema)
         # If only the value itself ranks it, equal values cannot be told apart, and are merely counted.
         self._is_own_rank = bool(by) and list(map(repr, by)) == [repr(aggregate.of)]
         self._is_own_rank &= not aggregate.needs_rows(value)
@@ -173,20 +179,25 @@ class Elements:
         """The elements of each group. `best_only` may leave out those that `best` would."""
         frame = self._arguments.selected(rows)
         if self._by:
-            frame = frame.with_columns(**self._by).drop_nulls(list(self._by))
-            floats = [name for name in self._by if frame.schema[name].is_float()]
+            frame = frame.hstack(self._ranks(frame))
+            if any(frame[name].null_count() for name in self._by):
+                frame = frame.drop_nulls(list(self._by))
+            floats = [name for name in self._by if frame[name].dtype.is_float()]
             if floats and self._aggregate.kind not in _EXTREMES:
                 frame = frame.filter(pl.col(name).is_not_nan() for name in floats)
         if best_only and self._size is not None:
-            frame = self._candidates(frame, self._size)
+            frame = self._candidates(frame, self._size, rows.groups if frame.height == rows.frame.height else None)
         if self._is_own_rank:
             # Polars would keep the sign of whichever zero comes first, which a retraction may not repeat.
             signs = [(1 / pl.col(_ARGUMENT) < 0).alias("\0negative")] if frame.schema[_ARGUMENT].is_float() else []
             frame = frame.group_by(GROUP, _ARGUMENT, *self._by, *signs).agg(pl.sum(SIGN))
         return counts_by_group(frame[GROUP].to_list(), self._elements(frame, rows.batch), frame[SIGN].to_list())
 
-    def _candidates(self, frame: pl.DataFrame, size: int) -> pl.DataFrame:
-        lead = pl.col(next(iter(self._by), TIME)).to_physical()
+    def _candidates(self, frame: pl.DataFrame, size: int, groups: Groups | None) -> pl.DataFrame:
+        column = frame[next(iter(self._by), TIME)]
+        if size == 1 and groups is not None and column.dtype == pl.Int64:
+            return take_rows(frame, groups.rows_with_extreme(column.to_numpy(), is_max=self._descending))
+        lead = pl.col(column.name).to_physical()
         if size == 1 and not self._aggregate.nan_is_largest:
             return frame.filter(lead == (lead.max() if self._descending else lead.min()).over(GROUP))
         return frame.filter(lead.rank("min", descending=self._descending).over(GROUP) <= size)

@@ -16,6 +16,7 @@ import numpy.typing as npt
 import polars as pl
 
 from moldau.core.protocol.partitioner import partition_of
+from moldau.streams.columnar.frames import take_columns
 from moldau.streams.columnar.serde import key_of
 
 NULL_GROUP = rb"\N"
@@ -24,6 +25,7 @@ _LIKE_NULL = re.compile(rb"\\+N")
 _SEED = np.uint32(0x9747B28C)
 _M = np.uint32(0x5BD1E995)
 _ESCAPED = r'["\\\x00-\x1f]'  # in JSON
+_LOOKUP_ROWS = 4096
 _KEYS_MIN = 64  # fewer keys of one length are hashed faster one by one
 
 
@@ -61,14 +63,29 @@ def group_keys(groups: pl.DataFrame, *, nulls: bool = False) -> pl.Series:
 def _keys_without_nulls(groups: pl.DataFrame) -> pl.Series:
     if groups.width == 1 and groups.dtypes[0] in (pl.String, pl.Binary):
         return groups.to_series().cast(pl.Binary)
-    if all(dtype == pl.Int64 for dtype in groups.dtypes):
-        text = pl.concat_str(pl.all().cast(pl.String), separator=",")
-        return groups.select(text if groups.width == 1 else "[" + text + "]").to_series().cast(pl.Binary)
-    if groups.width > 1 and groups.height >= _KEYS_MIN and all(map(_needs_no_escapes, groups)):
-        cells = ['"' + pl.nth(at) + '"' if dtype == pl.String else pl.nth(at) for at, dtype in enumerate(groups.dtypes)]
-        return groups.select("[" + pl.concat_str(cells, separator=",") + "]").to_series().cast(pl.Binary)
+    if groups.dtypes == [pl.Int64]:
+        return integer_keys(groups.to_series())
+    is_large = groups.width > 1 and groups.height >= _KEYS_MIN
+    if all(dtype == pl.Int64 for dtype in groups.dtypes) or (is_large and all(map(_needs_no_escapes, groups))):
+        cells = ",".join('"{}"' if dtype == pl.String else "{}" for dtype in groups.dtypes)
+        return groups.select(pl.format(f"[{cells}]", *map(pl.nth, range(groups.width)))).to_series().cast(pl.Binary)
     groups = pl.DataFrame(list(map(canonical_column, groups)))
     return pl.Series([None if None in row else key_of(row) for row in groups.iter_rows()], dtype=pl.Binary)
+
+
+def integer_keys(column: pl.Series) -> pl.Series:
+    """Return the keys of an Int64 column. Formatting a number costs more than looking up the key of a repeated one."""
+    if len(column) >= _LOOKUP_ROWS and not column.null_count():
+        values = column.to_numpy()
+        least, distinct = int(values.min()), None
+        if 2 * (span := int(values.max()) - least + 1) < len(values):
+            distinct, indexes = least + np.arange(span), values - least
+        elif 4 * np.count_nonzero(is_last := values[1:] != values[:-1]) < len(values):
+            lasts = np.append(np.flatnonzero(is_last), len(values) - 1)
+            distinct, indexes = values[lasts], np.repeat(np.arange(len(lasts)), np.diff(lasts, prepend=-1))
+        if distinct is not None:
+            return take_columns([pl.Series(column.name, distinct).cast(pl.String).cast(pl.Binary)], indexes)[0]
+    return column.cast(pl.String).cast(pl.Binary)
 
 
 def canonical_column(column: pl.Series) -> pl.Series:

@@ -23,6 +23,7 @@ from moldau.streams.columnar.batch import (
     internal_columns,
     row_numbers,
 )
+from moldau.streams.columnar.frames import drop_columns, select_columns
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.plan import OperatorPlan
@@ -91,6 +92,7 @@ class OperatorTask:
         if computes_versions(plan.step):
             flow.policy, self._policies = _unreported(flow.policy), list(map(_unreported, policies))
         self._write = write
+        self._fields = {index: sender.what.fields for index, sender in plan.inputs.items()}
         self._serdes = [ValueSerde(plan.inputs[index].step.value) for index in sorted(plan.inputs)]
         self.offset = log.end  # the store includes at least the changelog's records before this offset
         try:
@@ -190,7 +192,7 @@ class OperatorTask:
         self.store.close()
 
     def _checked(self, input: int, frame: pl.DataFrame) -> pl.DataFrame:
-        fields = self.plan.inputs[input].what.fields
+        fields = self._fields[input]
         if missing := set([VALUE] if fields is None else fields).difference(frame.columns):
             lacking = "whole values" if fields is None else ", ".join(sorted(missing))
             reason = f"records that an earlier version of the program has repartitioned lack {lacking}"
@@ -230,12 +232,10 @@ class OperatorTask:
             return
         value, count = self.plan.step.value, frame.height
         has_places = OFFSET in frame.columns
-        places = frame.select(TOPIC, PARTITION, OFFSET) if has_places else None
-        own = frame.drop(GROUP_KEY, VALUE, TOPIC, PARTITION, OFFSET, strict=False).with_columns(
-            pl.col(STREAM_TIME if STREAM_TIME in frame.columns else TIME).alias(STREAM_TIME),
-            row_numbers(ROW, count),
-            row_numbers(ORIGIN, count),
-        )
+        places = select_columns(frame, (TOPIC, PARTITION, OFFSET)) if has_places else None
+        times = [] if STREAM_TIME in frame.columns else [frame[TIME].alias(STREAM_TIME)]
+        own = drop_columns(frame, GROUP_KEY, VALUE, TOPIC, PARTITION, OFFSET, ROW, ORIGIN)
+        own = own.hstack([*times, row_numbers(ROW, count), row_numbers(ORIGIN, count)])
         if self._passes_future:
             own = self._with_future_marked(own)
         batch = ColumnBatch(own, value, (lambda: value.from_columns(frame)) if values is None else values)

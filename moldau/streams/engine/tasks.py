@@ -42,6 +42,7 @@ from moldau.streams.columnar.batch import (
     LazyValues,
     row_numbers,
 )
+from moldau.streams.columnar.frames import constant_column
 from moldau.streams.columnar.headers import headers_column
 from moldau.streams.columnar.projection import passes_json
 from moldau.streams.columnar.records import RecordColumns
@@ -185,7 +186,7 @@ class Subtopology:
             target.add(frame.hstack([records, pl.Series(PARTITION, partitions), pl.Series(OFFSET, offsets)]))
 
     def _provenance(self, origins: Places) -> list[pl.Series]:
-        own = pl.repeat(self.policy.source.topic, len(origins), dtype=pl.String, eager=True)
+        own = constant_column(TOPIC, self.policy.source.topic, pl.String, len(origins))
         topics = own if self._topics is None else self._topics[origins]
         partitions, offsets = (each[origins] for each in self._places)
         return [topics.alias(TOPIC), pl.Series(PARTITION, partitions), pl.Series(OFFSET, offsets)]

@@ -10,10 +10,13 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Any
 
+import numpy as np
 import polars as pl
 
 from moldau.streams.aggregation.partial.partial_aggregates import WINDOW, Aggregator
 from moldau.streams.columnar.columns import to_column
+from moldau.streams.columnar.frames import take_rows
+from moldau.streams.engine.stream_time import UNKNOWN
 from moldau.streams.state.disk_store import DiskStore
 from moldau.streams.state.layered_frame import LayeredFrame
 from moldau.streams.state.memory_budget import MemoryBudget
@@ -143,6 +146,10 @@ class AggregateStore(AggregateView):
         changed = []
         begun = []
         updated = {}
+        is_later = parts[WINDOW].to_numpy() > max(self._windows, default=UNKNOWN)
+        if is_later.any():
+            begun.append(parts if is_later.all() else take_rows(parts, np.flatnonzero(is_later)))
+            parts = take_rows(parts, np.flatnonzero(~is_later))
         for window, rows in _by_window(parts):
             if window in self._windows:
                 updated[window] = self._windows[window].copy()

@@ -12,9 +12,12 @@ import polars as pl
 import pytest
 
 from moldau.streams import App, TestDriver, bottom, count, hopping, max, min, session, sum, top, tumbling
+from moldau.streams.aggregation.dynamic import fragments
 from moldau.streams.aggregation.stored import ranked_rows
 from moldau.streams.columnar import grouping
-from moldau.streams.columnar.grouping import first_rows, groups_of, sorted_by
+from moldau.streams.columnar.grouping import find_groups, first_rows, groups_of, sort_order, sorted_by
+from moldau.streams.columnar.keys import group_keys
+from moldau.streams.columnar.serde import key_of
 
 pytest.importorskip("numba")
 pytestmark = pytest.mark.slow  # it compiles kernels
@@ -40,6 +43,32 @@ def test_groups_and_order_are_those_of_polars(seed: int) -> None:
     assert first_rows(frame, frame.columns).to_list() == expected.to_list()
     distinct = frame.with_columns(last=np.random.default_rng(seed).permutation(frame.height))
     assert sorted_by(distinct, distinct.columns).equals(distinct.sort(distinct.columns))
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_runs_and_small_ranges_have_the_groups_keys_and_extremes_of_single_rows(seed: int) -> None:
+    rng, numbers = random.Random(seed), np.random.default_rng(seed)
+    ranges = [[-1, 0, 1], [(1 << 63) - 2, (1 << 63) - 1], list(range(900))]
+    frame = pl.DataFrame(
+        pl.Series(str(at), rng.choices(rng.choice([*VALUES[:4], *ranges]), k=5000)) for at in range(rng.randint(1, 3))
+    )[np.arange(5000) // rng.choice([1, 5, 700])][3 : rng.choice([100, 5000, 5000])]
+    values, groups = numbers.integers(-9, 9, frame.height), find_groups(frame)
+    members: dict[Any, list[int]] = {}
+    for index, row in enumerate(frame.rows()):
+        members.setdefault(row, []).append(index)
+    assert groups.firsts[groups.numbers].tolist() == [members[row][0] for row in frame.rows()]
+    for is_max, find in ((True, np.argmax), (False, np.argmin)):
+        expected = [rows[find(values[rows])] for rows in members.values()]
+        assert groups.extreme_rows(values, is_max=is_max).tolist() == expected
+    assert group_keys(frame).to_list() == list(map(key_of, frame.rows()))
+
+
+@pytest.mark.parametrize("bits", [1, 20, 29, 63])
+@pytest.mark.parametrize("rows", [0, 1, 1000])
+def test_the_sort_order_is_stable_for_any_range(bits: int, rows: int) -> None:
+    rng = np.random.default_rng(bits)
+    first, second = rng.choice(rng.integers(-(1 << bits), 1 << bits, 20), (2, rows))
+    assert sort_order(first, second).tolist() == np.lexsort((second, first)).tolist()
 
 
 def test_values_with_one_hash_are_left_to_polars(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -74,6 +103,9 @@ def results(seed: int) -> dict[str, list[Any]]:
     sales.group_by("item").window(tumbling(second)).aggregate("nulls", low=min("discount")).to("nulls")
     sales.group_by("shop").window(tumbling(second)).aggregate("best", n=count(), best=top(2, by="price")).to("best")
     sales.group_by("shop").window(session(second / 20)).aggregate("visits", **simple).to("visits")
+    per_window.aggregate("first", most=top(1, by="n", ties=True)).to("first")
+    cheapest = {"sales": bottom(1, by="price", ties=True), "discounted": top(1, by="discount")}
+    sales.group_all().window(tumbling(second)).aggregate("cheapest", **cheapest).to("cheapest")
     rng, driver = random.Random(seed), TestDriver(app)
     for begin in range(0, 6000, 2000):
         for time in range(BEGIN_MS + begin, BEGIN_MS + begin + 2000):
@@ -82,7 +114,10 @@ def results(seed: int) -> dict[str, list[Any]]:
                 "sales", Sale(rng.randrange(20), item, rng.randint(-50, 50), discount, time - rng.randrange(300))
             )
         driver.run()
-    return {topic: sorted(map(repr, driver.read(topic))) for topic in ("recent", "ranks", "nulls", "best", "visits")}
+    return {
+        topic: sorted(map(repr, driver.read(topic)))
+        for topic in ("recent", "ranks", "nulls", "best", "visits", "first", "cheapest")
+    }
 
 
 def test_programs_have_the_same_results_without_the_fast_paths(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -90,6 +125,7 @@ def test_programs_have_the_same_results_without_the_fast_paths(monkeypatch: pyte
     for rows in (1, 1 << 30):
         monkeypatch.setattr(grouping, "ROWS_MIN", rows)
         monkeypatch.setattr(ranked_rows, "ROWS_MIN", rows)
+        monkeypatch.setattr(fragments, "_ROWS_MIN", rows)
         found.append(results(seed=0))
     assert all(found[0].values())
     assert found[0] == found[1]

@@ -35,9 +35,11 @@ from moldau.streams.aggregation.partial.exact_sums import (
 from moldau.streams.aggregation.partial.window_assignment import assign_panes, window_end
 from moldau.streams.aggregation.summaries import ResultFailed, Summary, create_summary, result_column, stored_values
 from moldau.streams.columnar.batch import KEY, ORIGIN, ROW, STREAM_TIME, TIME, ColumnBatch, row_numbers
-from moldau.streams.columnar.grouping import first_rows, groups_of, sorted_by
+from moldau.streams.columnar.column_reader import ColumnReader
+from moldau.streams.columnar.frames import constant_column, select_columns, take_columns, take_rows
+from moldau.streams.columnar.grouping import Groups, first_rows, groups_of, sorted_by
 from moldau.streams.columnar.keys import canonical_column
-from moldau.streams.columnar.polars_expressions import DTYPES, to_polars
+from moldau.streams.columnar.polars_expressions import DTYPES
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.topology import KEY_FIELD, TOTAL, WINDOW_END, WINDOW_START, AggregationNode
 from moldau.streams.dsl.values.expressions import FieldExpr
@@ -108,9 +110,8 @@ class Aggregator:
             for (name, expr), kind in zip(self._by.items(), what.group.kinds.values(), strict=False)
             if isinstance(expr, FieldExpr) and (kind.is_exact or kind is FieldType.ANY)
         }
-        self._computed = [
-            to_polars(expr, what.of.schema).alias(name) for name, expr in self._by.items() if name not in self._plain
-        ]
+        computed = {name: expr for name, expr in self._by.items() if name not in self._plain}
+        self._computed = ColumnReader(computed, what.of.schema)
 
     @property
     def shape(self) -> str:
@@ -185,13 +186,15 @@ class Aggregator:
         if separate:
             frame = frame.hstack([frame[ROW].alias(_SINGLE)])
             by.append(_SINGLE)
+        has_kernel = self._summaries or self._is_reducible(frame)
+        numbered = groups_of([frame[name] for name in by]) if has_kernel else None
         if self._summaries:
-            frame = _numbered(frame, by, places)
-        parts = self._partial_by_kernel(frame, by)
+            frame = _numbered(frame, by, places, numbered)
+        parts = None if numbered is None else self._partial_by_kernel(frame, by, numbered)
         if parts is None:
             parts = self._partial_by_polars(frame, by, in_order=separate)
         if self._summaries:
-            parts = self._summarized(parts, GroupedRows(frame, batch))
+            parts = self._summarized(parts, GroupedRows(frame, batch, numbered))
         if separate:
             parts = parts.drop(_SINGLE)
         parts.columns = [*self.columns, RECORDS, ORIGIN]
@@ -208,38 +211,45 @@ class Aggregator:
         parts, groups = _aggregated(frame, by, computed, in_order=in_order)
         return _with_sums(parts, {values.name: sum_values(values, groups, parts.height) for values in inexact})
 
-    def _partial_by_kernel(self, frame: pl.DataFrame, by: Sequence[str]) -> pl.DataFrame | None:
-        """What polars' `group_by` gives in `partial`, if the keys and aggregates are simple."""
-        if not all(part.field is not None or part.merge == "summary" for part in self.parts):
+    def _partial_by_kernel(self, frame: pl.DataFrame, by: Sequence[str], groups: Groups) -> pl.DataFrame | None:
+        """What polars' `group_by` gives in `partial`, if the aggregates are simple."""
+        counts = groups.counts()
+        if (columns := self.reduced_parts(frame, groups, counts)) is None:
             return None
-        if any(frame[part.counted].null_count() for part in self.parts if part.counted):
+        columns += [pl.Series(GROUP, groups.firsts.astype(np.uint32))] if self._summaries else []
+        *keys, origins = take_columns([frame[name] for name in (*by, ORIGIN)], groups.firsts)
+        return pl.DataFrame([*keys, *columns, pl.Series(RECORDS, counts.astype(np.uint32)), origins])
+
+    def _is_reducible(self, frame: pl.DataFrame) -> bool:
+        is_simple = all(part.field is not None or part.merge == "summary" for part in self.parts)
+        return is_simple and not any(frame[part.counted].null_count() for part in self.parts if part.counted)
+
+    def reduced_parts(self, frame: pl.DataFrame, groups: Groups, counts: Numbers) -> list[pl.Series] | None:
+        """Return the parts of each group, with null for summaries. None if polars has to compute them."""
+        if not self._is_reducible(frame):
             return None
-        if (groups := groups_of([frame[name] for name in ([GROUP] if self._summaries else by)])) is None:
-            return None
-        counts, columns = groups.counts(), []
+        columns = []
         for part in self.parts:
             if part.field is None:
-                columns.append(pl.Series(part.name, dtype=pl.Binary).clear(len(counts)))
+                columns.append(constant_column(part.name, None, pl.Binary, len(counts)))
             elif (values := counts if part.field == COUNT else groups.reduced(frame[part.field], part.merge)) is None:
                 return None
             else:
                 columns.append(pl.Series(part.name, values))
-        firsts = pl.Series(groups.firsts.astype(np.uint32))
-        columns += [firsts.alias(GROUP)] if self._summaries else []
-        keys, records = [frame[name].gather(firsts) for name in by], pl.Series(RECORDS, counts.astype(np.uint32))
-        return pl.DataFrame([*keys, *columns, records, frame[ORIGIN].gather(firsts)])
+        return columns
 
     def _merged_by_kernel(self, parts: pl.DataFrame) -> pl.DataFrame | None:
         """What polars' `group_by` gives in `merge`, if the keys and aggregates are simple."""
         if self._summaries or any(self.schema[part.name] != pl.Int64 for part in self.parts):
             return None
+        parts = parts.rechunk()
         if (groups := groups_of([parts[name] for name in self.keys])) is None:
             return None
         operations = {part.name: part.merge for part in self.parts} | ({RECORDS: "sum"} if OFFSET in parts else {})
         places = [PARTITION, OFFSET] if OFFSET in parts else []
         if len(groups.firsts) == parts.height:
-            return parts[[*self.keys, *operations, *places]].rechunk()
-        firsts = parts[[*self.keys, *places]].rechunk()[groups.firsts]
+            return select_columns(parts, [*self.keys, *operations, *places])
+        firsts = take_rows(select_columns(parts, [*self.keys, *places]), groups.firsts)
         columns = [firsts[name] for name in self.keys]
         for name, operation in operations.items():
             if (values := groups.reduced(parts[name], operation)) is None:
@@ -249,10 +259,10 @@ class Aggregator:
 
     def _summarized(self, parts: pl.DataFrame, rows: GroupedRows) -> pl.DataFrame:
         groups = parts.drop_in_place(GROUP).to_list()
-        return parts.with_columns(
-            pl.Series(name, list(map(summary.partial(rows).get, groups)), pl.Binary)
-            for name, summary in self._summaries.items()
-        )
+        for name, summary in self._summaries.items():
+            states = pl.Series(name, list(map(summary.partial(rows).get, groups)), pl.Binary)
+            parts.replace_column(parts.get_column_index(name), states)
+        return parts
 
     def check_size(self, parts: pl.DataFrame, limit: SizeLimit) -> None:
         """Raises OverflowError if a reduced value is too large for the changelog."""
@@ -268,7 +278,7 @@ class Aggregator:
     def _groups(self, frame: pl.DataFrame) -> list[pl.Series]:
         if not self._by:
             return [frame[KEY].cast(pl.String).alias(f"\0by_{KEY_FIELD}")]
-        computed = frame.with_columns(self._computed) if self._computed else frame  # a constant fills every row
+        computed = {column.name: column for column in self._computed(frame)}
         return [
             canonical_column(frame[self._plain[name]].alias(name) if name in self._plain else computed[name])
             for name in self._by
@@ -371,10 +381,13 @@ def _with_sums(parts: pl.DataFrame, sums: dict[str, ExactSums]) -> pl.DataFrame:
     )
 
 
-def _numbered(frame: pl.DataFrame, by: Sequence[str], places: RecordPlaces | None) -> pl.DataFrame:
+def _numbered(
+    frame: pl.DataFrame, by: Sequence[str], places: RecordPlaces | None, groups: Groups | None
+) -> pl.DataFrame:
     """With the columns that summaries need."""
     if OFFSET not in frame.columns:
-        origins = frame[ORIGIN].to_numpy()
+        origins = frame[ORIGIN].to_numpy().astype(np.intp)
         partitions, offsets = (np.full(len(origins), -1),) * 2 if places is None else (each[origins] for each in places)
         frame = frame.hstack([pl.Series(PARTITION, partitions), pl.Series(OFFSET, offsets)])
-    return frame.hstack([first_rows(frame, by).alias(GROUP), pl.Series(SIGN, np.ones(frame.height, np.int64))])
+    firsts = first_rows(frame, by) if groups is None else pl.Series(groups.firsts.astype(np.uint32)[groups.numbers])
+    return frame.hstack([firsts.alias(GROUP), pl.Series(SIGN, np.ones(frame.height, np.int64))])

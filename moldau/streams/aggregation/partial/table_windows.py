@@ -56,14 +56,14 @@ class TableWindows:
         progress = self.rules.advance(progress, now_ms)
         if changed is not None:
             # Only now, because in a backfill most panes begin and end in one commit.
-            gone = [pane for pane in changed[WINDOW].unique().to_list() if pane not in self._store]
+            gone = [pane for pane in _row_counts(changed) if pane not in self._store]
             self._log.put(changed.filter(~pl.col(WINDOW).is_in(gone)) if gone else changed)
             self._unlogged.clear()
         return progress
 
     def _admitted(self, parts: pl.DataFrame, now_ms: int) -> pl.DataFrame:
         """Count and leave out the parts of windows that can no longer be corrected."""
-        window, panes = self._group.fixed_window, set(parts[WINDOW].unique().to_list())
+        window, panes = self._group.fixed_window, set(_row_counts(parts))
         if gone := [pane for pane in panes if not any(map(self.rules.accepts, reversed(pane_windows(window, pane))))]:
             is_gone = parts[WINDOW].is_in(gone)
             records = self._rows.drop_expired(parts.filter(is_gone))
@@ -116,7 +116,7 @@ class TableWindows:
         if not after and (whole := self._small_windows(starts, most_rows)):
             counts: dict[int, int] = {}
             for rows in self._view.rows(whole):
-                counts.update(self._emit_results(rows)[WINDOW].value_counts().iter_rows())
+                counts.update(_row_counts(self._emit_results(rows)))
             return [ClosedRows(counts.get(start, 0)) for start in whole]
         if self._closing is None:
             self._closing = self._view.pages(starts[0], after)
@@ -174,3 +174,10 @@ class TableWindows:
         self._store.remove(pane)
         self._deleting = None
         return 1
+
+
+def _row_counts(rows: pl.DataFrame) -> dict[int, int]:
+    """Return the number of rows of each window."""
+    windows = np.sort(rows[WINDOW].to_numpy(), kind="stable")  # mostly in order already
+    firsts = np.flatnonzero(np.append(len(windows) > 0, windows[1:] != windows[:-1]))
+    return dict(zip(windows[firsts].tolist(), np.diff(firsts, append=len(windows)).tolist(), strict=True))

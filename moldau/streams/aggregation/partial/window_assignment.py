@@ -28,7 +28,9 @@ def assign_panes(window: FixedWindow, grace_ms: int, times: Timestamps, now: Tim
         last = times // window.every_ms
         earlier = last - (np.maximum(times, now - grace_ms) - window.size_ms) // window.every_ms - 1
         return last * window.overlap + earlier, (earlier >= 0) & (now != FUTURE)
-    starts = _calendar_starts(window, times) if isinstance(window, Calendar) else times - times % window.size_ms
+    starts = (
+        _calendar_starts(window, times) if isinstance(window, Calendar) else times // window.size_ms * window.size_ms
+    )
     return starts, _ends(window, starts) + grace_ms > now
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
+from functools import reduce
 from typing import Any
 
 import numpy as np
@@ -15,12 +16,13 @@ import polars as pl
 
 from moldau.streams.aggregation.partial.partial_aggregates import WINDOW, Aggregator
 from moldau.streams.aggregation.partial.window_assignment import first_pane, pane_bounds, pane_windows
+from moldau.streams.columnar.frames import constant_column
 from moldau.streams.dsl.windows import Hopping
 from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, Timestamps
 from moldau.streams.state.aggregate_store import AggregateView
 from moldau.streams.state.closed_windows import ClosedWindows
 
-_ROWS_AT_ONCE = 1 << 18
+_ROWS_AT_ONCE = 1 << 16  # more would not stay in the processor's cache
 _RANGE_ROWS = 1 << 15
 
 
@@ -172,9 +174,8 @@ class HoppingView(WindowView):
             yield self._as(start, list(loaded.values()))
 
     def _as(self, start: int, panes: list[pl.DataFrame]) -> pl.DataFrame:
-        rows = pl.concat([self._empty, *panes])
-        windows = pl.Series(WINDOW, np.full(rows.height, start, np.int64))
-        return pl.DataFrame([windows if each.name == WINDOW else each.rechunk() for each in rows.get_columns()])
+        rows = reduce(pl.DataFrame.vstack, panes, self._empty.clone())
+        return rows.replace_column(rows.get_column_index(WINDOW), constant_column(WINDOW, start, pl.Int64, rows.height))
 
     def touched(self, keys: pl.DataFrame, starts: Sequence[int]) -> pl.DataFrame:
         group, frames = self._aggregator.group, [self._empty]

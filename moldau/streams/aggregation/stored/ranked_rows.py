@@ -10,12 +10,14 @@ from contextlib import suppress
 import polars as pl
 
 from moldau.streams.columnar.batch import CHANGE, STREAM_TIME, TIME
-from moldau.streams.columnar.grouping import first_rows
+from moldau.streams.columnar.frames import select_columns, take_rows
+from moldau.streams.columnar.grouping import find_groups, first_rows
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.topology import AggregationNode, TopologyNode
 from moldau.streams.dsl.values.expression_types import type_of
+from moldau.streams.dsl.values.expressions import FieldExpr
 from moldau.streams.dsl.values.schema import FieldType
 from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.operators.operator import GROUP_KEY
@@ -27,6 +29,9 @@ _GROUP = "\0ranked_group"
 class RankFilter:
     def __init__(self, what: AggregationNode) -> None:
         self._is_ranked = pl.any_horizontal(_is_ranked(each, what) for each in what.aggregates.values())
+        first, *others = what.aggregates.values()
+        self._is_top = first.kind == "top"
+        self._lead = first.by[0].name if first.n == 1 and not others and isinstance(first.by[0], FieldExpr) else None
 
     def candidates(self, frame: pl.DataFrame, sent: TimeProgress | None, progress: TimeProgress) -> pl.DataFrame:
         """`progress` is sent after these rows, and `sent` was before them."""
@@ -41,6 +46,10 @@ class RankFilter:
         return frame
 
     def _ranked(self, frame: pl.DataFrame) -> pl.DataFrame:
+        lead = None if self._lead is None else frame.get_column(self._lead, default=None)
+        if lead is not None and lead.dtype == pl.Int64 and not lead.null_count():
+            groups = find_groups(select_columns(frame, [GROUP_KEY, TIME]))
+            return take_rows(frame, groups.rows_with_extreme(lead.to_numpy(), is_max=self._is_top))
         return frame.hstack([first_rows(frame, [GROUP_KEY, TIME]).alias(_GROUP)]).filter(self._is_ranked).drop(_GROUP)
 
 

@@ -1,0 +1,38 @@
+"""Evaluates expressions to columns. Plain fields and constant strings need no polars query; see `frames`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import polars as pl
+
+from moldau.streams.columnar.frames import constant_column
+from moldau.streams.columnar.polars_expressions import to_polars
+from moldau.streams.dsl.values.expressions import Expr, LiteralExpr
+from moldau.streams.dsl.values.schema import FieldTypes
+
+
+class ColumnReader:
+    """`exprs`: by the names of their columns."""
+
+    def __init__(self, exprs: Mapping[str, Expr], schema: FieldTypes) -> None:
+        self._names = list(exprs)
+        self._fields: dict[str, str] = {}
+        self._constants: dict[str, str] = {}
+        self._computed: dict[str, pl.Expr] = {}
+        for name, expr in exprs.items():
+            column = to_polars(expr, schema)
+            if column.meta.is_column():
+                self._fields[name] = column.meta.output_name()
+            elif isinstance(expr, LiteralExpr) and type(expr.value) is str and column.meta.is_literal():
+                self._constants[name] = expr.value
+            else:
+                self._computed[name] = column
+
+    def __call__(self, frame: pl.DataFrame) -> list[pl.Series]:
+        computed = frame.with_columns(**self._computed) if self._computed else frame  # a constant fills every row
+        columns = {name: computed[name] for name in self._computed}
+        columns |= {name: frame[field].alias(name) for name, field in self._fields.items()}
+        for name, text in self._constants.items():
+            columns[name] = constant_column(name, text, pl.String, frame.height)
+        return [columns[name] for name in self._names]
