@@ -71,6 +71,29 @@ def test_a_record_of_a_long_session_writes_little():
     driver.close()
 
 
+def play_new_users(seed):
+    driver, rng = TestDriver(visits(session(GAP), grace=seed % 3 * GAP)[0], now_ms=NOW), random.Random(seed)
+    for begin in range(0, 240_000, 40_000):
+        for at in range(begin, begin + 40_000, 2000):
+            driver.put("views", View(str(rng.randrange(25)), at + rng.randrange(25_000)))
+        driver.advance(rng.choice([0, 0, 30]) * GAP)
+        if rng.random() < 0.3:
+            driver.restart()
+    driver.send("views", View("last", 10**7))
+    changes = [(record.key, record.value) for record in driver.read("app-visits-changelog") if record.key[:2] == b"kk"]
+    return [(record.value, record.headers) for record in driver.read("out")], sorted(changes, key=lambda pair: pair[0])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(amount("deferred_sessions", test=3, prove=60)))
+def test_deferring_the_timelines_of_new_keys_changes_neither_results_nor_state(seed, monkeypatch):
+    results, changes = play_new_users(seed)
+    assert results
+    assert changes
+    monkeypatch.setattr(timelines.Timelines, "are_new", lambda _, keys: [False] * len(keys))
+    assert play_new_users(seed) == (results, changes)
+
+
 def test_entries_with_and_without_stored_values_are_read():
     entry = b"\x09\x01\xc4\x02\x91\xc0\x00\x00\x90"
     short, long = timelines._decode_page(b"\x92\x96" + entry + b"\x97" + entry + b"\x93\xc4\x02id\x10\x81\x00\x05")

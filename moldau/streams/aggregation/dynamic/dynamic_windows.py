@@ -9,6 +9,7 @@ import logging
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property, partial
+from operator import itemgetter
 from typing import NamedTuple, TypeVar
 
 import numpy as np
@@ -228,13 +229,13 @@ class DynamicWindows(ABC):
             if latest > passed:
                 size = sum(size for end, size in closed if end > passed)
                 self._retention.add(now_ms, latest, size, self._group.revise_ms, self._group.revise_bytes)
-        self._flush_if_large(keys)
+        self._flush_if_large()
         return len(keys)
 
     def _emit_due(self, now_ms: int) -> None:
         while keys := self._early_timers.take(now_ms):
             self._emit_early(keys)
-            self._flush_if_large(keys)
+            self._flush_if_large()
 
     def _delete_due(self) -> None:
         horizon = self._retention.horizon
@@ -250,15 +251,20 @@ class DynamicWindows(ABC):
         keys = self._delete_timers.take(until, most)
         for key, line in zip(keys, self._timelines.load(keys), strict=True):
             self._timelines.trim(key, line, until)
-        self._flush_if_large(keys)
+        self._flush_if_large()
         return len(keys)
 
-    def _flush_if_large(self, keys: list[bytes]) -> None:
-        if max(len(keys), len(self._results)) > _BUFFERED_ROWS // 16:
+    def _flush_if_large(self) -> None:
+        if len(self._timelines) > _BUFFERED_ROWS // 16:
             self._flush()
+        elif len(self._results) > _BUFFERED_ROWS // 16:
+            self._flush_results()
 
     def _flush(self) -> None:
         self._timelines.flush()
+        self._flush_results()
+
+    def _flush_results(self) -> None:
         results, self._results = self._results, []
         if results:
             for some, frame in self._attempt(results, self._finished):
@@ -350,7 +356,7 @@ class DynamicWindows(ABC):
         frame = batch.with_fields(name for expr in self._group.by.values() for name in fields_of(expr))
         times = frame[TIME].to_numpy()
         ordered = key_order(frame.select(GROUP_KEY), times)
-        keys = frame[GROUP_KEY].gather(ordered.firsts)
+        keys = frame[GROUP_KEY].rechunk()[ordered.firsts]
         if not self._by:
             try:
                 keys.cast(pl.String)
@@ -393,7 +399,7 @@ class DynamicWindows(ABC):
         return error
 
     def _finished(self, results: Sequence[WindowResult]) -> pl.DataFrame:
-        keys, groups, starts, ends, parts = ([each[at] for each in results] for at in range(5))
+        keys, groups, starts, ends, parts = (list(map(itemgetter(at), results)) for at in range(5))
         if self._groups is None:
             ((name, dtype),) = self._schema.items()
             column = pl.Series(name, keys, pl.Binary)
@@ -401,20 +407,20 @@ class DynamicWindows(ABC):
                 column = pl.Series(name, list(map(plain_key, column)), pl.Binary)
             frame = (column if dtype == pl.Binary else column.cast(pl.String).cast(dtype)).to_frame()
         else:
-            frame = self._groups.decode(groups)  # type: ignore[arg-type]
+            frame = self._groups.decode(groups)
         bounds = [pl.Series(WINDOW_START, starts, pl.Int64), pl.Series(WINDOW_END, ends, pl.Int64)]
-        return frame.hstack([*bounds, *self._aggregates(parts)])  # type: ignore[arg-type]
+        return frame.hstack([*bounds, *self._aggregates(parts)])
 
     def _aggregates(self, parts: Sequence[bytes]) -> pl.DataFrame:
         return self._parts.finish(parts)
 
     def _emit(self, results: Sequence[WindowResult], frame: pl.DataFrame) -> None:
-        keys, _, _, _, _, changes, headers = zip(*results, strict=True)
+        keys, changes, headers = (list(map(itemgetter(at), results)) for at in (0, 5, 6))
         own = [
             pl.Series(KEY, keys, pl.Binary),
             (frame[WINDOW_END] + (self._END_OFFSET - self._backdated_ms)).alias(TIME),
         ]
-        if min(changes) != ChangeKind.INSERT:
+        if changes.count(ChangeKind.INSERT) < len(changes):
             own.append(pl.Series(CHANGE, np.asarray(changes, np.int8)))
         if any(headers):
             own.append(pl.Series(HEADERS, headers, pl.Binary))

@@ -1,4 +1,4 @@
-"""Sessionizes a batch before it is repartitioned, so that a key's records travel as one row.
+"""Sessionizes a batch before it is repartitioned, so that a key's records travel as one row for each gap's length.
 
 A fragment is the row of its first record with the columns LAST, RECORDS and one for each part. Records that need a
 decision or may fail stay as they are, and the operator handles both kinds of rows.
@@ -16,9 +16,10 @@ import polars as pl
 from moldau.streams.aggregation.dynamic.numbered_parts import ID, NumberedParts, Numbers
 from moldau.streams.aggregation.partial.partial_aggregates import RECORDS
 from moldau.streams.aggregation.partial.window_assignment import Mask, late_records
-from moldau.streams.columnar.batch import KEY, STREAM_TIME, TIME, ColumnBatch, evaluated
-from moldau.streams.columnar.grouping import Groups, first_rows, groups_of
-from moldau.streams.columnar.polars_expressions import to_polars
+from moldau.streams.columnar.batch import KEY, STREAM_TIME, TIME, ColumnBatch
+from moldau.streams.columnar.column_reader import ColumnReader
+from moldau.streams.columnar.frames import take_rows
+from moldau.streams.columnar.grouping import find_groups, sort_order
 from moldau.streams.dsl.topology import AggregationNode, TopologyNode
 from moldau.streams.dsl.windowing import SessionNode
 from moldau.streams.dsl.windows import Session
@@ -26,6 +27,7 @@ from moldau.streams.engine.stream_time import FUTURE, Timestamps
 
 LAST = "\0last"
 
+_PERIOD = "\0period"
 _ROWS_MIN = 512  # fewer are cheaper to send than to combine
 _COMMUTATIVE = ("count", "sum", "min", "max", "mean")
 
@@ -45,15 +47,9 @@ class KeyOrder(NamedTuple):
 
 
 def key_order(keys: pl.DataFrame, times: Timestamps) -> KeyOrder:
-    if (groups := groups_of(keys.get_columns())) is None:
-        rows = first_rows(keys, keys.columns).to_numpy()
-        is_first = rows == np.arange(len(rows))
-        groups = Groups(np.flatnonzero(is_first), (np.cumsum(is_first) - 1)[rows])
-    firsts = groups.firsts
-    numbers = groups.numbers.astype(np.uint16 if len(firsts) <= 1 << 16 else np.int64)  # for a radix sort
-    order = np.argsort(times, kind="stable")
-    order = order[np.argsort(numbers[order], kind="stable")]
-    return KeyOrder(firsts, order, numbers[order].astype(np.int64))
+    firsts, numbers = find_groups(keys)
+    order = sort_order(numbers, times)
+    return KeyOrder(firsts, order, numbers[order])
 
 
 class SessionCombiner:
@@ -61,8 +57,7 @@ class SessionCombiner:
         self._what = what
         self._window = window
         self._parts = NumberedParts(what)
-        by = what.group.by
-        self._by = [to_polars(expr, what.of.schema).alias(name) for name, expr in by.items()] or [pl.col(KEY)]
+        self._keys = ColumnReader(what.group.by, what.of.schema)
 
     def combine(self, batch: ColumnBatch) -> Sequence[ColumnBatch]:
         if len(batch) >= _ROWS_MIN:
@@ -72,7 +67,7 @@ class SessionCombiner:
 
     def _combined(self, batch: ColumnBatch) -> Sequence[ColumnBatch]:
         frame, rest = batch.with_fields(self._what.columns), []
-        keys, now = evaluated(frame, self._by), frame[STREAM_TIME].to_numpy()
+        keys, now = pl.DataFrame(self._keys(frame) or [frame[KEY]]), frame[STREAM_TIME].to_numpy()
         is_dropped = late_records(self._window, self._what.group.grace_ms, frame[TIME].to_numpy(), now) | (
             now == FUTURE
         )
@@ -84,15 +79,16 @@ class SessionCombiner:
         if is_dropped.any():
             rest = [batch.having(frame.filter(pl.Series(is_dropped)))]
             frame, keys = (each.filter(pl.Series(~is_dropped)) for each in (frame, keys))
-        ordered = key_order(keys, frame[TIME].to_numpy())
-        times = frame[TIME].to_numpy()[ordered.order]
-        is_first = (np.diff(ordered.numbers, prepend=-1) != 0) | (np.diff(times, prepend=0) >= self._window.gap_ms)
-        parts = self._parts.portable(batch.having(frame.with_columns(ordered.run_numbers(is_first))))
-        if parts is None:
+        times = frame[TIME].to_numpy()
+        # A key's records in one period of a gap's length are in one session, in whatever order they come.
+        periods = pl.Series(_PERIOD, (times - times.min()) // self._window.gap_ms)
+        groups = find_groups(keys.hstack([periods]))
+        counts = groups.counts()
+        if (parts := self._parts.portable(batch.having(frame), groups, counts)) is None:
             return [batch]
-        bounds = np.append(np.flatnonzero(is_first), len(times))
-        added = [pl.Series(LAST, times[bounds[1:] - 1]), pl.Series(RECORDS, np.diff(bounds)), *parts]
-        return [batch.having(frame[ordered.order[bounds[:-1]]].hstack(added)), *rest]
+        earliest, latest = (groups.extreme_rows(times, is_max=is_max) for is_max in (False, True))
+        added = [pl.Series(LAST, times[latest]), pl.Series(RECORDS, counts), *parts]
+        return [batch.having(take_rows(frame, earliest).hstack(added)), *rest]
 
 
 def combiner_of(node: TopologyNode) -> SessionCombiner | None:

@@ -13,7 +13,7 @@ import polars as pl
 
 from moldau.streams.aggregation.partial.partial_aggregates import WINDOW, Aggregator
 from moldau.streams.columnar.batch import ColumnBatch
-from moldau.streams.columnar.grouping import sorted_by
+from moldau.streams.columnar.grouping import Groups, sorted_by
 from moldau.streams.columnar.serde import Broken, stored_row
 from moldau.streams.dsl.topology import AggregationNode, Grouping
 from moldau.streams.dsl.values.expressions import FieldExpr
@@ -64,12 +64,16 @@ class NumberedParts:
         """The parts of a batch whose frame has the column ID."""
         return self._rows.encode(sorted_by(self._aggregator.partial(batch).frame, [ID]))
 
-    def portable(self, batch: ColumnBatch) -> pl.DataFrame | None:
-        """As `partial`, in columns that can travel with records. None if a sum is likely to overflow the state."""
-        parts = self._aggregator.partial(batch).frame
+    def portable(self, batch: ColumnBatch, groups: Groups, counts: Numbers) -> list[pl.Series] | None:
+        """The parts of groups, as columns that can travel with records. None if a sum may overflow the state."""
+        if (columns := self._aggregator.reduced_parts(batch.frame, groups, counts)) is not None:
+            parts = pl.DataFrame(columns)
+        else:
+            numbered = batch.having(batch.frame.hstack([pl.Series(ID, groups.numbers)]))
+            parts = sorted_by(self._aggregator.partial(numbered).frame, [ID])
         if self._aggregator.has_huge_sum(parts):
             return None
-        return sorted_by(parts, [ID]).select(pl.col(name).alias(other) for name, other in self._portable.items())
+        return [parts[name].alias(other) for name, other in self._portable.items()]
 
     def merge_portable(self, frame: pl.DataFrame) -> list[bytes]:
         """The merged parts of a frame with ID and the columns from `portable`."""

@@ -14,7 +14,8 @@ record. Use `timestamp="last_record"` then, which does not change `window_end`.
 
 Implementation:
 
-Each entry of a key's timeline is one session.
+Each entry of a key's timeline is one session. The only session of a new key gets its timeline at the end of the commit,
+because in a backfill most are closed and deleted by then.
 """
 
 from __future__ import annotations
@@ -23,8 +24,9 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from datetime import timedelta
 from functools import partial
-from itertools import chain
-from operator import attrgetter
+from itertools import chain, compress, repeat
+from operator import attrgetter, itemgetter
+from typing import Any
 
 import numpy as np
 import polars as pl
@@ -44,12 +46,15 @@ from moldau.streams.aggregation.dynamic.timelines import (
 from moldau.streams.aggregation.partial.result_headers import EARLY, revision_headers
 from moldau.streams.aggregation.partial.window_assignment import Mask
 from moldau.streams.columnar.batch import ChangeKind
+from moldau.streams.columnar.grouping import sort_order
+from moldau.streams.columnar.records import Numbers
 from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.dsl.windows import Session
 from moldau.streams.engine.stream_time import Timestamps
 from moldau.streams.operators.operator import OperatorContext
 
 _start = attrgetter("start")
+_end_and_key = itemgetter(3, 0)
 
 # Key, timeline, the place from which its entries are replaced, their replacement, and the end of the first new one.
 _Change = tuple[bytes, Timeline, int, list[Entry], int]
@@ -68,6 +73,9 @@ class Sessions(DynamicWindows):
         self._long = LongSessions(self._what, self._parts, context.store)
         # Long sessions and users' functions need each session's parts before the next record is added.
         self._prepares_singly = self._group.emits_each and not (self._long.is_used or self._what.calls_functions)
+        self._defers_timelines = self._group.early_ms is None and not self._long.is_used
+        self._deferred: dict[bytes, WindowResult] = {}  # open sessions without a timeline, by key
+        self._deferred_closed: list[WindowResult] = []
 
     def _is_expired(self, times: Timestamps) -> Mask:
         return times < self._retention.horizon
@@ -75,22 +83,35 @@ class Sessions(DynamicWindows):
     def _prepare(self, records: SortedRecords) -> Callable[[], None]:
         if self._prepares_singly and LAST not in records.batch.frame.columns:
             return self._prepare_singly(records)
+        self._create_timelines()
         gap_ms, times = self._window.reach_ms, records.times
         is_new_key, latest = records.is_new_key, times
         if LAST in records.batch.frame.columns:  # the fragments of several senders overlap
-            spans = pl.DataFrame({"key": records.ordered.numbers, "last": records.column(LAST)})
-            latest = spans.select(pl.col("last").cum_max().over("key")).to_series().to_numpy()
+            latest = _running_maxima(records.ordered.numbers, records.column(LAST))
         is_first = is_new_key | (times - np.roll(latest, 1) >= gap_ms)
         first = np.flatnonzero(is_first)
-        ends = latest[np.append(first[1:], len(times)) - 1] + gap_ms
-        sessions = list(map(Entry, ends.tolist(), times[first].tolist(), self._partial(records, is_first)))
-        bounds = [*np.flatnonzero(is_new_key[first]).tolist(), len(sessions)]
+        ends = (latest[np.append(first[1:], len(times)) - 1] + gap_ms).tolist()
+        starts, new_parts = times[first].tolist(), self._partial(records, is_first)
+        offsets = np.append(np.flatnonzero(is_new_key[first]), len(first))
+        is_deferred = np.zeros(len(records.keys), np.bool_)
+        if self._defers_timelines:
+            is_deferred = (np.diff(offsets) == 1) & np.array(self._timelines.are_new(records.keys), np.bool_)
+        by_key, by_session = is_deferred.tolist(), np.repeat(is_deferred, np.diff(offsets)).tolist()
+        deferred: Iterator[Any] = zip(
+            *(compress(column, by_key) for column in (records.keys, records.groups)),
+            *(compress(column, by_session) for column in (starts, ends, new_parts)),
+            repeat(ChangeKind.INSERT),
+            repeat(revision_headers(0)),
+            strict=False,
+        )
+        others, bounds = np.flatnonzero(~is_deferred).tolist(), offsets.tolist()
+        keys = [records.keys[at] for at in others]
+        is_exact = self._exact_times is not None  # then a session that ends at the same time may continue
         changes: list[_Change] = []
         joins: list[_Join] = []
-        for at, (key, line) in enumerate(zip(records.keys, self._timelines.load(records.keys), strict=True)):
-            new = sessions[bounds[at] : bounds[at + 1]]
+        for at, key, line in zip(others, keys, self._timelines.load(keys), strict=True):
+            new = [Entry(ends[index], starts[index], new_parts[index]) for index in range(bounds[at], bounds[at + 1])]
             line.group, end = line.group or records.groups[at], new[0].time
-            is_exact = self._exact_times is not None  # then a session that ends at the same time may continue
             if line.pages:
                 self._timelines.unfold(key, line, new[0].start + 1 - is_exact)
             place = bisect_right(line.entries, new[0].start - is_exact, key=entry_time)
@@ -101,7 +122,7 @@ class Sessions(DynamicWindows):
         numbers = [number for number, join in enumerate(joins) for _ in join[3]]
         for join, parts in zip(joins, self._parts.merge(pieces, numbers), strict=True):
             join[2].parts = parts
-        return partial(self._apply, changes, joins)
+        return partial(self._apply, changes, joins, list(deferred))
 
     def _joined(self, key: bytes, line: Timeline, sessions: list[Entry], joins: list[_Join]) -> list[Entry]:
         """Replace each run of overlapping sessions by a new one, and add that to `joins`."""
@@ -171,7 +192,9 @@ class Sessions(DynamicWindows):
                 self._close_timers.added.append((session.time, key))
             self._publish(key, line, session, EMITTED_EARLY)
 
-    def _apply(self, changes: list[_Change], joins: list[_Join]) -> None:
+    def _apply(self, changes: list[_Change], joins: list[_Join], deferred: list[WindowResult]) -> None:
+        self._deferred = {result[0]: result for result in deferred}
+        self._close_timers.added += map(_end_and_key, deferred)
         for key, line, session, members in joins:
             for member in members:
                 if member.emitted or member.revision or member.replaces:
@@ -199,7 +222,16 @@ class Sessions(DynamicWindows):
             self._results.append((key, line.group, member.start, member.time, parts, ChangeKind.RETRACT, None))
 
     def _close(self, keys: list[bytes], until: int) -> Iterator[tuple[int, int]]:
-        for key, line in zip(keys, self._timelines.load(keys), strict=True):
+        deferred = self._deferred
+        lines = iter(self._timelines.load([key for key in keys if key not in deferred]))
+        for key in keys:
+            if (result := deferred.get(key)) is not None:
+                if result[3] <= until:  # else the timer is left from a deleted session
+                    self._results.append(deferred.pop(key))
+                    self._deferred_closed.append(result)
+                    yield result[3], ENTRY_BYTES + len(key) + len(result[4])
+                continue
+            line = next(lines)
             if line.due <= until:
                 if line.pages:
                     self._timelines.unfold(key, line, line.due)
@@ -249,9 +281,28 @@ class Sessions(DynamicWindows):
     def _aggregates(self, parts: Sequence[bytes]) -> pl.DataFrame:
         return self._long.finish(parts)
 
+    def _create_timelines(self) -> None:
+        """Give a timeline to each deferred session that has to be kept."""
+        create, horizon = self._timelines.create, self._retention.horizon
+        for key, group, start, end, parts, _, _ in self._deferred.values():
+            create(key, Timeline([Entry(end, start, parts)], end, group))
+        for key, group, start, end, parts, _, _ in self._deferred_closed:
+            if end > horizon:
+                create(key, Timeline([Entry(end, start, parts, CLOSED)], NEVER, group))
+                self._delete_timers.added.append((end, key))
+        self._deferred, self._deferred_closed = {}, []
+
     def _delete(self, most: int) -> int:
+        self._create_timelines()  # every commit gets here, once its horizon is known
         return super()._delete(most) + (self._long.delete(self._retention.horizon, most) if self._long.is_used else 0)
 
 
 def _overlapping(sessions: list[Entry], start: int, end: int) -> slice:
     return slice(bisect_right(sessions, start, key=entry_time), bisect_left(sessions, end, key=_start))
+
+
+def _running_maxima(numbers: Numbers, times: Timestamps) -> Timestamps:
+    """Return the latest time so far among the rows with each row's number. The numbers ascend."""
+    order, ranks = sort_order(numbers, times), np.empty(len(times), np.int64)
+    ranks[order] = np.arange(len(times))
+    return times[order[np.maximum.accumulate(ranks)]]

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
+from itertools import compress
 from operator import attrgetter, itemgetter
 from typing import Any
 
@@ -94,6 +95,22 @@ class Timelines:
         for key, data in zip(missing, self._store.get_many([_HEAD + key for key in missing]), strict=True):
             loaded[key] = Timeline([]) if data is None else _decode_timeline(data), data
         return [loaded[key][0] for key in keys]
+
+    def __len__(self) -> int:
+        """Return the number of loaded timelines."""
+        return len(self._loaded)
+
+    def are_new(self, keys: Sequence[bytes]) -> list[bool]:
+        """Return whether each key has no timeline, and load those that exist."""
+        loaded, stored = self._loaded, self._store.get_many([_HEAD + key for key in keys])
+        for key, data in compress(zip(keys, stored, strict=True), stored):
+            if key not in loaded:
+                loaded[key] = _decode_timeline(data or b""), data
+        return [key not in loaded for key in keys]
+
+    def create(self, key: bytes, line: Timeline) -> None:
+        """Add the timeline of a key that has none in the store."""
+        self._loaded[key] = line, None
 
     def unfold(self, key: bytes, line: Timeline, since: int) -> None:
         """Make `line.entries` complete from a time on."""
