@@ -36,7 +36,9 @@ import polars as pl
 
 from moldau.streams.aggregation.partial.partial_aggregates import OFFSET, PARTITION
 from moldau.streams.columnar.batch import CHANGE, KEY, STREAM_TIME, TIME, ChangeKind, concat_rows, internal_columns
-from moldau.streams.columnar.keys import partitions_of
+from moldau.streams.columnar.frames import drop_columns, select_columns, take_columns, take_rows
+from moldau.streams.columnar.grouping import sort_order
+from moldau.streams.columnar.keys import integer_keys, partitions_of
 from moldau.streams.columnar.polars_expressions import DTYPES
 from moldau.streams.dsl.join_results import LEFT, LEFT_ONLY, RIGHT
 from moldau.streams.dsl.stream_joins import FOREVER, StreamJoinNode
@@ -104,7 +106,10 @@ class StreamJoinOperator:
         self._new[sender.input].append(frame.hstack([pl.Series(SEQUENCE, np.arange(first, self._state.sequence))]))
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
-        time = progress.combined
+        with self._rows[LEFT].buffered(), self._rows[RIGHT].buffered():
+            return self._advance(progress.combined, now_ms)
+
+    def _advance(self, time: TimeProgress, now_ms: int) -> TimeProgress:
         new = [self._accepted(side) for side in _SIDES]
         for side, frame in enumerate(new):
             if frame is not None and CHANGE in frame.columns:
@@ -171,20 +176,21 @@ class StreamJoinOperator:
         names += [] if self._node.has_int_key else [GROUP_KEY]
         names += [STREAM_TIME] if self._keeps_stream_time else []
         names += [KEY] if self._node.sides[side].is_updating else []
-        return frame.select(*names, *(_passed_on(frame) if side == LEFT else ()))
+        return select_columns(frame, [*names, *(_passed_on(frame) if side == LEFT else ())])
 
     def _insert(self, side: int, frame: pl.DataFrame) -> None:
         order, other = row_order(frame), 1 - side
-        stored = self._stored(side, frame).rechunk()[order]
+        stored = take_rows(self._stored(side, frame), order)
         reports = None if self._has_pairs else every_pair
         if matches := self._partners(side, stored, self._unmatched[other], reports):
             matched = self._unmatched[other].remove(matches[1])
             assert matched is not None
             self._retracted.append(self._alone(other, matched))
-        located = stored if self._test is None else frame[order]  # a failure names the record's offset
+        located = stored if self._test is None else take_rows(frame, order)  # a failure names the record's offset
         if self._has_pairs:
             if matches := self._partners(side, located, self._rows[other], every_pair):
-                self._results.append(self._pairs(side, frame[order[matches[0]]], matches[1]))
+                places = take_columns([frame[name] for name in _PLACES if name in frame.columns], order[matches[0]])
+                self._results.append(self._pairs(side, take_rows(stored, matches[0]).hstack(places), matches[1]))
             if self._is_outer(side):
                 self._candidates[side].append(without_matches(stored, matches))
         elif side == LEFT:  # `_close` reports the pairs with later rows
@@ -384,7 +390,7 @@ class StreamJoinOperator:
         )
 
     def _keys(self, rows: pl.DataFrame) -> pl.Series:
-        keys = rows[GROUP_KEY] if GROUP_KEY in rows.columns else rows[CODE].cast(pl.String).cast(pl.Binary)
+        keys = rows[GROUP_KEY] if GROUP_KEY in rows.columns else integer_keys(rows[CODE])
         return keys.alias(KEY)
 
     def _values(self, side: int, rows: pl.DataFrame) -> list[pl.Series]:
@@ -396,7 +402,7 @@ class StreamJoinOperator:
         """Retractions come first: they concern only the results of earlier commits."""
         retraction = pl.lit(int(ChangeKind.RETRACT), pl.Int8).alias(CHANGE)
         frames = [
-            concat_rows(some).sort(_ORDER).drop(_ORDER)
+            _in_arrival_order(concat_rows(some))
             for some in ([each.with_columns(retraction) for each in self._retracted], self._results)
             if some
         ]
@@ -500,6 +506,10 @@ class StreamJoinOperator:
             if lacking and (rows.chunks or len(self._output)):
                 which = "left" if side == LEFT else "right"
                 raise StateMismatch(self._node.name, f"the stored rows of its {which} side lack {', '.join(lacking)}")
+
+
+def _in_arrival_order(results: pl.DataFrame) -> pl.DataFrame:
+    return take_rows(drop_columns(results, *_ORDER), sort_order(*(results[name].to_numpy() for name in _ORDER)))
 
 
 def _passed_on(frame: pl.DataFrame) -> list[str]:

@@ -11,7 +11,8 @@ and a bounded cache of decoded chunks are kept in memory.
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 
 import msgspec
 import numpy as np
@@ -19,7 +20,9 @@ import numpy.typing as npt
 import polars as pl
 
 from moldau.streams.columnar.batch import TIME
-from moldau.streams.state.formats.shuffle_format import frame_from_bytes, frame_to_bytes
+from moldau.streams.columnar.frames import take_rows
+from moldau.streams.columnar.grouping import sort_order
+from moldau.streams.state.formats.shuffle_format import frame_from_bytes, frame_to_bytes, row_bytes
 from moldau.streams.state.keyed_store import KeyedStore, key_time, prefix_end, time_key
 
 Numbers = npt.NDArray[np.int64]
@@ -83,6 +86,17 @@ class SortedRows:
         stored = store.range(self._infos, prefix_end(self._infos))
         self.chunks = {key_time(key[len(self._infos) :]): _decode_info(value) for key, value in stored}
         self._next = max(self.chunks, default=-1) + 1
+        self._unwritten: dict[int, pl.DataFrame] = {}
+        self._is_buffered = False
+
+    @contextmanager
+    def buffered(self) -> Iterator[None]:
+        """Write added chunks only at the end. Until then they need no decoding, and many are dropped again."""
+        self._is_buffered = True
+        yield
+        self._is_buffered = False
+        while self._unwritten:
+            self._put(*self._unwritten.popitem())
 
     def add(self, frame: pl.DataFrame) -> None:
         """`frame` is `in_order`."""
@@ -103,7 +117,7 @@ class SortedRows:
         hits = list(self._hits(codes, earliest, latest))
         if not hits:
             return None
-        frames = [self._frame(number)[rows] for number, _, rows in hits]
+        frames = [take_rows(self._frame(number), rows) for number, _, rows in hits]
         return np.concatenate([asked for _, asked, _ in hits]), pl.concat(frames, how="diagonal")
 
     def remove(self, frame: pl.DataFrame) -> pl.DataFrame | None:
@@ -144,6 +158,7 @@ class SortedRows:
 
     def drop(self, number: int) -> None:
         del self.chunks[number]
+        self._unwritten.pop(number, None)
         self._cache.discard(self._rows + time_key(number))
         self._store.delete(self._infos + time_key(number))
         self._store.delete(self._rows + time_key(number))
@@ -167,6 +182,8 @@ class SortedRows:
                 yield number, asked + starts[at], rows
 
     def _index(self, number: int) -> tuple[Numbers, Numbers]:
+        if (frame := self._unwritten.get(number)) is not None:
+            return frame[CODE].to_numpy(), frame[TIME].to_numpy()
         count = self.chunks[number].rows
         both = np.frombuffer(self._data(number), "<i8", 2 * count)
         return both[:count], both[count:]
@@ -177,6 +194,8 @@ class SortedRows:
         return data
 
     def _frame(self, number: int) -> pl.DataFrame:
+        if number in self._unwritten:
+            return self._unwritten[number]
         key = self._rows + time_key(number)
         if (frame := self._cache.get(key)) is None:
             data, count = self._data(number), self.chunks[number].rows
@@ -195,18 +214,26 @@ class SortedRows:
     def _write(self, frame: pl.DataFrame, level: int) -> None:
         if not frame.height:
             return
-        rest = frame.clone()
-        codes, times = (rest.drop_in_place(name).to_numpy().astype("<i8", copy=False) for name in (CODE, TIME))
-        data = b"".join([codes.tobytes(), times.tobytes(), frame_to_bytes(rest)])
-        if len(data) > max(2 * CHUNK_BYTES, 1 << 19) and frame.height > 1:  # its rows differ in size
+        if (
+            row_bytes(frame) * frame.height > max(2 * CHUNK_BYTES, 1 << 19) and frame.height > 1
+        ):  # its rows differ in size
             self._write(frame[: frame.height // 2], level)
             self._write(frame[frame.height // 2 :], level)
             return
         number, self._next = self._next, self._next + 1
-        size = int(frame.estimated_size())
+        size, codes, times = int(frame.estimated_size()), frame[CODE].to_numpy(), frame[TIME].to_numpy()
         self.chunks[number] = ChunkInfo(
             frame.height, size, int(codes[0]), int(codes[-1]), int(times.min()), int(times.max()), level
         )
+        if self._is_buffered:
+            self._unwritten[number] = frame
+        else:
+            self._put(number, frame)
+
+    def _put(self, number: int, frame: pl.DataFrame) -> None:
+        rest = frame.clone()
+        codes, times = (rest.drop_in_place(name).to_numpy().astype("<i8", copy=False) for name in (CODE, TIME))
+        data = b"".join([codes.tobytes(), times.tobytes(), frame_to_bytes(rest)])
         self._store.put(self._rows + time_key(number), data)
         self._save(number)
 
@@ -246,17 +273,12 @@ class SortedRows:
 
 def in_order(frame: pl.DataFrame) -> pl.DataFrame:
     """Sorted by code, then by time."""
-    return frame if frame.height < 2 else frame.rechunk()[row_order(frame)]
+    return frame if frame.height < 2 else take_rows(frame, row_order(frame))
 
 
 def row_order(frame: pl.DataFrame) -> Numbers:
     """The indexes that put a frame, which is not empty, `in_order`."""
-    codes, times = frame[CODE].to_numpy(), frame[TIME].to_numpy()
-    lowest, first = int(codes.min()), int(times.min())
-    span = int(times.max()) - first + 1
-    if (int(codes.max()) - lowest + 1) * span < 1 << 63:  # sorting one number is several times as fast
-        return np.argsort((codes - lowest) * span + (times - first))
-    return np.lexsort((times, codes))
+    return sort_order(frame[CODE].to_numpy(), frame[TIME].to_numpy())
 
 
 def _matches(
