@@ -48,9 +48,11 @@ class Projection:
             version is then built beside the live one, and replaces it when it has caught up.
         max_parked: Above 0, an event on which a handler fails is parked, and the view continues with the other streams.
             The run ends if more events than this would be parked, or wait for a parked event of their stream.
+        max_pipelined: The number of writes that handlers may send to PostgreSQL before their responses are read. With
+            0, each statement waits for its response.
 
     Raises:
-        ValueError: The version is not an integer from 1 to 9,999,999, or `max_parked` is negative.
+        ValueError: The version is not an integer from 1 to 9,999,999, or `max_parked` or `max_pipelined` is negative.
 
     Example:
         >>> from sqlalchemy import Column, Integer, MetaData, String, Table
@@ -67,16 +69,19 @@ class Projection:
         [{'account': 'acc-1', 'amount': 10}]
     """
 
-    def __init__(self, name: str, tables: Sequence[Table], *, version: int = 1, max_parked: int = 0) -> None:
+    def __init__(
+        self, name: str, tables: Sequence[Table], *, version: int = 1, max_parked: int = 0, max_pipelined: int = 100
+    ) -> None:
         if type(version) is not int or not 1 <= version <= VERSION_MAX:
             raise ValueError(f"projection {name}: version must be an integer from 1 to {VERSION_MAX:,}")
-        if type(max_parked) is not int or max_parked < 0:
-            raise ValueError(f"projection {name}: max_parked must be an integer of 0 or more")
+        for option, limit in ("max_parked", max_parked), ("max_pipelined", max_pipelined):
+            if type(limit) is not int or limit < 0:
+                raise ValueError(f"projection {name}: {option} must be an integer of 0 or more")
         self.name = name
         self.tables = tuple(tables)
         self.version = version
         self.max_parked = max_parked
-        self._handlers = Handlers(name)
+        self._handlers = Handlers(name, max_pipelined)
 
     def on(self, *events: type) -> Callable[[H], H]:
         """Register the decorated function as the handler of some event types.
