@@ -17,7 +17,7 @@ from moldau.eventstore.events.deleted import Deleted
 from moldau.eventstore.events.event_types import WRAPPED, EventTypes, NamedType, parse_members, stored_names, tag_of
 from moldau.eventstore.events.personal import ENVELOPE, FORGOTTEN_TYPE, Forgotten
 from moldau.eventstore.events.personal_fields import check_markers
-from moldau.eventstore.events.read_back import loss, unprotected_class
+from moldau.eventstore.events.read_back import is_plain, loss, unprotected_class
 from moldau.eventstore.events.split import Split
 from moldau.eventstore.events.typed_json import ENCODER, JsonMismatch, check_depth, decode_hook, describe
 from moldau.eventstore.events.upcasting import Upcast, Upcasters, UpcastFailed
@@ -91,9 +91,10 @@ class EventCodec:
             decoded = self._one.decode(data)
             check_depth(data)
             if not ATOMS.issuperset(map(type, msgspec.structs.astuple(event))):
-                if problem := loss(event, decoded):
-                    raise JsonMismatch(problem)
-                self._require_protected(event)
+                if not is_plain(event, decoded):
+                    if problem := loss(event, decoded):
+                        raise JsonMismatch(problem)
+                    self._require_protected(event)
                 self._require_stable(decoded, data)
         except RecursionError:
             raise InvalidEvent(f"{type(event).__name__} was not appended: it is nested too deeply") from None

@@ -57,6 +57,36 @@ def _compared_attributes(value: Any) -> list[str] | None:
     return (sorted(attribute_names(value)) or None) if value.__class__.__eq__ is object.__eq__ else None
 
 
+def is_plain(given: Any, read: Any) -> bool:
+    """Whether a struct holds only atoms, lists, tuples and structs without personal fields, which kept their classes.
+
+    If so, neither `loss` nor `unprotected_class` finds anything. This is several times faster than they are.
+    """
+    pending, kind, values = [(given, read)], None, None
+    for value, twin in pending:
+        if type(value) is not kind:
+            if type(value) in ATOMS:
+                continue
+            kind = type(value)
+            values = _plain_values_getter(kind)
+        if values is None or type(twin) is not kind:
+            return False
+        for member in (members := values(value)):
+            if type(member) not in ATOMS:
+                if len(twins := values(twin)) != len(members):
+                    return False
+                pending += zip(members, twins, strict=True)
+                break
+    return True
+
+
+@functools.lru_cache(maxsize=4096)
+def _plain_values_getter(kind: Any) -> Callable[[Any], tuple[Any, ...]] | None:
+    if kind in (list, tuple) or (issubclass(kind, msgspec.Struct) and not _personal_fields(kind, deep=False)):
+        return _values_getter(kind)
+    return None
+
+
 def loss(given: Any, read: Any) -> str | None:
     """Describe what `read` lacks because an object in `given` was decoded as another class, or by a lossy codec.
 
