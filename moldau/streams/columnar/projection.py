@@ -79,10 +79,13 @@ class JsonProjection:
 
     def _read(self, values: ValueSpans) -> dict[str, pl.Series] | None:
         shape, data = (self._width, len(values.sizes)), values.data
-        found = np.zeros(shape, np.int64), np.zeros(shape, np.int64), np.zeros(shape, np.bool_)
+        found = numbers, ends, present = np.empty(shape, np.int64), np.empty(shape, np.int64), np.zeros(shape, np.bool_)
         escaped = self._kernels.project(*values, *self._schema, *found) if shape[1] else -1
         if escaped < 0:
             return None
+        if not present.all():  # the kernel writes nothing for null
+            numbers *= present
+            ends *= present
         if not all(self._kernels.instants(data, *(each[place] for each in found)) for place in self._times):
             return None
         return {

@@ -19,6 +19,7 @@ import polars as pl
 from moldau.client.consumer.bulk_reader import FetchedPartition
 from moldau.core.base.errors import CorruptData
 from moldau.streams.columnar.decompression import Octets, decompressed
+from moldau.streams.columnar.frames import constant_column
 from moldau.streams.columnar.headers import headers_column, pack_headers
 
 Numbers = npt.NDArray[np.int64]
@@ -49,7 +50,7 @@ class ValueSpans(NamedTuple):
 
         there = self.sizes >= 0
         if not there.any():
-            return pl.Series(dtype=pl.Binary).clear(len(there))
+            return constant_column("", None, pl.Binary, len(there))
         data, ends = self.concatenated()
         validity = None if there.all() else pa.py_buffer(np.packbits(there, bitorder="little"))
         buffers = [validity, pa.py_buffer(ends), pa.py_buffer(data)]

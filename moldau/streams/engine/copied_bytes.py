@@ -21,7 +21,8 @@ def output_headers(records: RecordColumns, policy: ErrorPolicy, value_type: Valu
     """The headers that the results of these records inherit. A mark has no effect on bytes that a step has changed."""
     origins, topic = policy.origins, policy.source.topic
     is_raw = value_type.type is bytes and policy.source.format not in REGISTRY_FORMATS
-    copies_keys = records.keys.bin.starts_with(_SMALL_ID).any()  # whatever the format of the values
+    has_keys = records.keys.null_count() < len(records)
+    copies_keys = has_keys and records.keys.bin.starts_with(_SMALL_ID).any()  # whatever the format of the values
     if origins is None or not (is_raw or copies_keys) or not origins.may_be_foreign(topic):
         return records.headers
     copies_values = is_raw and any(schema_id < UNIQUE_IDS_FROM for schema_id in schema_ids(records))
