@@ -57,13 +57,19 @@ def add_materialized(source: Step, node: MaterializedNode, register: Callable[[s
     return step
 
 
-def add_recent_results(source: Step, node: RecentResultsNode, register: Callable[[str], None]) -> None:
-    """A partition expires results by its own newest one. Queries can hide that only for whole windows."""
+def add_recent_results(
+    source: Step, node: RecentResultsNode, register: Callable[[str], None], *, is_keyed: bool = False
+) -> None:
+    """A partition expires results by its own newest one. Queries can hide that only for whole windows.
+
+    `is_keyed`: the record key identifies a row, so no other key has to be computed to spread a window.
+    """
     fields = _all_columns(source.value, "keep_recent")
     if unknown := [name for name in node.key_fields if name not in fields]:
         raise ValueError(f"there is no field {unknown[0]!r}; the fields are {', '.join(fields)}")
     register(checked_name(node.name, "a table"))
-    by = [lit("")] if node.window_ms is None else [FieldExpr(name) for name in node.key_fields or fields]
+    spread = () if is_keyed and node.key_fields else node.key_fields or fields
+    by = [lit("")] if node.window_ms is None else [FieldExpr(name) for name in spread]
     results = OperatorInput(source, by, fields, is_timed=False, groups_nulls=True)
     add_operator(node, source.value, [results], is_updating=False)
 

@@ -23,6 +23,7 @@ from moldau.streams.columnar.batch import HEADERS, KEY
 from moldau.streams.columnar.records import RecordColumns, from_lists
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
+from moldau.streams.dsl.materialized import RecentResultsNode
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, TablePlan
 from moldau.streams.dsl.topology import TOTAL, AggregationNode, Step, needs_old_values, needs_retractions, steps
 from moldau.streams.dsl.windowing import early_interval_of
@@ -33,6 +34,7 @@ from moldau.streams.engine.joins import StreamTableJoin
 from moldau.streams.engine.missing_fields import MissingFields
 from moldau.streams.engine.operator_task import OperatorTask
 from moldau.streams.engine.recent_drops import RecentDrops
+from moldau.streams.engine.recent_shuffle import RecentShuffleWriter
 from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepartitioner
 from moldau.streams.engine.shuffle import ShuffleWriter
 from moldau.streams.engine.sources.change_shuffle import ChangeShuffleWriter
@@ -54,6 +56,10 @@ from moldau.streams.state.snapshot_manager import Stateful
 Partition = tuple[str, int]
 Logs = Mapping[str, Changelog]
 
+_SHUFFLE_WRITERS: dict[type, type[ShuffleWriter]] = {
+    CapturedRowsNode: ChangeShuffleWriter,
+    RecentResultsNode: RecentShuffleWriter,
+}
 _COMMIT_BYTES = 16 << 20
 _TIGHT_ROWS = 1 << 14  # that aggregations take in one commit while memory is tight
 
@@ -327,7 +333,7 @@ class StreamEngine:
             for each in operator.inputs.values():
                 if each.root is root:
                     target = (operator.repartition, self.partitions[operator.repartition])
-                    writer = ChangeShuffleWriter if isinstance(operator.what, CapturedRowsNode) else ShuffleWriter
+                    writer = _SHUFFLE_WRITERS.get(type(operator.what), ShuffleWriter)
                     flow.attach(each.step, writer(each, place, target, self.write, flow.policy, self.clock))
         return flow
 

@@ -27,6 +27,7 @@ from moldau.streams.columnar.batch import (
     row_numbers,
     with_keys,
 )
+from moldau.streams.columnar.frames import drop_columns, select_columns
 from moldau.streams.columnar.headers import pack_headers, unpack_headers
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.polars_expressions import to_polars
@@ -137,9 +138,9 @@ class Evaluator:
 
 def keyed_by_fields(fields: Sequence[str], batch: ColumnBatch) -> ColumnBatch:
     frame = batch.with_fields(fields)
-    frame = frame.drop(name for name in frame.columns if name.startswith(RECORD_MARK))
+    frame = drop_columns(frame, *(name for name in frame.columns if name.startswith(RECORD_MARK)))
     if fields:
-        return batch.having(with_keys(frame, group_keys(frame.select(fields), nulls=True)))
+        return batch.having(with_keys(frame, group_keys(select_columns(frame, fields), nulls=True)))
     if CHANGE in frame.columns:  # without a key, a new value cannot replace the old one
         frame = frame.with_columns(frame[CHANGE].set(frame[CHANGE] < 0, int(ChangeKind.RETRACT)))
     return batch.having(frame.with_columns(pl.lit(None, pl.Binary).alias(KEY)))

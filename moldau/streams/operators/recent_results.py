@@ -36,7 +36,7 @@ class RecentResults:
         self._frames: list[pl.DataFrame] = []
 
     def add(self, _sender: Sender, frame: pl.DataFrame) -> None:
-        self._frames.append(frame.select(name for name in (*self._node.row.schema, TIME, CHANGE) if name in frame))
+        self._frames.append(frame)
 
     def advance(self, progress: InputProgress, _now_ms: int) -> TimeProgress:
         frames, self._frames = self._frames, []
@@ -51,7 +51,8 @@ class RecentResults:
         store.put(_NEWEST, time_key(newest))
         for kind in (_FRAME, _TIME):
             store.delete_range(kind, kind + time_key(oldest))
-        results = results.filter(pl.col(TIME) >= oldest)
+        if results[TIME].to_numpy().min() < oldest:
+            results = results.filter(pl.col(TIME) >= oldest)
         for frame in filter(len, [results] if self._node.window_ms is None else results.partition_by(TIME)):
             time = time_key(_newest_time(frame))
             number = store.get(_TIME + time) or _ZERO

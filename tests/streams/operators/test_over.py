@@ -112,6 +112,26 @@ def test_filtering_before_the_repartition_changes_no_result(seed, monkeypatch):
     assert run(1) == run(10**9)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("direction", [ascending, descending])
+@pytest.mark.parametrize("group_by", [(), "item"])
+def test_filtering_the_best_integers_changes_no_result(direction, group_by, monkeypatch):
+    def run(rows_min):
+        monkeypatch.setattr(candidates, "ROWS_MIN", rows_min)
+        rng, app = random.Random(1), App("shop")
+        bids = app.stream("bids", value=Bid).select("item", cents=streams.col("price").cast(int))
+        options = {"group_by": group_by, "order_by": direction("cents"), "limit": ("x", 1)}
+        for name, size in ("short", SECOND), ("long", MINUTE):
+            bids.over(name, {"x": rank()}, window=streams.tumbling(size), **options).to("out")
+        driver = TestDriver(app, now_ms=10_000)
+        for number in range(300):
+            driver.put("bids", Bid(rng.randrange(-30, 30), rng.choice(["a", "b", None])), at=10 * number)
+        driver.advance(2 * MINUTE)
+        return Counter((record.timestamp, record.value) for record in driver.read("out"))
+
+    assert run(1) == run(10**9) != {}
+
+
 @pytest.mark.parametrize("memory_bytes", [1, 1 << 20])
 def test_a_deleted_row_makes_room_for_the_next_one(memory_bytes):
     app = App("shop")

@@ -7,10 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from typing import Any
 
+import numpy as np
+import numpy.typing as npt
 import polars as pl
 
 from moldau.streams.columnar.batch import CHANGE, STREAM_TIME, TIME, ChangeKind, ColumnBatch
+from moldau.streams.columnar.frames import take_rows
 from moldau.streams.columnar.grouping import first_rows
 from moldau.streams.columnar.keys import canonical_column
 from moldau.streams.dsl.over.step import OverNode
@@ -33,6 +37,7 @@ def due_times(node: OverNode, times: pl.Series) -> pl.Series:
 class CandidateFilter:
     def __init__(self, node: OverNode, kind: str, limit: int) -> None:
         self._node = node
+        self._limit = limit
         self._groups = [name for expr in node.by for name in fields_of(expr)]
         (self._lead,) = fields_of(node.order[0].of)
         self._fields = list(dict.fromkeys([*self._groups, *node.columns]))
@@ -72,12 +77,28 @@ class CandidateFilter:
         if competes is not None and not competes.all():
             lead = lead.zip_with(competes, lead.clear(len(lead)))
         columns = [column for column in (*windows, *map(frame.get_column, self._groups)) if not _is_constant(column)]
+        if self._limit == 1 and lead.dtype == pl.Int64 and not lead.null_count():
+            return take_rows(frame, _best_rows(lead, columns, is_descending=self._node.order[0].is_descending))
         if columns:
-            groups = pl.DataFrame({str(index): column for index, column in enumerate(columns)})
-            leads = pl.DataFrame({"lead": lead, "group": first_rows(groups, groups.columns)}).select(self._leads_group)
+            leads = pl.DataFrame({"lead": lead, "group": _group_numbers(columns)}).select(self._leads_group)
         else:
             leads = lead.to_frame("lead").select(self._leads_all)
         return frame.filter(leads.to_series().fill_null(True))
+
+
+def _group_numbers(columns: Sequence[pl.Series]) -> npt.NDArray[Any]:
+    groups = pl.DataFrame({str(index): column for index, column in enumerate(columns)})
+    return first_rows(groups, groups.columns).to_numpy()
+
+
+def _best_rows(lead: pl.Series, groups: Sequence[pl.Series], *, is_descending: bool) -> npt.NDArray[Any]:
+    """Return the indexes of the rows with the best integer of their group, without the cost of a query."""
+    values, better = lead.to_numpy(), np.maximum if is_descending else np.minimum
+    if not groups:
+        return np.flatnonzero(values == better.reduce(values))
+    firsts, best = _group_numbers(groups), values.copy()
+    better.at(best, firsts, values)
+    return np.flatnonzero(values == best[firsts])
 
 
 def _is_constant(column: pl.Series) -> bool:

@@ -14,9 +14,11 @@ from moldau.core.base.errors import ConfigError
 from moldau.serialization.schemas.errors import SchemaError
 from moldau.serialization.structs.registry import derived_schema
 from moldau.streams.dsl.key_formats import JAVA_NUMBERS
+from moldau.streams.dsl.materialized import RecentResultsNode, add_recent_results
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS, SinkNode
 from moldau.streams.dsl.values.field_types import FieldType
+from moldau.streams.dsl.windows import milliseconds
 from moldau.streams.sql.relations import Changes, Relation
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.statements import CreateView
@@ -101,9 +103,11 @@ def write_view(statement: CreateView, relation: Relation, columns: Mapping[str, 
 def _keep_for_queries(name: str, relation: Relation, result: QueryResult, keep: timedelta) -> None:
     """A field that is a fixed time before the timestamp is the start of a tumbling or hopping window."""
     start_offset_ms = max(relation.times.values(), default=0) if relation.changes is Changes.CORRECTIONS else 0
-    window = timedelta(milliseconds=start_offset_ms + 1) if start_offset_ms > 0 else None
-    key = [field for field in relation.key or () if window is None or field not in relation.times]
-    result.stream.keep_recent(name, keep, key=result.attributes(key or relation.key or ()), window=window)
+    window_ms = start_offset_ms + 1 if start_offset_ms > 0 else None
+    key = [field for field in relation.key or () if window_ms is None or field not in relation.times]
+    key_fields = result.attributes(key or relation.key or ())
+    node = RecentResultsNode(name, result.rows.value, key_fields, milliseconds(keep, "keep"), window_ms)
+    add_recent_results(result.stream._step, node, result.stream._register, is_keyed=relation.key is not None)
 
 
 def _check_format(rows: SqlRows, form: str, start: int) -> None:

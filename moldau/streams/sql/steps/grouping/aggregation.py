@@ -88,7 +88,8 @@ def _aggregated(
     grouped = stream.group_by(**by).with_nulls() if by else stream.group_all(initial_row=window is None)
     if window is not None:
         grace, time = (timedelta(0), "processing") if window.by_clock else (source.grace, "event")
-        grouped = grouped.window(window.window, grace, time=time)
+        keep = None if isinstance(window.window, Session) else timedelta(0)  # queries read the view's own copy
+        grouped = grouped.window(window.window, grace, keep, time=time)
     aggregates = dict(sorted(columns.aggregates.items())) or {translation.new_field("rows", BIGINT): dsl.count()}
     return grouped.aggregate(translation.step_name("groups"), **aggregates)
 

@@ -1,0 +1,30 @@
+"""Sends results to the operator that keeps them for queries."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import polars as pl
+
+from moldau.streams.columnar.batch import CHANGE, TIME, ColumnBatch
+from moldau.streams.columnar.frames import drop_columns, select_columns
+from moldau.streams.engine.error_handling import DroppedRecords, Places
+from moldau.streams.engine.shuffle import ShuffleWriter
+from moldau.streams.operators.operator import GROUP_KEY
+
+
+class RecentShuffleWriter(ShuffleWriter):
+    """That operator stores only values, and no row can fail in it. Keys and origins would be most of the bytes."""
+
+    def add(
+        self,
+        batch: ColumnBatch,
+        rejections: DroppedRecords,
+        locate: Callable[[Places], list[pl.Series]],  # noqa: ARG002
+    ) -> None:
+        for frame in rejections.attempt(batch, self._rows):
+            names = [name for name in (*batch.value.schema, TIME, CHANGE, GROUP_KEY) if name in frame.columns]
+            self.add_rows(select_columns(frame, names))
+
+    def _send_chunk(self, frame: pl.DataFrame, target: int) -> None:
+        super()._send_chunk(drop_columns(frame, GROUP_KEY), target)
