@@ -28,8 +28,21 @@ def drop_columns(frame: pl.DataFrame, *names: str) -> pl.DataFrame:
     return frame
 
 
+def set_columns(frame: pl.DataFrame, columns: Iterable[pl.Series]) -> pl.DataFrame:
+    """Return `frame.with_columns(columns)`. Each has the frame's height."""
+    frame, names = frame.clone(), frame.columns
+    for column in columns:
+        if column.name in names:
+            frame.replace_column(names.index(column.name), column)
+        else:
+            frame.hstack([column], in_place=True)
+    return frame
+
+
 def take_rows(frame: pl.DataFrame, indexes: npt.NDArray[Any]) -> pl.DataFrame:
     """Return `frame[indexes]`. No index is negative."""
+    if len(indexes) == frame.height and (indexes[1:] > indexes[:-1]).all():
+        return frame.rechunk()
     return pl.DataFrame(take_columns(frame.get_columns(), indexes))
 
 

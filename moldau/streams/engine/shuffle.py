@@ -21,12 +21,13 @@ from moldau.streams.columnar.batch import (
     TIME,
     ColumnBatch,
     concat_rows,
-    evaluated,
     internal_columns,
 )
+from moldau.streams.columnar.column_reader import ColumnReader
+from moldau.streams.columnar.frames import drop_columns, select_columns, set_columns, take_rows
+from moldau.streams.columnar.grouping import sort_order
 from moldau.streams.columnar.json_encoder import json_values
 from moldau.streams.columnar.keys import group_keys, partitions_of
-from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import ValueSerde, to_json
 from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.plan import InputPlan
@@ -34,10 +35,9 @@ from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.row_versions import TopicVersionsNode
 from moldau.streams.dsl.stateless import RecordMapNode
+from moldau.streams.dsl.stream_joins import StreamJoinNode
 from moldau.streams.dsl.topology import AggregationNode, MapNode
-from moldau.streams.dsl.values.expression_types import type_of
-from moldau.streams.dsl.values.expressions import Expr, fields_of
-from moldau.streams.dsl.values.schema import FieldType, FieldTypes
+from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.engine.error_handling import (
     BROKEN,
     NULL_KEY,
@@ -80,12 +80,15 @@ class ShuffleWriter:
         self._policy = policy
         self._clock = clock
         value = plan.step.value
-        self._by = [_key_column(expr, value.schema).alias(str(index)) for index, expr in enumerate(plan.what.by)]
-        named = [*(plan.what.fields or ()), *(name for expr in plan.what.by for name in fields_of(expr))]
+        self._keys = ColumnReader({f"\0by_{index}": expr for index, expr in enumerate(plan.what.by)}, value.schema)
+        self._sent_fields = plan.what.fields
+        named = [*(self._sent_fields or ()), *(name for expr in plan.what.by for name in fields_of(expr))]
         self._fields = list(dict.fromkeys(named))
         node = plan.what.operator.what
         self._combiner = combiner_of(node) or candidate_filter_of(node, of_results=False)
         self._ranks = rank_filter_of(node) or candidate_filter_of(node, of_results=True)
+        # The results of a table were read from no topic, and a join accepts rows without a place.
+        self._sends_places = not (isinstance(node, StreamJoinNode) and isinstance(plan.root.what, AggregationNode))
         serde = ValueSerde(value)
         self._encode = partial(_with_tombstones, serde) if plan.root.is_table else serde.encode_column
         self._check = serde.decode if _has_user_values(plan) else None
@@ -118,7 +121,8 @@ class ShuffleWriter:
             if frame[STREAM_TIME].max() == FUTURE:
                 frame = self._without_future(frame, rejections)
             if frame.height:
-                self.add_rows(frame.with_columns(locate(frame[ORIGIN].to_numpy())).drop(ROW, ORIGIN))
+                places = locate(frame[ORIGIN].to_numpy()) if self._sends_places else []
+                self.add_rows(drop_columns(set_columns(frame, places), ROW, ORIGIN))
 
     def add_rows(self, frame: pl.DataFrame) -> None:
         """Send rows that have the columns of an input frame."""
@@ -157,11 +161,13 @@ class ShuffleWriter:
 
     def _rows(self, batch: ColumnBatch) -> pl.DataFrame:
         frame = batch.with_fields(self._fields)
-        keys = group_keys(evaluated(frame, self._by), nulls=self._what.groups_nulls) if self._by else frame[KEY]
+        keys = (
+            group_keys(pl.DataFrame(self._keys(frame)), nulls=self._what.groups_nulls) if self._what.by else frame[KEY]
+        )
         added = [keys.alias(GROUP_KEY)]
-        if self._what.fields is None:
+        if self._sent_fields is None:
             added.append(self._values(batch).alias(VALUE))
-        return frame.select([*internal_columns(frame), *(self._what.fields or ())]).with_columns(added)
+        return set_columns(select_columns(frame, [*internal_columns(frame), *(self._sent_fields or ())]), added)
 
     def _values(self, batch: ColumnBatch) -> pl.Series:
         # Fields that are not declared must not make a value too large for the topic.
@@ -184,11 +190,11 @@ class ShuffleWriter:
 
     def _send(self, frame: pl.DataFrame) -> None:
         keys = frame[GROUP_KEY]
-        targets = partitions_of(keys.fill_null(b""), self._targets)
+        targets = partitions_of(keys.fill_null(b"") if keys.null_count() else keys, self._targets)
         if keys.null_count():
             targets[keys.is_null().to_numpy()] = self._partition % self._targets
         counts = np.bincount(targets, minlength=self._targets)
-        ordered = frame if counts.max() == frame.height else frame[np.argsort(targets, kind="stable")]
+        ordered = frame if counts.max() == frame.height else take_rows(frame, sort_order(targets))
         rows = max(1, CHUNK_BYTES * 7 // 8 // shuffle_format.row_bytes(frame))
         for target, (end, count) in enumerate(zip(np.cumsum(counts).tolist(), counts.tolist(), strict=True)):
             for start in range(end - count, end, rows):
@@ -231,12 +237,6 @@ def _has_user_values(plan: InputPlan) -> bool:
         ):
             return True
     return False
-
-
-def _key_column(expr: Expr, schema: FieldTypes) -> pl.Expr:
-    """0.0 and -0.0 are one group, although their texts differ."""
-    column = to_polars(expr, schema)
-    return pl.when(column == 0).then(0.0).otherwise(column) if type_of(expr, schema) is FieldType.FLOAT else column
 
 
 def _with_tombstones(serde: ValueSerde, values: Sequence[Any]) -> pl.Series:

@@ -11,7 +11,8 @@ An input frame has these columns, and those of its `OperatorInput.fields`, or el
     GROUP_KEY                   the key by which it was repartitioned, as `key_of` writes it
     KEY, TIME                   the record's key and timestamp
     STREAM_TIME                 the time of its own partition when it was read: this alone may make it late
-    TOPIC, PARTITION, OFFSET    where it was read; the offset is -1 for the result of a table or an operator
+    TOPIC, PARTITION, OFFSET    where it was read; the offset is -1 for the result of a table or an operator,
+                                and a stream join gets the results of a table without these columns
     HEADERS                     only if a record has some; see `columnar/headers.py`
     CHANGE                      only in an updating stream, and there not in every frame
 

@@ -172,7 +172,6 @@ class Aggregator:
         if not self.has_nulls and any(column.null_count() for column in groups):
             has_null = frame.select(pl.any_horizontal(column.is_null() for column in groups)).to_series()
             without_key, frame = frame[ORIGIN].filter(has_null).to_numpy(), frame.filter(~has_null)
-        starts = np.full(frame.height, NO_WINDOW)
         group = self.what.group
         if group.window is not None and not group.window.by_clock:  # the table applies its own clock
             times = frame[STREAM_TIME].to_numpy()
@@ -181,6 +180,8 @@ class Aggregator:
                 origins = frame[ORIGIN].to_numpy()
                 late, future = origins[~in_time & (times != FUTURE)], origins[times == FUTURE]
                 starts, frame = starts[in_time], frame.filter(pl.Series(in_time))
+        else:
+            starts = np.full(frame.height, NO_WINDOW)
         frame = frame.hstack([pl.Series(WINDOW, starts)])
         by = [*(column.name for column in groups), WINDOW]
         if separate:

@@ -17,6 +17,7 @@ from moldau.streams.aggregation.partial.partial_aggregates import (
     ignore_failure,
 )
 from moldau.streams.columnar.batch import CHANGE, ChangeKind
+from moldau.streams.columnar.frames import select_columns
 from moldau.streams.columnar.serde import key_of
 from moldau.streams.dsl.topology import WINDOW_START
 from moldau.streams.dsl.values.field_types import WIDE_INTEGER_HINT
@@ -113,7 +114,7 @@ class TableRows:
         """A reduce may raise and a sum may overflow: bisect to find the failing part."""
         limit = self._policy.clock.size_limit if self._policy.source.tolerant else None
         try:
-            changed = self.store.merge(parts.select(self.aggregator.columns), limit)
+            changed = self.store.merge(select_columns(parts, self.aggregator.columns), limit)
         except (SpillCorrupt, SpillFailed):
             raise
         except RECORD_ERRORS as error:

@@ -22,7 +22,7 @@ from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, Timestamps
 from moldau.streams.state.aggregate_store import AggregateView
 from moldau.streams.state.closed_windows import ClosedWindows
 
-_ROWS_AT_ONCE = 1 << 16  # more would not stay in the processor's cache
+_ROWS_AT_ONCE = 1 << 18
 _RANGE_ROWS = 1 << 15
 
 

@@ -1,0 +1,26 @@
+"""The operations without a query give what polars gives, and leave their frame unchanged."""
+
+import numpy as np
+import polars as pl
+import pytest
+
+from moldau.streams.columnar.frames import constant_column, drop_columns, set_columns, take_rows
+
+
+def chunked_frame():
+    half = pl.DataFrame({"n": [1, None], "text": ["a", "a text that is not short"], "items": [[1], []]})
+    return pl.concat([half, half.reverse()], rechunk=False)
+
+
+@pytest.mark.parametrize("indexes", [[], [0, 1, 2, 3], [0, 1, 1, 3], [3, 0]])
+def test_rows_are_taken_by_index(indexes):
+    frame, indexes = chunked_frame(), np.array(indexes, np.int64)
+    assert take_rows(frame, indexes).equals(frame[indexes])
+
+
+def test_columns_are_replaced_added_and_dropped_in_a_copy():
+    frame = chunked_frame()
+    columns = [constant_column(name, "x", pl.String, frame.height) for name in ("new", "n")]
+    assert set_columns(frame, columns).equals(frame.with_columns(new=pl.lit("x"), n=pl.lit("x")))
+    assert drop_columns(frame, "n", "absent").equals(frame.drop("n"))
+    assert frame.equals(chunked_frame())
