@@ -29,6 +29,7 @@ from moldau.streams.columnar.batch import (
 )
 from moldau.streams.columnar.frames import drop_columns, select_columns
 from moldau.streams.columnar.headers import pack_headers, unpack_headers
+from moldau.streams.columnar.integer_arithmetic import integer_column
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import key_of
@@ -104,7 +105,10 @@ class Evaluator:
         known = {name: field for name, field in what.passed.items() if field in columns}
         first, *own = (column for name, column in columns.items() if name.startswith("\0"))
         own += [columns[field].alias(name) for name, field in known.items()]
-        if compiled:
+        integers = [integer_column(name, expr, given) for name, expr in what.computed.items()]
+        if all(column is not None for column in integers):
+            own += [column for column in integers if column is not None]
+        else:
             results = given.with_columns(expr.alias(name) for name, (expr, _) in compiled.items())
             own += map(results.get_column, compiled)
         frame = first.to_frame().hstack(own)
