@@ -187,4 +187,5 @@ def _as_dicts(structs: Iterable[Any]) -> list[Any]:
 
 
 def _as_json(structs: Iterable[Any]) -> list[Any]:
-    return _ENCODER.encode_lines(structs).split(b"\n")[:-1]
+    # msgspec 0.22 never releases the iterator of anything but a list, and this one holds the fields of all lines.
+    return _ENCODER.encode_lines(list(structs)).split(b"\n")[:-1]

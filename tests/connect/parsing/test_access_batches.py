@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import sys
 from collections import Counter
 from datetime import UTC
 
@@ -67,6 +68,14 @@ def test_the_fast_path_equals_the_plain_parser(name: str) -> None:
         encoded = fast.encoded(Texts([line.encode() for line in lines]), own, NOW)
         assert (encoded, fast_counts) == (list(map(msgspec.json.encode, expected)), plain_counts), seed
         assert fast.values(lines, own, NOW) == expected, seed
+
+
+def test_encoding_a_batch_leaks_none_of_its_fields() -> None:
+    rng = random.Random(1)
+    lines, file = [line_of(rng, 0) for _ in range(50)], f"access-{rng.random()}.log"
+    references = sys.getrefcount(file)
+    parser_of({"parser": "nginx"}, Counter()).encoded(lines, {"file": file}, NOW)
+    assert sys.getrefcount(file) == references
 
 
 def test_only_unusual_lines_fall_back_to_the_plain_parser() -> None:
