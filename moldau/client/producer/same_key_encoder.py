@@ -63,11 +63,13 @@ class SameKeyEncoder:
             map(piece, sizes[max(begin - first, 0) : max(end - first, 0)])
             for piece, (begin, end) in zip(self._before_place, pairwise(_VARINT_BOUNDS), strict=True)
         )
-        pieces = chain.from_iterable(
-            zip(before_place, OFFSET_DELTAS[first:last], map(self._before_value, sizes), values, strict=True)
-        )
-        start = next(pieces)[len(self._headers) :]
-        return b"".join(chain((start,), pieces, (self._headers,)))
+        pieces = [self._headers] * (4 * len(values) + 1)  # filling slices is twice as fast as chaining tuples
+        pieces[0:-1:4] = before_place
+        pieces[1::4] = OFFSET_DELTAS[first:last]
+        pieces[2::4] = map(self._before_value, sizes)
+        pieces[3::4] = values
+        pieces[0] = pieces[0][len(self._headers) :]
+        return b"".join(pieces)
 
     def write_tombstone(self, place: int) -> bytes:
         """A record without a value."""
