@@ -13,7 +13,8 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.figures import Better, Figure
+from bench.ceilings import synced_appends
+from bench.figures import Better, Ceiling, Figure
 from bench.rows import Measured, Row, Scale
 from bench.sides import ClientFailed, Side, Usage
 
@@ -44,6 +45,9 @@ class Events:
         begun = time.monotonic()
         rate, cpu = self._run(side, scale.seconds, round_number)
         return Measured({self.figure: rate}, Usage(time.monotonic() - begun, cpu))
+
+    def ceilings(self, side: Side) -> dict[Figure, Ceiling]:
+        return {self.figure: synced_appends(side.broker.directory, self.number)} if self.what == "append" else {}
 
     def _run(self, side: Side, seconds: float, round_number: int) -> tuple[float, float]:
         """The rate, and the resource usage of the broker, or of the whole peer process."""
@@ -117,4 +121,4 @@ def eventstore_rows() -> list[Row]:
         return Events(f"events-append-{clients}", "append", clients, figure)
 
     rebuilt = Figure("aggregates of 1,000 events rebuilt", "aggregates/s", "synced", Better.HIGHER, 20, PEER)
-    return [appended(1, 1), appended(32, 5), Events("events-rebuild", "rebuild", STREAMS, rebuilt), FirstLoad()]
+    return [appended(1, 1.3), appended(32, 5), Events("events-rebuild", "rebuild", STREAMS, rebuilt), FirstLoad()]
