@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import socket
 import ssl
 from collections.abc import Mapping
@@ -17,6 +18,12 @@ R = TypeVar("R")
 
 # OpenSSL's reasons for a peer that does not use TLS.
 _NO_TLS = frozenset({"WRONG_VERSION_NUMBER", "UNEXPECTED_EOF_WHILE_READING", "RECORD_LAYER_FAILURE"})
+
+# `bytearray(size)` clears its memory, which takes half as long as receiving a large response into it.
+_UNCLEARED_FROM_BYTES = 1 << 16
+_uncleared_bytearray = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.c_char_p, ctypes.c_ssize_t)(
+    ("PyByteArray_FromStringAndSize", ctypes.pythonapi)
+)
 
 
 class BrokerConnection:
@@ -148,7 +155,7 @@ class BrokerConnection:
         self._socket.close()
 
     def _read_exactly(self, size: int) -> bytearray:
-        found = bytearray(size)
+        found: bytearray = bytearray(size) if size < _UNCLEARED_FROM_BYTES else _uncleared_bytearray(None, size)
         rest = memoryview(found)
         while rest:
             count = self._socket.recv_into(rest)
