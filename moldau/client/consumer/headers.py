@@ -8,14 +8,12 @@ from __future__ import annotations
 
 import gc
 from collections.abc import Sequence
-from operator import methodcaller
 from typing import Any
 
 Headers = Sequence[tuple[str, Any]]
 
 _NAME = "\N{REPLACEMENT CHARACTER}"  # Java's clients show it for each invalid byte
 _ERRORS = (SystemError, UnicodeDecodeError)
-_READ = methodcaller("headers")
 
 
 def headers_of(message: Any) -> Headers:
@@ -29,7 +27,7 @@ def headers_of(message: Any) -> Headers:
 def all_headers(messages: Sequence[Any]) -> list[Headers]:
     """The headers of many messages, without a Python call for each."""
     try:
-        return [headers or () for headers in map(_READ, messages)]
+        return [message.headers() or () for message in messages]
     except _ERRORS:
         return list(map(_repaired, messages))
 
