@@ -14,7 +14,7 @@ import numpy.typing as npt
 import polars as pl
 
 from moldau.streams.columnar.batch import CHANGE, STREAM_TIME, TIME, ChangeKind, ColumnBatch
-from moldau.streams.columnar.frames import take_rows
+from moldau.streams.columnar.frames import set_columns, take_rows
 from moldau.streams.columnar.grouping import first_rows
 from moldau.streams.columnar.keys import canonical_column
 from moldau.streams.dsl.over.step import OverNode
@@ -56,10 +56,10 @@ class CandidateFilter:
             with suppress(*RECORD_ERRORS):  # the failing record is found later
                 frame = batch.with_fields(self._fields)
                 if node.window is None:
-                    return [batch.having(self._leading(frame, [], None))]
+                    return [batch.having(_detached(self._leading(frame, [], None)))]
                 dues = due_times(node, frame[TIME])
                 in_time = pl.Series(dues.to_numpy() + node.grace_ms >= frame[STREAM_TIME].to_numpy())
-                return [batch.having(self._leading(frame, [dues], in_time))]
+                return [batch.having(_detached(self._leading(frame, [dues], in_time)))]
         return [batch]
 
     def candidates(self, frame: pl.DataFrame, sent: TimeProgress | None, progress: TimeProgress) -> pl.DataFrame:
@@ -84,6 +84,14 @@ class CandidateFilter:
         else:
             leads = lead.to_frame("lead").select(self._leads_all)
         return frame.filter(leads.to_series().fill_null(True))
+
+
+def _detached(frame: pl.DataFrame) -> pl.DataFrame:
+    """Copy the texts of a few rows, which would keep those of their whole batch in memory until the commit."""
+    if frame.height >= ROWS_MIN:
+        return frame
+    texts = (column for column in frame.get_columns() if column.dtype in (pl.String, pl.Binary))
+    return set_columns(frame, [pl.Series(column.name, column.to_list(), column.dtype) for column in texts])
 
 
 def _group_numbers(columns: Sequence[pl.Series]) -> npt.NDArray[Any]:
