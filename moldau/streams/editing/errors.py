@@ -50,8 +50,7 @@ class InputRecreated(StateMismatch):
             self,
             f"step {step!r} was computed from topic {topic}, which was deleted and created again. Its state can be "
             f"neither kept nor rebuilt. Delete all state with `{RESET}`, and start again. The output topics keep "
-            "their old rows, unless you delete them too. To keep the state of the other steps, give this step or its "
-            "view a new name, and start with --keep-state",
+            "their old rows, unless you delete them too",
         )
 
 

@@ -171,6 +171,19 @@ def test_after_a_recreated_input_only_commands_that_work_are_advised(cluster) ->
         assert "streams run" not in str(stop.value)
 
 
+@pytest.mark.parametrize("partitions", [1, 2])
+def test_a_view_keeps_the_partitions_of_its_input_if_it_has_as_many(cluster, partitions) -> None:
+    producer, app = cluster.connection.producer({}), App("test")
+    for partition in 0, 1:
+        producer.produce("in", "{}", "same", partition)
+    assert producer.flush(30) == 0
+    app.sql(f"""CREATE TABLE t (cents INT) WITH (topic = 'in');
+        CREATE MATERIALIZED VIEW v WITH (partitions = {partitions}) AS FROM t WHERE cents IS NULL""")
+    cluster.run(app)
+    with BulkReader(cluster.connection) as reader:
+        assert sorted(partition for partition, _ in reader.whole_topic("v", 60)) == [0, partitions - 1]
+
+
 def test_rebuilding_all_repairs_state_that_was_kept_by_mistake(cluster) -> None:
     cluster.run(large(0))
     cluster.run(large(100), OnEdit.KEEP_STATE)
