@@ -8,14 +8,13 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
-from typing import Any, Self
+from typing import TYPE_CHECKING, Any, Self
 
 import duckdb
 import pyarrow as pa
 
 from moldau.client.config import Connection
 from moldau.client.errors import LoginFailed, NotFound, Unreachable, UnsupportedApi
-from moldau.client.pipeline.parts import PartAddress
 from moldau.core.base.errors import CorruptData, KafkaError
 from moldau.serialization.registry_client import RegistryClient, RegistryRejected, RegistryUnreachable
 from moldau.sql.catalog import Catalog, OpenTable, macro_of
@@ -31,6 +30,9 @@ from moldau.sql.tables import ScannedTable, quoted
 from moldau.sql.topics.decoding import RecordMask
 from moldau.sql.topics.latest import latest_table
 from moldau.sql.topics.table import records_table, topic_table
+
+if TYPE_CHECKING:
+    from moldau.client.pipeline.parts import PartAddress  # slow to import
 
 _WATCH_S = 0.05
 _OF_BROKERS = (Unreachable, LoginFailed, KafkaError, NotFound, UnsupportedApi, CorruptData)

@@ -8,6 +8,8 @@ import os
 import sys
 from importlib import import_module
 
+from moldau.core.base.memory import keep_freed_memory
+
 _YOUNG_OBJECTS_MAX = 50_000  # Numba and decoded records are many objects, and hardly any garbage
 
 
@@ -22,6 +24,7 @@ def import_quickly() -> None:
     if "pyarrow" in sys.modules or "pandas" in sys.modules:
         return
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # NumPy's idle threads spin
+    keep_freed_memory()
     gc.disable()  # the imports create no garbage
     sys.meta_path.insert(0, finder := _WithoutPandas())
     try:

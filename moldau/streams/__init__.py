@@ -15,53 +15,54 @@ Example:
 
 from __future__ import annotations
 
+from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from moldau.streams.dsl.aggregates import (
-    Accumulator,
-    Aggregate,
-    accumulate,
-    approx_count_distinct,
-    approx_quantile,
-    bottom,
-    collect,
-    count,
-    count_distinct,
-    first,
-    last,
-    max,
-    mean,
-    min,
-    quantile,
-    sum,
-    top,
-)
-from moldau.streams.dsl.app import App
-from moldau.streams.dsl.over.frames import Frame
-from moldau.streams.dsl.over.functions import (
-    SortKey,
-    WindowFunction,
-    ascending,
-    dense_rank,
-    descending,
-    lag,
-    lead,
-    nth_value,
-    rank,
-    row_number,
-    running,
-)
-from moldau.streams.dsl.processors import Context
-from moldau.streams.dsl.stateless import StreamRecord
-from moldau.streams.dsl.stream import Cogrouped, Grouped, SourceTable, Stream, Table
-from moldau.streams.dsl.table_lookups import GlobalTable
-from moldau.streams.dsl.values.column_functions import map_columns
-from moldau.streams.dsl.values.expressions import Expr, col, header, lit, record_key, record_timestamp, when
-from moldau.streams.dsl.windows import Tumbling, Window, calendar, hopping, session, sliding, tumbling
 from moldau.streams.errors import MissingExtra, StateMismatch, TableUnavailable, TaskFailed, require_streams_extra
 from moldau.streams.sql.syntax.errors import SqlError, UnboundedStateWarning
 
 if TYPE_CHECKING:
+    from moldau.streams.dsl.aggregates import (
+        Accumulator,
+        Aggregate,
+        accumulate,
+        approx_count_distinct,
+        approx_quantile,
+        bottom,
+        collect,
+        count,
+        count_distinct,
+        first,
+        last,
+        max,
+        mean,
+        min,
+        quantile,
+        sum,
+        top,
+    )
+    from moldau.streams.dsl.app import App
+    from moldau.streams.dsl.over.frames import Frame
+    from moldau.streams.dsl.over.functions import (
+        SortKey,
+        WindowFunction,
+        ascending,
+        dense_rank,
+        descending,
+        lag,
+        lead,
+        nth_value,
+        rank,
+        row_number,
+        running,
+    )
+    from moldau.streams.dsl.processors import Context
+    from moldau.streams.dsl.stateless import StreamRecord
+    from moldau.streams.dsl.stream import Cogrouped, Grouped, SourceTable, Stream, Table
+    from moldau.streams.dsl.table_lookups import GlobalTable
+    from moldau.streams.dsl.values.column_functions import map_columns
+    from moldau.streams.dsl.values.expressions import Expr, col, header, lit, record_key, record_timestamp, when
+    from moldau.streams.dsl.windows import Tumbling, Window, calendar, hopping, session, sliding, tumbling
     from moldau.streams.testing import TestDriver
 
 __all__ = [
@@ -127,6 +128,25 @@ __all__ = [
     "when",
 ]
 
+# Imported on first use, because SQL over stored records needs only the decoders of this package.
+_DSL_MODULES = (
+    "aggregates",
+    "app",
+    "over.frames",
+    "over.functions",
+    "processors",
+    "stateless",
+    "stream",
+    "table_lookups",
+    "values.column_functions",
+    "values.expressions",
+    "windows",
+)
+
+
+def __dir__() -> list[str]:
+    return sorted({*globals(), *__all__})
+
 
 def __getattr__(name: str) -> Any:
     if name == "TestDriver":
@@ -134,4 +154,7 @@ def __getattr__(name: str) -> Any:
         from moldau.streams.testing import TestDriver
 
         return TestDriver
+    for module in _DSL_MODULES if name in __all__ else ():
+        if name in (members := vars(import_module(f"{__name__}.dsl.{module}"))):
+            return globals().setdefault(name, members[name])
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

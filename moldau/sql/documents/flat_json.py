@@ -16,15 +16,15 @@ import pyarrow.compute as pc
 
 from moldau.sql.documents.scalars import BIGINT, BOOLEAN, DOUBLE, FIXED_POINT, MISFIT, Scalar, fixed_points
 from moldau.sql.documents.shapes import Shape, StructShape, arrow_field
-from moldau.streams.columnar.projection import MAX_FIELDS
 from moldau.streams.columnar.records import ValueSpans, load_kernels
 
+_WANTED_MAX = 60  # each is a bit of the kernel's flags
 _EXACT_DIGITS = 15  # a double holds any number with that many
 
 
 def flat_columns(values: ValueSpans, fields: Mapping[str, Shape], wanted: Sequence[str]) -> list[pa.Array] | None:
     """Return the wanted columns; None unless each value is null or an object of known `fields` that fits them."""
-    if not fields or len(wanted) > MAX_FIELDS or (kernels := load_kernels("json_kernels")) is None:
+    if not fields or len(wanted) > _WANTED_MAX or (kernels := load_kernels("json_kernels")) is None:
         return None
     if not (present := values.sizes >= 0).all():
         columns = flat_columns(values.taken(np.flatnonzero(present)), fields, wanted)

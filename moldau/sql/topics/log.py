@@ -38,7 +38,7 @@ _START_RECORDS, _START_FETCH_BYTES = 30_000, 128 << 10
 _LONG_SCAN_RECORDS = 50_000
 _COMPACTION_MIN_S = 2.0  # for a new record to replace an older one, its segment must be rolled and cleaned
 _CHUNKS_AHEAD = 2
-_FETCH_BYTES = 4 << 20
+_FETCH_BYTES = 3 << 20  # a response has up to twice that, and the allocator reuses blocks below 8 MB
 _CHUNK_RECORDS = 65_536  # bounds the memory for batches that compress well
 # A batch does not state its decompressed size, so that is estimated generously.
 _CHUNK_BYTES, _LARGE_RECORD_BYTES, _FULL_BATCH_BYTES = 24 << 20, 64 << 10, 1 << 20
