@@ -35,8 +35,9 @@ from moldau.connect.records import Schema, SinkRecord
 from moldau.connect.transforms.chain import Chain
 from moldau.connect.transforms.kafka.structure import HoistField
 from moldau.serialization.changes.headers import TYPES_HEADER, VALUES_HEADER
+from moldau.serialization.json_strings import JSON_STRINGS_HEADER, with_json_texts
 
-_HEADERS = frozenset({TYPES_HEADER, BITS_HEADER, VALUES_HEADER, CAPTURE_HEADER})
+_HEADERS = frozenset({TYPES_HEADER, BITS_HEADER, VALUES_HEADER, CAPTURE_HEADER, JSON_STRINGS_HEADER})
 _HEADERS_CACHED = 1000
 _BITS_MAX = 2**31 - 1  # PostgreSQL's
 _MISMATCH = (ValueError, TypeError, LookupError, ArithmeticError, RecursionError)
@@ -46,8 +47,8 @@ _Path = list[str | int]
 _Restore = Callable[[Any, Schema | None], tuple[Any, Schema | None]]
 
 
-def has_captured(headers: Iterable[Sequence[tuple[str, Any]]]) -> bool:
-    """Return whether the headers of some record show that it was captured."""
+def needs_restoring(headers: Iterable[Sequence[tuple[str, Any]]]) -> bool:
+    """Return whether the headers of some record may change its value or its types."""
     return any(name in _HEADERS for of_record in filter(None, headers) for name, _ in of_record)
 
 
@@ -74,6 +75,11 @@ class RestoredTypes:
     def restore(self, record: SinkRecord) -> SinkRecord:
         """Return a record with its types. Raises ConversionFailed."""
         headers = dict(record.headers)
+        if (names := headers.get(JSON_STRINGS_HEADER)) is not None and type(record.value) is dict:
+            try:
+                record = structs.replace(record, value=with_json_texts(record.value, names))
+            except ValueError as error:
+                raise ConversionFailed(f"the header {JSON_STRINGS_HEADER} is damaged: {error}") from None
         if (types := headers.get(TYPES_HEADER)) is not None:
             restore_key, restore_value = self._restorers(types)
             key, key_schema = restore_key(record.key, record.key_schema)

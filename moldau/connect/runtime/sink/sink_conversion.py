@@ -19,7 +19,7 @@ from moldau.connect.runtime.config import ConnectorConfig
 from moldau.connect.runtime.sink.dead_letter_queue import Failure, FailureStage
 from moldau.connect.runtime.sink.late_types import LateTypes, keep_cast_of_times, reads_values
 from moldau.connect.runtime.sink.repeated_rows import RepeatedRows
-from moldau.connect.runtime.sink.restored_types import RestoredTypes, has_captured
+from moldau.connect.runtime.sink.restored_types import RestoredTypes, needs_restoring
 from moldau.connect.transforms.base import Record
 from moldau.connect.transforms.chain import Chain
 from moldau.serialization.wire_format import schema_topics
@@ -157,7 +157,7 @@ class SinkConversion:
         topics = {place.topic for place in after}
         if not self._takes_rows or len(topics) != 1:
             return None
-        if self._types is not None and has_captured(headers):
+        if self._types is not None and needs_restoring(headers):
             return None
         rows = self._config.value_converter.decode_rows(list(map(Message.value, messages)))
         if rows is None:
