@@ -154,6 +154,7 @@ class WorkerSession:
                 self._read(min(max(rest_s, _READ_S), _QUIET_READ_S))
                 is_due = time.monotonic() >= (due if self._fed or self.once else max(due, quiet_until_s))
                 if self.group.owns_partitions and (is_due or engine.is_full or self._is_full()):
+                    began_s = time.monotonic()
                     is_busy = self.commit() or self._waiting or self._parts or self._reader.drained() < self.group.open
                     is_busy = is_busy or engine.has_more_work or self._barrier.positions
                     is_busy = is_busy or (self.once and not self._has_read_own_writes())
@@ -163,7 +164,7 @@ class WorkerSession:
                     self.writer.adopt_timeout()
                     engine.memory.enforce()
                     self._snapshots.take(engine.states)
-                    due = time.monotonic() + self._interval_s()
+                    due = self._next_commit_s(began_s)
                     busy_s = max(due, self.activity.busy_s) if is_busy else self.activity.busy_s
                     quiet_until_s = time.monotonic() + min(_QUIET_SHARE * (due - busy_s), _QUIET_COMMIT_S)
                     quiet_until_s = quiet_until_s if is_busy else max(quiet_until_s, due)
@@ -177,9 +178,13 @@ class WorkerSession:
         finally:
             self._end(clean=clean)
 
-    def _interval_s(self) -> float:
-        """`once` needs a commit for each step that a record passes, and then idle ones."""
-        return min(self._commit_interval_s, ONCE_IDLE_S) if self.once else self._commit_interval_s
+    def _next_commit_s(self, began_s: float) -> float:
+        """When to commit again, after a commit that began at this time."""
+        # `once` needs a commit for each step that a record passes, and then idle ones.
+        interval_s = min(self._commit_interval_s, ONCE_IDLE_S) if self.once else self._commit_interval_s
+        if self._parts or self._reader.drained() < self.group.open:  # behind, so throughput matters more than latency
+            return time.monotonic() + interval_s
+        return max(began_s + interval_s, time.monotonic() + interval_s / 2)
 
     def _has_read_own_writes(self) -> bool:
         """Whether a fetch after the last commit found each internal topic read to its end. A broker may stall."""

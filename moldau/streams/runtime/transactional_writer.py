@@ -29,6 +29,8 @@ logger = logging.getLogger("moldau.streams")
 _REQUEST_TIMEOUT_S = 30.0
 _OFFSETS_S = DEFAULT_MS / 1000  # the broker aborts the transaction after this
 _GRACE_S = 1.0  # lets the client's own, more informative timeout fire first
+_LINGER_MS = 1000
+_DELIVERY_TIMEOUTS = (SETTING, "message.timeout.ms", "delivery.timeout.ms")
 _REPEATABLE_BYTES = 32 << 20  # a larger transaction is not kept for `repeat_transaction`
 _WRITE_BYTES = 250  # what keeping a record costs besides its key and value
 
@@ -74,11 +76,21 @@ class TransactionalWriter:
                 SETTING: self._timeout.ms,
                 "partitioner": "murmur2_random",
                 "compression.type": "lz4",
-                "linger.ms": 5,
+                "linger.ms": self._linger_ms(),
+                "sticky.partitioning.linger.ms": 10,  # or it would follow linger.ms
                 "queue.buffering.max.messages": 10_000_000,
                 **self._refusals.batch_settings,
             }
         )
+
+    def _linger_ms(self) -> int:
+        """Long, because nobody sees a record before the commit, which flushes it.
+
+        librdkafka's thread spins while records are overdue and five requests are in flight. It also requires that they
+        are due before they time out.
+        """
+        given = (str(self._connection.settings.get(name, "")) for name in _DELIVERY_TIMEOUTS)
+        return min([_LINGER_MS, *(int(ms) // 10 for ms in given if ms.isdecimal())])
 
     def adopt_timeout(self) -> None:
         """Between transactions. A producer's timeout cannot change, so it is replaced."""
@@ -124,7 +136,7 @@ class TransactionalWriter:
                     break
                 except BufferError:
                     with unwrap_fatal_errors():
-                        self._producer.poll(0.1)
+                        self._producer.flush(0.1)
         except KafkaException as error:
             if error.args[0].code() in PERMANENT:
                 raise self._rejected(topic, error.args[0].str()) from error
