@@ -15,6 +15,7 @@ from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
 from confluent_kafka import KafkaException
 
 from bench import conditions, jit, report
@@ -47,8 +48,9 @@ from bench.verify import verify_rows
 from tests.support import peer
 from tests.support.brokers.process import StartFailed
 
-# These abort one row, not the run: the other figures are kept. AssertionError means that a wait timed out.
-FAILURES = (ClientFailed, StartFailed, KafkaException, AssertionError)
+# These abort one row, not the run: the other figures are kept. AssertionError means that a wait timed out, and a
+# skip that a peer is not installed.
+FAILURES = (ClientFailed, StartFailed, KafkaException, AssertionError, pytest.skip.Exception)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

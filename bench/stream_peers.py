@@ -24,7 +24,8 @@ import confluent_kafka
 import polars as pl
 
 from bench.applications import PATIENCE_S
-from bench.figures import Better, Figure
+from bench.figures import Better, Ceiling, Figure
+from bench.nexmark.decoding import decoding_seconds
 from bench.nexmark.events import generate, json_values
 from bench.peers import installation
 from bench.peers.expected import EXPECTED, Topics, difference
@@ -139,12 +140,21 @@ class Nexmark(PeerRow):
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
         used = {query: self._run(side, query) for query in INPUTS}
         rates = {}
-        for query, topics in INPUTS.items():
+        for query in INPUTS:
             # Only a very short run, as with --quick, can be faster than its start.
             seconds = max(used[query].cpu_seconds - self._start_s[side.name, query], used[query].cpu_seconds / 4)
-            rates[self.rates[query]] = sum(self._topics[topic].height for topic in topics) / seconds
+            rates[self.rates[query]] = self._events(query) / seconds
         total = Usage(sum(each.seconds for each in used.values()), sum(each.cpu_seconds for each in used.values()))
         return Measured({**rates, self.mean: geometric_mean(rates.values())}, total, self._is_rising)
+
+    def ceilings(self, side: Side) -> dict[Figure, Ceiling]:
+        bootstrap = self._broker.bootstrap
+        rates = {self.rates[query]: self._events(query) / decoding_seconds(bootstrap, query) for query in INPUTS}
+        rates[self.mean] = geometric_mean(rates.values())
+        return {figure: Ceiling("fetching and decoding alone", rate) for figure, rate in rates.items()}
+
+    def _events(self, query: str) -> int:
+        return sum(self._topics[topic].height for topic in INPUTS[query])
 
     def _peer_job(self, bootstrap: str, application: str, job: str) -> str:
         script = self._broker.directory / f"{application}.sql"
