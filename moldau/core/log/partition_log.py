@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 import google_crc32c
 
@@ -36,6 +36,8 @@ from moldau.core.log.validation import batch_validator, timestamp_validator
 from moldau.core.log.write_path.pending_write import PendingWrite, SegmentWrite, WriteTarget, coalesce
 from moldau.core.protocol.batch import APPEND_TIME, CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC, NO_TIMESTAMP
 
+T = TypeVar("T")
+
 # Codec 0 to 4, and none of the bits for timestamp type, transaction and control.
 _PLAIN_MASK = 0x3F
 _PLAIN_LAST = 4
@@ -46,6 +48,7 @@ _ONE_BATCH = 2  # buffers per batch: the rewritten head and the rest
 # The writer checks its buffer limit at least this often, whatever index.interval.bytes is.
 BUFFER_CHECK_BYTES = MIB
 
+_DEFAULT_CONFIG = LogConfig()
 _unpack_header = HEADER.unpack_from
 _pack_head = HEAD.pack
 _crc32c = google_crc32c.value
@@ -112,7 +115,7 @@ class DirectoryWriter(Protocol):
     def mark_dirty(self, log: PartitionLog) -> None:
         """`log` has buffered appends."""
 
-    def write_at_once(self, append: Callable[[], None]) -> None:
+    def write_at_once(self, append: Callable[[], T]) -> T:
         """Call `append` and write its batches immediately."""
 
     def request_sync(self, log: PartitionLog) -> None:
@@ -214,7 +217,7 @@ class PartitionLog(LogReader):
         self._position: int = 0
         self._epoch: int = -1
         self._last_allowed: int = INT_MAX
-        self.reconfigure(LogConfig())
+        self.reconfigure(_DEFAULT_CONFIG)
         self._activate()
 
     def listen(self, listener: LogListener | None) -> None:

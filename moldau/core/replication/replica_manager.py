@@ -544,6 +544,7 @@ class ReplicaManager:
             if led and self.on_lost_leadership is not None:
                 self.on_lost_leadership(partition)
             self.directories.delete_log(topic.name, partition.index)
+            partition.log.listen(None)  # the cycle would leave both to a long garbage collection
 
 
 def _maintain_isr(partition: Partition, in_sync: IsrState, *, laggards: bool) -> None:

@@ -222,7 +222,7 @@ class LogDirectory:
             hints = CheckpointedOffsets(
                 self.clean, point, synced, starts.get(key), cleaned.get(key, 0), listed=listed.get(key)
             )
-            log = self._new_log(*key, ZERO_UUID)
+            log = self._new_log(*key, ZERO_UUID, self._defaults)
             log.replica.keep_watermark(watermarks.get(key, 0))
             loaders[log] = LogLoader(self.files, log, hints)
         self._load(loaders)
@@ -340,8 +340,7 @@ class LogDirectory:
         """Create an empty log. Its directory is created at the first append. It is offline if this directory is."""
         if other := self.case_conflict(topic, partition):
             self.fail(f"its file system ignores case, so it cannot hold both of the topics {other} and {topic}")
-        log = self._new_log(topic, partition, topic_id)
-        log.reconfigure(config)
+        log = self._new_log(topic, partition, topic_id, config)
         log.reject_appends(self.writer.refusal(log))
         if self._crashed:
             log.replica.mark_recovered(0)  # its directory may have been lost before any checkpoint named it
@@ -538,7 +537,7 @@ class LogDirectory:
             else:
                 remove()
 
-    def _new_log(self, topic: str, partition: int, topic_id: bytes) -> PartitionLog:
+    def _new_log(self, topic: str, partition: int, topic_id: bytes, config: LogConfig) -> PartitionLog:
         log = PartitionLog(
             topic,
             partition,
@@ -548,7 +547,7 @@ class LogDirectory:
             writer=self.writer,
             directory=f"{self.path}/{file_names.partition_directory(topic, partition)}",
         )
-        log.reconfigure(self._defaults)
+        log.reconfigure(config)
         return log
 
     def _all_logs(self) -> list[PartitionLog]:

@@ -65,7 +65,10 @@ class LogManager:
         return None
 
     def directory_of(self, topic: str, partition: int) -> LogDirectory | None:
-        return next((each for each in self.all if (topic, partition) in each.logs), None)
+        for directory in self.all:
+            if (topic, partition) in directory.logs:
+                return directory
+        return None
 
     def create_log(self, topic: str, partition: int, topic_id: bytes, config: LogConfig, wanted: bytes) -> PartitionLog:
         """Create a log in the directory with the id `wanted`, or else in the preferred or least used one.
@@ -97,7 +100,10 @@ class LogManager:
 
     def by_id(self, id: bytes) -> LogDirectory | None:
         """The directory with this id. A directory that could not be read has no id."""
-        return next((each for each in self.all if each.id == id), None)
+        for directory in self.all:
+            if directory.id == id:
+                return directory
+        return None
 
     def place(self) -> LogDirectory:
         """The directory for a new partition: the first in `log.dirs` among those with the fewest."""

@@ -87,7 +87,8 @@ class MetricsExporter:
         gone.messages += log.end_offset
         gone.bytes_in += log.writes.size
         gone.batches += log.writes.batches
-        gone.failures.update(partition.failures)
+        if partition.failures:
+            gone.failures.update(partition.failures)
         fetches = self._sources.connections.table.counts.get(FETCH)
         if isinstance(fetches, FetchCounters):
             fetches.forget(partition.topic)
