@@ -73,8 +73,9 @@ def apply_tenant_limits(
         used = fetched.used
         for topic in answer.responses:
             for part in topic.partitions:
-                if part.records is not None:
-                    used += len(part.records)
+                records = part.records
+                if records is not None:
+                    used += records.length if type(records) is FileSlice else len(records)
         if used <= fetched.free_until:
             fetched.used = used
             return answer

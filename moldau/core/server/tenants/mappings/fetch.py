@@ -46,16 +46,16 @@ def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> 
 
 
 def _encode_by_id(endpoint: ApiEndpoint, view: TenantView) -> None:
-    encode, controller = endpoint.encode_chunks, view.services.controller
+    encode, metadata, prefix = endpoint.encode_chunks, view.services.controller.writer, view.tenant.prefix
 
     def checked(answer: FetchResponse) -> list[Any]:
         for topic in answer.responses:
-            known = controller.image.topics_by_id.get(topic.topic_id)
+            known = metadata.image.topics_by_id.get(topic.topic_id)
             if known is None:
                 # A session remembers the name of a deleted topic, and is denied a foreign one.
                 visible = not any(part.error_code == DENIED for part in topic.partitions)
             else:
-                visible = known.name.startswith(view.tenant.prefix) or known.name in view.tenant.aliases
+                visible = known.name.startswith(prefix) or known.name in view.tenant.aliases
             if not visible:
                 _fail(answer, topic, ErrorCode.UNKNOWN_TOPIC_ID)
         return encode(answer)
