@@ -16,6 +16,7 @@ import polars as pl
 from moldau.streams.aggregation.partial.partial_aggregates import WINDOW, Aggregator
 from moldau.streams.columnar.columns import to_column
 from moldau.streams.columnar.frames import take_rows
+from moldau.streams.columnar.grouping import ROWS_MIN
 from moldau.streams.engine.stream_time import UNKNOWN
 from moldau.streams.state.disk_store import DiskStore
 from moldau.streams.state.layered_frame import LayeredFrame
@@ -146,10 +147,11 @@ class AggregateStore(AggregateView):
         changed = []
         begun = []
         updated = {}
-        is_later = parts[WINDOW].to_numpy() > max(self._windows, default=UNKNOWN)
-        if is_later.any():
-            begun.append(parts if is_later.all() else take_rows(parts, np.flatnonzero(is_later)))
-            parts = take_rows(parts, np.flatnonzero(~is_later))
+        if parts.height >= ROWS_MIN:  # splitting the rows of new windows would copy them in vain
+            is_later = parts[WINDOW].to_numpy() > max(self._windows, default=UNKNOWN)
+            if is_later.any():
+                begun.append(take_rows(parts, np.flatnonzero(is_later)))
+                parts = take_rows(parts, np.flatnonzero(~is_later))
         for window, rows in _by_window(parts):
             if window in self._windows:
                 updated[window] = self._windows[window].copy()
