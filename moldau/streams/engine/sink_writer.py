@@ -9,6 +9,7 @@ from functools import partial
 from itertools import repeat
 from typing import Any
 
+from moldau.serialization.json_strings import JSON_STRINGS_HEADER, json_strings_header
 from moldau.streams.columnar.batch import (
     CHANGE,
     HEADERS,
@@ -33,7 +34,8 @@ from moldau.streams.engine.topic_formats import TopicFormats, ValueEncoder
 from moldau.streams.errors import Unwritable, WriteFailed
 
 RETRACTION = "moldau.retraction"
-_SCHEMA_ID = "__value_schema_id"  # describes the input's bytes; a deserializer would prefer it to the id in the output
+# These describe the input's bytes. A deserializer would prefer that schema id to the one in the output.
+_INPUT_HEADERS = ("__value_schema_id", JSON_STRINGS_HEADER)
 
 
 class SinkWriter:
@@ -150,9 +152,11 @@ class SinkWriter:
                         write(topic, key, None, time, -1, None)
 
     def _writer(self, output: SinkNode | RouteNode) -> Callable[..., None]:
-        if output.key_format is None:
-            return self._write
-        return partial(self._write_with_key_format, output.key_format, output.key_type)
+        write: Callable[..., None] = self._write
+        if output.key_format is not None:
+            write = partial(self._write_with_key_format, output.key_format, output.key_type)
+        columns = self._formats.json_columns(output) if isinstance(output, SinkNode) else ()
+        return _marking_json_strings(write, columns) if columns else write
 
     def _write_with_key_format(self, form: str, key_type: Any, topic: str, key: bytes | None, *record: Any) -> None:
         self._write(topic, None if key is None else self._formats.key_encoder(topic, form, key_type)(key), *record)
@@ -170,5 +174,15 @@ class SinkWriter:
             rejections.fail(origin, error)
 
 
+def _marking_json_strings(write: Callable[..., None], columns: Sequence[str]) -> Callable[..., None]:
+    def marked(
+        topic: str, key: bytes | None, value: bytes | None, time: int | None, partition: int, headers: Headers | None
+    ) -> None:
+        header = json_strings_header(value, columns) if value else None
+        write(topic, key, value, time, partition, headers if header is None else [*(headers or ()), header])
+
+    return marked
+
+
 def _headers(cell: bytes | None) -> Headers | None:
-    return None if cell is None else [each for each in unpack_headers(cell) if each[0] != _SCHEMA_ID]
+    return None if cell is None else [each for each in unpack_headers(cell) if each[0] not in _INPUT_HEADERS]
