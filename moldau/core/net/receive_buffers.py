@@ -19,7 +19,7 @@ from moldau.core.base.options import KIB, MIB
 
 SIZE = struct.Struct(">i")
 SHARED_BYTES = 256 * KIB
-SCARCE_BYTES = 4 * KIB  # read size while the budget is exceeded
+SCARCE_BYTES = 4 * KIB  # read size while the budget is exceeded, and at the start of a frame that is probably large
 POOLED_BYTES = MIB + 16 * KIB  # one librdkafka batch of its default size, with the request around it
 POOLED_MAX = 8
 FIRST_BYTES = 4 * KIB
@@ -72,7 +72,7 @@ class MemoryBudget:
 class ReceivePool:
     """The shared buffer, the budget for partial frames, and a pool of large buffers."""
 
-    __slots__ = ("_common", "_first", "_free", "_scarce", "budget", "frame_max", "room", "shared", "shared_view")
+    __slots__ = ("_common", "_first", "_free", "budget", "frame_max", "room", "shared", "shared_view", "small_room")
 
     def __init__(self, budget: MemoryBudget, frame_max: int, shared_bytes: int = SHARED_BYTES) -> None:
         self.budget = budget
@@ -80,7 +80,7 @@ class ReceivePool:
         self.shared = bytearray(shared_bytes)
         self.shared_view = memoryview(self.shared)
         self.room = self.shared_view  # the part that the next read may fill
-        self._scarce = self.shared_view[:SCARCE_BYTES]
+        self.small_room = self.shared_view[:SCARCE_BYTES]
         self._free: list[bytearray] = []
         self._common = budget.limit - min(frame_max, budget.limit // 2)
         self._first: object = None  # the frame that may use the reserved part
@@ -112,7 +112,7 @@ class ReceivePool:
     def charge(self, size: int) -> None:
         self.budget.charge(size)
         if self.budget.exceeded:
-            self.room = self._scarce
+            self.room = self.small_room
 
     def give_back(self, size: int, who: object = None) -> None:
         """Release `size` bytes, and the reserved part if the frame `who` holds it."""
@@ -140,7 +140,7 @@ class PartialFrame:
         self._buffer = pool.acquire(capacity)
         self._charged = len(self._buffer)
         pool.charge(self._charged)
-        self._buffer[: self.filled] = start
+        memoryview(self._buffer)[: self.filled] = start  # assigning to the bytearray would copy twice
         self._learn_size()
 
     @property
@@ -170,7 +170,7 @@ class PartialFrame:
         grown = self._pool.acquire(larger)
         if len(grown) > larger:
             self._pool.charge(len(grown) - larger)
-        grown[: self.filled] = memoryview(self._buffer)[: self.filled]
+        memoryview(grown)[: self.filled] = memoryview(self._buffer)[: self.filled]
         self._pool.release(self._buffer)
         self._buffer = grown
         self._charged = len(grown)
