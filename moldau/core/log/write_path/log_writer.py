@@ -11,6 +11,7 @@ import errno
 import logging
 from collections.abc import Callable
 from functools import partial
+from typing import TypeVar
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, InvariantBroken, Refusal
@@ -37,6 +38,7 @@ from moldau.core.log.write_path.sync_rounds import SyncRounds
 
 logger = logging.getLogger(__name__)
 
+T = TypeVar("T")
 CallSoon = Callable[[Callable[[], None]], object]
 
 _WARN_INTERVAL_MS = 10_000  # between two warnings about failed writes
@@ -105,14 +107,13 @@ class LogWriter:
         """Keep the directory's last write for followers, or with None, forget it."""
         self.newest = newest
 
-    def write_at_once(self, append: Callable[[], None]) -> None:
+    def write_at_once(self, append: Callable[[], T]) -> T:
         """Call `append` and write its batches immediately instead of at the end of the loop turn."""
         if self._scheduled:
-            append()
-            return
+            return append()
         self._scheduled = True  # keeps `mark_dirty` from scheduling a flush
         try:
-            append()
+            return append()
         finally:
             self.flush()
 

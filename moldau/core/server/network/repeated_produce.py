@@ -11,9 +11,12 @@ is every request once the dispatch table, the authorizer or the principal has ch
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from moldau.core.base.errors import ErrorCode
+from moldau.core.log.partition_log import DirectoryWriter
+from moldau.core.log.write_path.inline_sync import RequestCounter
 from moldau.core.protocol.produce_fast_path import (
     RESPONSE_BODY_AT,
     TAGS,
@@ -39,6 +42,7 @@ class RepeatedProduce(DelayedSingleProduce):
     __slots__ = (
         "_authorizer",
         "_client_id",
+        "_counter",
         "_ctx",
         "_endpoint",
         "_frame",
@@ -53,7 +57,9 @@ class RepeatedProduce(DelayedSingleProduce):
         "_topic",
         "_topics",
         "_wait",
+        "_writer",
         "outdated",
+        "request_number",
     )
 
     def __init__(
@@ -62,6 +68,8 @@ class RepeatedProduce(DelayedSingleProduce):
         endpoint: ApiEndpoint,
         request: SingleBatchProduce,
         header: bytes,
+        *,
+        counter: RequestCounter,
         responses: ResponseQueue,
         mute: Callable[[int], None],
     ) -> None:
@@ -69,6 +77,9 @@ class RepeatedProduce(DelayedSingleProduce):
         super().__init__(b"", 0)
         self.weight = 0  # there is at most one for each connection
         self.outdated = False  # later requests are unlikely to match
+        self._counter = counter
+        self.request_number = -1  # the count of all connections' requests after the last one taken here
+        self._writer: DirectoryWriter  # of that request's partition
         services = ctx.services
         self._ctx, self._responses, self._mute = ctx, responses, mute
         self._endpoint, self._handle = endpoint, endpoint.handle
@@ -123,6 +134,8 @@ class RepeatedProduce(DelayedSingleProduce):
         if type(offset) is not int:
             return False  # a duplicate, invalid or transactional batch: the log is unchanged
         shared.requests += 1
+        self.request_number = self._counter.requests = self._counter.requests + 1
+        self._writer = log.writer
         if account is not None:
             account.untimed -= 1
             account.produced.used += frame_size
@@ -142,6 +155,10 @@ class RepeatedProduce(DelayedSingleProduce):
         self._responses.queue.append((self, correlation, endpoint))
         self._wait(partition, log.end_offset, self, None)
         return True
+
+    def take_and_write(self, view: memoryview, end: int, table: DispatchTable) -> bool:
+        """`take` for the only active client: no other batch would join its write at the end of the loop turn."""
+        return self._writer.write_at_once(partial(self.take, view, end, table))
 
     def settled(self, part: Any, code: ErrorCode) -> None:  # noqa: ARG002 - required by the protocol
         if (code or not self._responses.send_only(self._frame)) and not self.done:

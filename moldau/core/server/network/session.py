@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError, MoldauError
 from moldau.core.base.pending import Pending
-from moldau.core.net.receive_buffers import SIZE, PartialFrame, UnhandledBytes, invalid_frame_size
+from moldau.core.net.receive_buffers import SHARED_BYTES, SIZE, PartialFrame, UnhandledBytes, invalid_frame_size
 from moldau.core.net.send_queue import SendQueue
 from moldau.core.protocol.api_keys import API_VERSIONS_KEY
 from moldau.core.protocol.framing import HEAD, HeaderReader, parse_request_header
@@ -65,6 +65,7 @@ NO_RESPONSE = NoResponse()
 class ClientSession(asyncio.BufferedProtocol):
     __slots__ = (
         "_admitted",
+        "_after_large_frame",
         "_closed",
         "_connections",
         "_ctx",
@@ -96,6 +97,7 @@ class ClientSession(asyncio.BufferedProtocol):
         self._outbox: SendQueue
         self.login: SessionLogin
         self._unhandled = UnhandledBytes(connections.pool)
+        self._after_large_frame = False
         self._headers = HeaderReader()
         self._repeated: RepeatedProduce | None = None
         self._until_template = TEMPLATE_INTERVAL  # single batches that take the general path first
@@ -178,7 +180,11 @@ class ClientSession(asyncio.BufferedProtocol):
 
     def get_buffer(self, _sizehint: int) -> memoryview:
         partial = self._unhandled.partial
-        return self._connections.pool.room if partial is None else partial.view()
+        if partial is not None:
+            return partial.view()
+        if self._after_large_frame:  # another one is likely, and its start must be copied out of the shared buffer
+            return self._connections.pool.small_room
+        return self._connections.pool.room
 
     def buffer_updated(self, size: int) -> None:
         """No error from receiving or handling a request propagates beyond this method."""
@@ -189,14 +195,18 @@ class ClientSession(asyncio.BufferedProtocol):
                 return
             connections, repeated = self._connections, self._repeated
             if repeated is not None and not self._responses.queue:
-                if repeated.take(connections.pool.shared_view, size, self._table):
-                    connections.requests += 1
+                if repeated.request_number == connections.requests:
+                    taken = repeated.take_and_write(connections.pool.shared_view, size, self._table)
+                else:
+                    taken = repeated.take(connections.pool.shared_view, size, self._table)
+                if taken:
                     self.last_active_ms = connections.now_ms
-                    if self._outbox.waiting or not connections.responses_max:
+                    if (self._outbox.waiting or not connections.responses_max) and self._must_wait():
                         self._pause()
                     return
                 if repeated.outdated:
                     self._repeated = None
+            self._after_large_frame = False
             self._receive(connections.pool.shared_view, size)
         except CorruptData as error:
             self._log_and_finish(error)
@@ -254,6 +264,7 @@ class ClientSession(asyncio.BufferedProtocol):
             self._reserve_memory()
             return
         frame = partial.frame
+        self._after_large_frame = len(frame) > SHARED_BYTES
         self._unhandled.end_frame()
         began_ns = thread_time_ns()
         try:
@@ -344,7 +355,15 @@ class ClientSession(asyncio.BufferedProtocol):
                 if self._until_template <= 0 and body - start <= TEMPLATE_HEADER_MAX:
                     self._until_template = TEMPLATE_INTERVAL
                     header = bytes(view[start:body])
-                    self._repeated = RepeatedProduce(ctx, endpoint, request, header, self._responses, self._mute)
+                    self._repeated = RepeatedProduce(
+                        ctx,
+                        endpoint,
+                        request,
+                        header,
+                        counter=self._connections,
+                        responses=self._responses,
+                        mute=self._mute,
+                    )
         if account is not None:
             spent_ns = perf_counter_ns() - began_ns
             account.request_time.used += spent_ns * account.weight

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import random
 import struct
 from collections.abc import Iterator
@@ -166,6 +167,23 @@ def test_a_request_in_two_reads_is_not_completed_from_old_bytes(
     server.until(server.session_of(wire).missing)
     wire.send_bytes(request[-1:])
     assert answers(wire, 1) == [99]
+
+
+@pytest.mark.parametrize("acks", [1, -1])
+def test_reading_resumes_under_backpressure(server: SessionServer, wire: Wire, topic: Topic, acks: int) -> None:
+    server.broker.on_loop(lambda: server.connections.serialize_requests(True))
+    assert [produce(wire, topic, BATCH, acks=acks).base_offset for _ in range(5)] == [2, 3, 4, 5, 6]
+
+
+def test_a_failed_write_is_not_acknowledged(server: SessionServer, wire: Wire, topic: Topic, taken: list[bool]) -> None:
+    def fail(*_: object) -> int:
+        raise OSError(errno.ENOMEM, "no memory")
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(server.files, "writev", fail)
+        part = produce(wire, topic, BATCH)
+    assert (part.error_code, part.base_offset, taken) == (ErrorCode.KAFKA_STORAGE_ERROR, -1, [True, True])
+    assert produce(wire, topic, BATCH).base_offset == 2
 
 
 def test_a_new_acl_applies_at_once(server: SessionServer, wire: Wire, topic: Topic) -> None:

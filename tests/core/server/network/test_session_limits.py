@@ -255,3 +255,13 @@ def test_a_producer_faster_than_the_disk_is_slowed_and_not_rejected(narrow: Sess
     writer.join()
     assert [(part.error_code, part.base_offset) for part in given] == [(0, offset) for offset in range(60)]
     narrow.until(lambda: narrow.connections.responses_max)
+
+
+def test_large_and_small_requests_may_follow_each_other_in_one_write(server: SessionServer) -> None:
+    wire = server.connect()
+    topic = new_topic(wire)
+    sizes = [300_000, 300_000, 10, 300_000, 4000, 10, 300_000, 5000]
+    requests = [frame(produce_request(topic, make_batch([bytes(size)])), 9, at) for at, size in enumerate(sizes)]
+    wire.send_bytes(b"".join(struct.pack(">i", len(request)) + request for request in requests))
+    for offset in range(len(sizes)):
+        assert wire.receive(offset, ProduceResponse, 9).responses[0].partition_responses[0].base_offset == offset
