@@ -12,13 +12,14 @@ import msgspec
 NON_FINITE = {"NaN": math.nan, "Infinity": math.inf, "-Infinity": -math.inf}  # as Kafka Connect writes them
 
 _DIGITS_AS_ZERO = bytes.maketrans(b"123456789.E+", b"0000000000e-")
+_SCANNED_BYTES_PER_CALL = 80  # `may_need_decimals` reads this much in the time of one `exact_number`
 _TRAILING_ZERO = re.compile(rb"\.[0-9]+0(?![^,}\]\s])")
 
 
 def may_need_decimals(content: bytes) -> bool:
     """Whether JSON may have a number with more than 15 digits, an extreme exponent, or a scale as in 12.50.
 
-    This is much faster than a call of `exact_number` for each number.
+    This is much faster than a call of `exact_number` for each number, unless there are few.
     """
     outline = content.translate(_DIGITS_AS_ZERO)
     # Most batches have no exponent at all, which one search shows.
@@ -27,9 +28,16 @@ def may_need_decimals(content: bytes) -> bool:
     return _TRAILING_ZERO.search(content) is not None
 
 
+def has_few_fractions(content: bytes) -> bool:
+    """Estimate whether `exact_number` for each number with a fraction costs less than `may_need_decimals`."""
+    return content.count(b".") * _SCANNED_BYTES_PER_CALL < len(content)
+
+
 def exact_number(text: str) -> float | Decimal:
     """A JSON number as a float if that keeps its digits, or else as a Decimal. Raises ValueError."""
     number = float(text)
+    if len(text) < 16 and text[-1] != "0" and "e" not in text and "E" not in text:  # the usual case, decided faster
+        return number
     if repr(number) == text or not may_need_decimals(text.encode()):
         return number
     try:

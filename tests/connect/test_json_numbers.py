@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import random
 from decimal import Decimal
 
 import pytest
@@ -10,6 +11,7 @@ import pytest
 from moldau.connect import Schema
 from moldau.connect.converters import ConversionFailed
 from moldau.connect.converters.json_converter import JsonConverter
+from moldau.connect.json_numbers import may_need_decimals
 
 
 @pytest.mark.parametrize(
@@ -25,6 +27,18 @@ def test_exact_numbers_are_the_same_on_every_path(text: str) -> None:
         rows = converter.decode_rows(batch)
         assert rows is not None
         assert repr(rows.values[0][0]) == repr(converter.decode_all(batch)[0][0]["v"]) == repr(alone)
+
+
+def test_a_number_is_the_same_among_few_and_many_fractions() -> None:
+    converter, rng = JsonConverter({"schemas.enable": "false"}), random.Random(1)
+    converter.exact_numbers = True
+    for _ in range(2000):
+        whole, fraction = (rng.randrange(10 ** rng.randint(1, 12)) for _ in range(2))
+        text = f"{rng.choice(['', '-'])}{whole}.{fraction}{rng.choice(['', '', '0', 'e5', 'E-401', 'e401'])}"
+        is_float = repr(float(text)) == text or not may_need_decimals(text.encode())
+        for padding in ("", " " * 500):
+            (value,), _ = converter.decode_all([(text + padding).encode()])
+            assert repr(value) == repr(float(text) if is_float else Decimal(text))
 
 
 def test_other_sinks_get_floats() -> None:

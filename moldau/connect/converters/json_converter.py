@@ -16,7 +16,7 @@ from moldau.connect.converters.defaults import Filler, default_filler
 from moldau.connect.converters.inference import infer_schema
 from moldau.connect.converters.json_envelope import schema_from_json, schema_to_json
 from moldau.connect.converters.json_payloads import PLAIN, payload_reader, to_json
-from moldau.connect.json_numbers import exact_number, may_need_decimals
+from moldau.connect.json_numbers import exact_number, has_few_fractions, may_need_decimals
 from moldau.connect.records import Rows, Schema, Texts
 from moldau.connect.settings import Setting, declared, parse_settings
 
@@ -24,6 +24,7 @@ _DECODER = msgspec.json.Decoder()
 _EXACT_DECODER = msgspec.json.Decoder(float_hook=exact_number)
 
 _SKIPPED_BATCHES = 50  # batches to skip after the row reader failed
+_SAMPLE_STEP = 101  # a prime, because kinds of records often alternate
 _SHAPES_MAX = 100  # each needs a class, which is never freed
 _SCHEMA_CACHE_SIZE = 1000  # cached schemas; bounds a source that creates one per record
 
@@ -148,20 +149,24 @@ class JsonConverter(Converter):
     def _decode_plain(self, content: bytes | msgspec.Raw) -> Any:
         return (_EXACT_DECODER if self.exact_numbers else _DECODER).decode(content)
 
-    def _needs_exact(self, contents: Sequence[bytes | None]) -> bool:
-        return self.exact_numbers and may_need_decimals(b" ".join(filter(None, contents)))
+    def _uses_exact_decoder(self, contents: Sequence[bytes | None]) -> bool:
+        """The exact decoder is always right, so a sample may choose it for speed."""
+        if not self.exact_numbers:
+            return False
+        sample = b" ".join(filter(None, contents[::_SAMPLE_STEP]))
+        return has_few_fractions(sample) or may_need_decimals(b" ".join(filter(None, contents)))
 
     def decode_all(self, contents: Sequence[bytes | None]) -> tuple[Sequence[Any], Iterable[Schema | None]]:
         if self._with_schemas or None in contents:
             return super().decode_all(contents)
-        decoder = _EXACT_DECODER if self._needs_exact(contents) else _DECODER
+        decoder = _EXACT_DECODER if self._uses_exact_decoder(contents) else _DECODER
         try:
             return list(map(decoder.decode, contents)), repeat(None)  # type: ignore[arg-type]
         except (ValueError, RecursionError) as error:
             raise ConversionFailed(f"it is not valid JSON: {error}") from None
 
     def decode_rows(self, contents: Sequence[bytes | None]) -> Rows | None:
-        return None if self._with_schemas else self._rows.read(contents, self._needs_exact(contents))
+        return None if self._with_schemas else self._rows.read(contents, self._uses_exact_decoder(contents))
 
     def _new_reader(self, written: bytes) -> tuple[Schema | None, Callable[[msgspec.Raw], Any]]:
         content = msgspec.json.decode(written)

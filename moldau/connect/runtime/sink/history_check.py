@@ -46,15 +46,10 @@ class SinkLogWentBack(MoldauError):
     """A partition has lost records that a running task has read. Its restart checks the stored offsets."""
 
 
-def last_records(messages: Sequence[Any], *, is_one_partition: bool) -> dict[TopicPartition, LastRecord]:
-    """The last of the messages in each partition."""
-    messages = messages[-1:] if is_one_partition else messages
-    places = zip(map(Message.topic, messages), map(Message.partition, messages), strict=True)
-    last: dict[Any, Any] = dict(zip(places, messages, strict=True))
+def last_records(last: Mapping[TopicPartition, Any]) -> dict[TopicPartition, LastRecord]:
+    """Return the offset and the fingerprint of each partition's last message."""
     return {
-        TopicPartition(*place): LastRecord(
-            message.offset(), fingerprint(message.timestamp()[1], message.key(), message.value())
-        )
+        place: LastRecord(message.offset(), fingerprint(message.timestamp()[1], message.key(), message.value()))
         for place, message in last.items()
     }
 
@@ -82,9 +77,9 @@ class SinkHistoryCheck:
                 sink.mark_lost(lost)  # the log grows, and retention or compaction may remove the evidence
                 raise SinkHistoryLost(self._explanation(sink.name, lost))
 
-    def read(self, name: str, messages: Sequence[Message]) -> None:
+    def read(self, name: str, last_messages: Mapping[TopicPartition, Message]) -> None:
         """Take note of a poll. After a lost connection, raises SinkLogWentBack if the records before it are lost."""
-        last = last_records(messages, is_one_partition=False)
+        last = last_records(last_messages)
         if self._is_supported and (places := self.unchecked & last.keys() & self._last_read.keys()):
             before = {place: self._last_read[place] for place in places}
             # The other offsets may be after the log's end. `advance` rejects them.

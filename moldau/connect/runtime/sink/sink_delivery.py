@@ -17,6 +17,7 @@ from moldau.connect.runtime.outage import Outage
 from moldau.connect.runtime.sink.call_watch import CallWatch
 from moldau.connect.runtime.sink.dead_letter_queue import DeadLetterQueue, Failure, FailureStage
 from moldau.connect.runtime.sink.history_check import last_records
+from moldau.connect.runtime.sink.last_messages import last_messages
 from moldau.connect.runtime.sink.sink_conversion import SinkBatch
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, WorkerTask
 from moldau.worker.tracing import HEADER, Tracer
@@ -62,6 +63,7 @@ class SinkDelivery:
 
     def put(self, converted: SinkBatch, after: Offsets) -> None:
         records, sources, failures = converted
+        previous = self._in_flight
         self.await_in_flight()
         try:
             for message, failure in failures:
@@ -73,6 +75,7 @@ class SinkDelivery:
             self.unsent.append(_Batch(records, sources, after))
         else:
             self._send(_Batch(records, sources, after))
+        del previous  # freeing a batch takes long, so it happens only when the target has work again
 
     def retry(self) -> None:
         """Send the batches that are waiting, until one fails again."""
@@ -117,7 +120,9 @@ class SinkDelivery:
         if isinstance(self._sink, BatchingSink):
             self._sink.reject = self._rejecter(batch.sources, self._count)
         if isinstance(self._sink, FingerprintingSink):
-            self._sink.last_records = last_records(batch.sources, is_one_partition=len(batch.after) == 1)
+            sources = batch.sources[-1:] if len(batch.after) == 1 else batch.sources
+            is_one_topic = len({place.topic for place in batch.after}) == 1
+            self._sink.last_records = last_records(last_messages(sources, is_one_topic=is_one_topic))
         try:
             with self.calls:
                 if self._tracer is None:

@@ -35,6 +35,7 @@ from moldau.connect.runtime.routing import TopicRoutes
 from moldau.connect.runtime.sink.dead_letter_queue import DeadLetterQueue
 from moldau.connect.runtime.sink.deleted_records import DeletedRecords
 from moldau.connect.runtime.sink.history_check import SinkHistoryCheck
+from moldau.connect.runtime.sink.last_messages import last_messages
 from moldau.connect.runtime.sink.repeated_rows import RepeatedRows
 from moldau.connect.runtime.sink.sink_conversion import SinkConversion
 from moldau.connect.runtime.sink.sink_delivery import SinkDelivery
@@ -101,6 +102,8 @@ class SinkTask:
         assert isinstance(config.common, SinkSettings)
         self._config = config
         self._settings = config.common
+        topics = self._settings.topics  # librdkafka takes a name that begins with ^ for a pattern
+        self._is_one_topic = self._settings.pattern is None and len(topics) == 1 and not topics[0].startswith("^")
         self._task = task
         self._tracer = tracer
         self._commit_s = worker.commit_ms / 1000
@@ -393,14 +396,14 @@ class SinkTask:
         is_checked = isinstance(self._sink, FingerprintingSink)
         if is_checked and self._connection_failures != connection_failures:
             # Some may be from before a restore and others from after it, so all are read again.
-            for place, offset in _last_offsets(messages[::-1]).items():
-                if place in self._assigned and offset is not None and offset >= 0:
+            for place, message in last_messages(messages[::-1]).items():
+                if place in self._assigned and (offset := message.offset()) is not None and offset >= 0:
                     self._consumer.seek(KafkaPartition(*place, offset))
             messages = [message for message in messages if (error := message.error()) and error.code() != _EOF]
         if any(map(Message.error, messages)):
             messages = [message for message in messages if message.error() is None or self._is_record(message)]
         if is_checked:
-            self._history.read(self._config.name, messages)
+            self._history.read(self._config.name, self._last_messages(messages))
         return messages
 
     def _connection_failed(self, error: KafkaError) -> None:
@@ -428,10 +431,10 @@ class SinkTask:
 
     def _put(self, messages: Sequence[Message]) -> None:
         # A rebalance during the read may have revoked partitions: drop their records.
-        last = _last_offsets(messages)
+        last = self._last_offsets(messages)
         if not last.keys() <= self._assigned:
             messages = [message for message in messages if _place(message) in self._assigned]
-            last = _last_offsets(messages)
+            last = self._last_offsets(messages)
         after = {TopicPartition(*place): offset + 1 for place, offset in last.items()}
         self._task.topics.update(place.topic for place in after)
         self._deleted.check(self._consumer, messages, after)
@@ -440,8 +443,14 @@ class SinkTask:
         converted = self._conversion.convert(messages, after)
         if isinstance(self._sink, FingerprintingSink):
             # Only now, because messages that could not be converted yet come again.
-            self._history.advance(_last_offsets(messages[:1] if len(after) == 1 else messages[::-1]), after)
+            self._history.advance(self._last_offsets(messages[:1] if len(after) == 1 else messages[::-1]), after)
         self._delivery.put(converted, after)
+
+    def _last_messages(self, messages: Sequence[Message]) -> dict[TopicPartition, Any]:
+        return last_messages(messages, is_one_topic=self._is_one_topic)
+
+    def _last_offsets(self, messages: Sequence[Message]) -> dict[tuple[str, int], int]:
+        return {place: message.offset() for place, message in self._last_messages(messages).items()}
 
     def _takes_repeated_rows(self, topic: str) -> bool:
         return self._settings.writes_repeated_rows or self._sink.takes_repeated_rows(topic)
@@ -560,11 +569,6 @@ def _matches(pattern: str, topic: str) -> bool:
         return re.fullmatch(pattern, topic) is not None
     except re.error:
         return True  # the consumer has another dialect, and decides
-
-
-def _last_offsets(messages: Sequence[Any]) -> dict[tuple[str, int], int]:
-    places = zip(map(Message.topic, messages), map(Message.partition, messages), strict=True)
-    return dict(zip(places, map(Message.offset, messages), strict=True))  # type: ignore[arg-type]
 
 
 def _place(message: Any) -> TopicPartition:
