@@ -1,8 +1,7 @@
 """The rows of connectors: lines of a file into a topic, as text and parsed, and a topic into PostgreSQL.
 
 Their peers are Kafka Connect's FileStreamSource and rsyslog, which write to the same Moldau broker, and `\\copy` of
-psql from a file with the same rows. Connectors are measured after a part that warms them up: for lines as text three
-fifths, which is how long Kafka Connect's JVM compiles.
+psql from a file with the same rows. The first fifth of a connector's records is not measured.
 """
 
 from __future__ import annotations
@@ -12,7 +11,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import closing
+from contextlib import ExitStack, closing, suppress
 from itertools import islice
 from pathlib import Path
 from typing import Any
@@ -22,10 +21,13 @@ import psycopg
 from confluent_kafka import TopicPartition
 
 from bench.applications import PATIENCE_S, ROOT, running, steady
+from bench.capture import Worker, _wait
 from bench.figures import Better, Figure
 from bench.rows import Measured, Row, Scale
 from bench.rsyslog import file_input, kafka_output, nginx_json, rsyslog
 from bench.sides import ClientFailed, Side, Usage
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
 from tests.support import foreign
 from tests.support.apps.postgresql import PostgreSQL
 from tests.support.brokers.moldau_broker import MoldauBroker
@@ -38,7 +40,7 @@ PAGES = ("/", "/products/4711", "/basket", "/checkout/address", "/static/app.css
 
 
 class FileToTopic:
-    """A log file of 200-byte lines into one partition, as text."""
+    """A log file of 200-byte lines into one partition, as text. Each side keeps its worker, so that a JVM is warm."""
 
     name = "connect-file"
     own_brokers = True
@@ -47,59 +49,72 @@ class FileToTopic:
         peer = "FileStreamSource of Kafka Connect 4.3.1"
         self.rate = Figure("file to topic: rate", "lines/s", "page-cache", Better.HIGHER, 1.5, peer)
         self.cpu = Figure("file to topic: connector CPU per million", "s", "page-cache", target=0.5, against=peer)
+        self._stack = ExitStack()
+        self._workers: dict[str, Worker] = {}  # by side
 
     @property
     def figures(self) -> tuple[Figure, ...]:
         return (self.rate, self.cpu)
 
     def warm_up(self, side: Side, scale: Scale) -> None:
-        """Write the file. Each round's first fifth warms up its own process."""
-        path = _place(side) / "access.log"
-        if path.exists():
-            return
-        path.parent.mkdir(parents=True, exist_ok=True)
-        with path.open("w") as file:
-            file.writelines(_lines(_lines_of(scale)))
+        """Write the file, and start the side's worker."""
+        place = self._place = _place(side) / "lines"
+        if not self._workers:
+            place.mkdir(parents=True, exist_ok=True)
+            with (place / "access.log").open("w") as file:
+                file.writelines(_lines(_lines_of(scale)))
+            # The peer sends one request at a time, so it would mostly wait for the disk.
+            self._broker = self._stack.enter_context(MoldauBroker(place, {"moldau.durability": "page-cache"}))
+        self._workers[side.name] = self._start_worker(side)
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
-        place = _place(side)
-        topic = f"{side.name}-{round_number}"
-        connector = {
-            "name": topic,
-            "connector.class": "FileStreamSource",
-            "file": str(place / "access.log"),
-            "topic": topic,
-        }
-        text = "org.apache.kafka.connect.storage.StringConverter"
-        # The peer sends one request at a time, so it would mostly wait for the disk.
-        with MoldauBroker(place, {"moldau.durability": "page-cache"}) as broker:
-            make_topic(broker.bootstrap, topic)
-            worker = {
-                "bootstrap.servers": broker.bootstrap,
-                "listeners": f"http://127.0.0.1:{free_port()}",
-                "key.converter": text,
-                "value.converter": text,
-            }
-            command, folder = _moldau_connect(place, worker, connector), ROOT
-            if side.name == "peer":
-                more = {
-                    "offset.storage.file.filename": str(place / f"{topic}.offsets"),
-                    "producer.batch.size": "131072",
-                }
-                files = _written(place, {**worker, **more}, connector)
-                command, folder = foreign.command("kafka-connect", *files)
-            consumer = confluent_kafka.Consumer({"bootstrap.servers": broker.bootstrap, "group.id": "ends"})
-            with running(command, place / f"{topic}.log", folder) as process:
-                try:
-                    lines, used = steady(
-                        process,
-                        lambda: consumer.get_watermark_offsets(TopicPartition(topic, 0), 30)[1],
-                        _lines_of(scale),
-                        warm_up=0.6,
-                    )
-                finally:
-                    consumer.close()
+        worker, topic = self._workers[side.name], f"{side.name}-{round_number}"
+        make_topic(self._broker.bootstrap, topic)
+        config = {"connector.class": "FileStreamSource", "file": str(self._place / "access.log"), "topic": topic}
+        settings = {"bootstrap.servers": self._broker.bootstrap, "group.id": "ends"}
+        with closing(confluent_kafka.Consumer(settings)) as consumer:
+
+            def end_offset() -> int:
+                return consumer.get_watermark_offsets(TopicPartition(topic, 0), 30)[1]
+
+            end_offset()  # connects, which must not delay the first sample
+            worker.request("POST", "/connectors", {"name": topic, "config": config})
+            lines, used = steady(worker.process, end_offset, _lines_of(scale))
+        worker.request("DELETE", f"/connectors/{topic}")
+        admin = Admin(Connection(self._broker.bootstrap, {"bootstrap.servers": self._broker.bootstrap}))
+        admin.delete_topic(topic)  # or the many rounds would fill the disk
         return Measured({self.rate: lines / used.seconds, self.cpu: used.cpu_seconds / lines * 1e6}, used)
+
+    def jvm_pids(self, side: Side) -> list[int]:
+        return [self._workers[side.name].process.pid] if side.name == "peer" else []
+
+    def close(self) -> None:
+        self._stack.close()
+
+    def _start_worker(self, side: Side) -> Worker:
+        url, text = f"http://127.0.0.1:{free_port()}", "org.apache.kafka.connect.storage.StringConverter"
+        settings = {
+            "bootstrap.servers": self._broker.bootstrap,
+            "listeners": url,
+            "key.converter": text,
+            "value.converter": text,
+        }
+        if side.name == "peer":
+            more = {"offset.storage.file.filename": str(self._place / "peer.offsets"), "producer.batch.size": "131072"}
+            command, folder = foreign.command("kafka-connect", *_written(self._place, settings | more))
+        else:
+            command, folder = list(_moldau_connect(self._place, settings)), ROOT
+        process = self._stack.enter_context(running(command, self._place / f"{side.name}-worker.log", folder))
+        worker = Worker(process, url)
+
+        def responds() -> bool:
+            with suppress(OSError):
+                worker.request("GET", "/connectors")
+                return True
+            return False
+
+        _wait(responds, worker)
+        return worker
 
 
 class NginxToTopic:
@@ -110,7 +125,7 @@ class NginxToTopic:
 
     def __init__(self) -> None:
         peer = "rsyslog with mmnormalize and omkafka"
-        self.rate = Figure("nginx to topic: rate per CPU second", "lines/s", "page-cache", Better.HIGHER, 3.0, peer)
+        self.rate = Figure("nginx to topic: rate per CPU second", "lines/s", "page-cache", Better.HIGHER, 4.0, peer)
 
     @property
     def figures(self) -> tuple[Figure, ...]:
@@ -157,7 +172,7 @@ class TopicToSql:
     own_brokers = True
 
     def __init__(self) -> None:
-        self.rate = Figure("topic to PostgreSQL: rate", "rows/s", "page-cache", Better.HIGHER, 0.7, "psql \\copy")
+        self.rate = Figure("topic to PostgreSQL: rate", "rows/s", "page-cache", Better.HIGHER, 0.85, "psql \\copy")
         self._server: PostgreSQL | None = None
 
     @property
@@ -272,15 +287,17 @@ def _produce(bootstrap: str, topic: str, values: Iterator[dict[str, Any]]) -> No
             raise ClientFailed(f"the records of {topic} were not taken")
 
 
-def _written(place: Path, worker: dict[str, str], connector: dict[str, str]) -> Sequence[str]:
+def _written(place: Path, worker: dict[str, str], connector: dict[str, str] | None = None) -> Sequence[str]:
     """The files with the settings of a worker and its connector."""
     files = []
     for name, settings in (("worker", worker), ("connector", connector)):
+        if settings is None:
+            continue
         path = place / f"{name}.properties"
         path.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
         files.append(str(path))
     return files
 
 
-def _moldau_connect(place: Path, worker: dict[str, str], connector: dict[str, str]) -> Sequence[str]:
+def _moldau_connect(place: Path, worker: dict[str, str], connector: dict[str, str] | None = None) -> Sequence[str]:
     return [sys.executable, "-m", "moldau", "connect", "run", *_written(place, worker, connector)]
