@@ -45,6 +45,7 @@ HEAVY_MS = 20  # a request that blocks the loop this long mutes its connection e
 TURN_MAX = 256  # requests handled for one connection before yielding to the others
 # A template costs as much as it saves on a few requests, so a client whose requests never match rarely gets a new one.
 TEMPLATE_INTERVAL = 64
+FIRST_TEMPLATE_AFTER = 4
 TEMPLATE_HEADER_MAX = 512  # bytes; a client chooses the size of its headers
 _unpack_size = SIZE.unpack_from
 _unpack_head = HEAD.unpack_from
@@ -100,7 +101,7 @@ class ClientSession(asyncio.BufferedProtocol):
         self._after_large_frame = False
         self._headers = HeaderReader()
         self._repeated: RepeatedProduce | None = None
-        self._until_template = TEMPLATE_INTERVAL  # single batches that take the general path first
+        self._until_template = FIRST_TEMPLATE_AFTER  # single batches that take the general path first
         self._mutes = 0  # active throttle timers
         self._paused = False
         self._admitted = False

@@ -42,6 +42,7 @@ def taken(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
 
     monkeypatch.setattr(RepeatedProduce, "take", recording)
     monkeypatch.setattr(session, "TEMPLATE_INTERVAL", 1)
+    monkeypatch.setattr(session, "FIRST_TEMPLATE_AFTER", 1)
     return results
 
 
