@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime, time, timedelta
 from operator import itemgetter
-from typing import Any
+from typing import Any, NamedTuple
 
 import psycopg
 import sqlalchemy as sa
@@ -68,6 +68,14 @@ class _PostgreSQLTable(SqlTable):
     types: dict[str, BaseType]
 
 
+class _PendingCopy(NamedTuple):
+    """A COPY that has not ended yet. Further rows for the same statement are added to it."""
+
+    statement: str
+    write_row: Callable[[Any], None]
+    contexts: ExitStack
+
+
 class PostgreSQL(Database):
     data_errors = (
         ValueError,
@@ -90,7 +98,7 @@ class PostgreSQL(Database):
         self._writes = writes
         self._once = once
         self._warned_of_hidden_sessions = False
-        self._copying: ExitStack | None = None  # a COPY whose rows are sent but whose response is pending
+        self._copying: _PendingCopy | None = None
         self._statements: list[str] = []  # not sent yet; never at the same time as `_copying`
         self._written: dict[TableName, SqlTable] = {}  # the tables of the pending COPY or statements
         self._indexed: dict[tuple[TableName, str], bool] = {}
@@ -112,7 +120,7 @@ class PostgreSQL(Database):
         self._copying, self._statements, self._written = None, [], {}
         try:
             if copying is not None:
-                copying.close()
+                copying.contexts.close()
             if statements:
                 self.execute(";".join(statements))
         except psycopg.errors.InsufficientPrivilege as error:
@@ -145,7 +153,7 @@ class PostgreSQL(Database):
         except BaseException as error:
             copying, self._copying, self._statements, self._written = self._copying, None, [], {}
             if copying is not None:  # else there is no way to roll back
-                copying.__exit__(type(error), error, error.__traceback__)
+                copying.contexts.__exit__(type(error), error, error.__traceback__)
             raise
 
     def find(self, name: TableName) -> SqlTable | None:
@@ -501,15 +509,19 @@ class PostgreSQL(Database):
             for index, column in enumerate(columns):
                 if isinstance(table.columns[column], JSONB):
                     rows = [(*row[:index], _jsonb(row[index]), *row[index + 1 :]) for row in rows]
-        with ExitStack() as copying:
-            cursor = copying.enter_context(self.driver.cursor())
-            copy = copying.enter_context(cursor.copy(f"{statement} (FORMAT BINARY)" if is_binary else statement))
-            if is_binary:
-                copy.set_types(types)
-            write: Callable[[Any], None] = copy.write_row
-            for row in rows:
-                write(row)
-            self._copying, self._written = copying.pop_all(), {table.name: table}
+            statement += " (FORMAT BINARY)"
+        pending = self._copying
+        if pending is None or pending.statement != statement or self._written.get(table.name) is not table:
+            with ExitStack() as contexts:
+                cursor = contexts.enter_context(self.driver.cursor())
+                copy = contexts.enter_context(cursor.copy(statement))
+                if is_binary:
+                    copy.set_types(types)
+                pending = _PendingCopy(statement, copy.write_row, contexts.pop_all())
+            self._copying, self._written = pending, {table.name: table}
+        write = pending.write_row
+        for row in rows:
+            write(row)
 
 
 def _can_conflict(table: SqlTable, keys: Sequence[str]) -> bool:

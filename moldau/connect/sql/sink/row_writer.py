@@ -55,6 +55,7 @@ from moldau.serialization.changes.snapshot_marks import find_mark
 logger = logging.getLogger("moldau.connect")
 
 _Rows = Sequence[tuple[Any, ...]]
+_CHUNK_ROWS = 500  # the database stores one chunk while the next is checked
 _WITHOUT_CASCADES = (None, "mysql", "mariadb")  # connectors whose logs lack the rows that a cascade changes
 
 
@@ -149,7 +150,9 @@ class RowWriter:
             table = self._tables.fitted(name, required, (), types_of)
             if not self.logs.zoneless_times(table, fields, values_of):
                 self._replica.enter(table)
-                self._write_alike(table, fields, rows)
+                step = _CHUNK_ROWS if self._db.inserts_asynchronously else len(rows)
+                for start in range(0, len(rows), step):
+                    self._write_alike(table, fields, rows[start : start + step])
                 return
         self.write(name, list(records))
 

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from moldau.connect import BadRecords, BadSettings, Schema, SinkRecord, TopicPartition
 from moldau.connect.converters.json_converter import JsonConverter
-from moldau.connect.records import RowRecords
+from moldau.connect.records import RowRecords, Rows
 from moldau.connect.runtime.plugins import find
 from moldau.connect.sql.database import TableChanged
 from moldau.connect.sql.sink.connector import SqlSink, UnusableTable
@@ -282,6 +282,28 @@ def test_rows_and_records_write_the_same(target: Target, rows: list[tuple[Any, .
     finally:
         sink.stop()
     assert repr(target.sql("SELECT * FROM as_rows")) == repr(target.sql("SELECT * FROM as_records"))  # NaN != NaN
+
+
+@pytest.mark.parametrize("bad", [{}, {1200: ("x", 0)}, {3: (2, 0), 700: ("x", 0)}, {1502: (0, 0)}])
+def test_a_batch_of_several_chunks_is_written_whole_or_not_at_all(postgresql: Target, bad: dict[int, Any]) -> None:
+    postgresql.sql("CREATE TABLE t (id bigint PRIMARY KEY, day date, position serial)")
+    # Infinity needs a COPY of text between the binary ones, and the last rows are too few for any.
+    rows = [bad.get(number, (number, "infinity" if number == 1100 else "2026-01-01")) for number in range(1503)]
+    given = records(*((None, {"id": number, "day": day}) for number, day in rows))
+    batch = RowRecords("t", Rows(("id", "day"), rows), {TopicPartition("t", 0): len(rows)}, given.__getitem__)
+    sink = SqlSink("c", {"connection.url": postgresql.url})
+    sink.skips_bad_records = True
+    sink.start()
+    try:
+        if bad:
+            with pytest.raises(BadRecords) as caught:
+                sink.put(batch)
+            assert caught.value.reasons.keys() == bad.keys()
+        else:
+            sink.put(batch)
+    finally:
+        sink.stop()
+    assert postgresql.sql("SELECT id, day::text FROM t ORDER BY position") == ([] if bad else rows)
 
 
 def test_the_server_takes_rows_in_while_others_are_read(postgresql: Target) -> None:
