@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Any
 
 from confluent_kafka import Message
@@ -10,9 +10,11 @@ from confluent_kafka import Message
 from moldau.connect.records import TopicPartition
 
 
-def last_messages(messages: Sequence[Any], *, is_one_topic: bool = False) -> dict[TopicPartition, Any]:
-    """Return the last message of each partition. With `is_one_topic`, it saves hashing the topic of each message."""
+def last_messages(messages: Sequence[Any], possible: Collection[TopicPartition] = ()) -> dict[TopicPartition, Any]:
+    """Return the last message of each partition. It is faster if it is told all their `possible` partitions."""
+    messages = messages[-1:] if len(possible) == 1 else messages
     partitions = map(Message.partition, messages)
+    is_one_topic = len({place.topic for place in possible}) == 1
     places = partitions if is_one_topic else zip(map(Message.topic, messages), partitions, strict=True)
     last = dict(zip(places, messages, strict=True))
     return {TopicPartition(message.topic(), message.partition()): message for message in last.values()}

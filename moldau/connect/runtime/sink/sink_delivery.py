@@ -120,9 +120,7 @@ class SinkDelivery:
         if isinstance(self._sink, BatchingSink):
             self._sink.reject = self._rejecter(batch.sources, self._count)
         if isinstance(self._sink, FingerprintingSink):
-            sources = batch.sources[-1:] if len(batch.after) == 1 else batch.sources
-            is_one_topic = len({place.topic for place in batch.after}) == 1
-            self._sink.last_records = last_records(last_messages(sources, is_one_topic=is_one_topic))
+            self._sink.last_records = last_records(last_messages(batch.sources, batch.after))
         try:
             with self.calls:
                 if self._tracer is None:

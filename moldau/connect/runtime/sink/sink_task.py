@@ -27,7 +27,7 @@ from moldau.connect.batching import BatchingSink, TargetUnavailable
 from moldau.connect.connector import SinkConnector
 from moldau.connect.fingerprinting import FingerprintingSink
 from moldau.connect.origins import Origins
-from moldau.connect.records import TopicPartition
+from moldau.connect.records import RowRecords, TopicPartition
 from moldau.connect.runtime.acls import require_sink_rights
 from moldau.connect.runtime.config import MAX_POLL_RECORDS, ConnectorConfig, SinkSettings
 from moldau.connect.runtime.outage import Outage, RegistryOutage
@@ -36,6 +36,7 @@ from moldau.connect.runtime.sink.dead_letter_queue import DeadLetterQueue
 from moldau.connect.runtime.sink.deleted_records import DeletedRecords
 from moldau.connect.runtime.sink.history_check import SinkHistoryCheck
 from moldau.connect.runtime.sink.last_messages import last_messages
+from moldau.connect.runtime.sink.poll_size import PollSize
 from moldau.connect.runtime.sink.repeated_rows import RepeatedRows
 from moldau.connect.runtime.sink.sink_conversion import SinkConversion
 from moldau.connect.runtime.sink.sink_delivery import SinkDelivery
@@ -55,7 +56,6 @@ _LOGIN = ("bootstrap.servers", "security.", "sasl.", "ssl.", "enable.ssl.", "ena
 _NEW_TOPICS_MS = 10_000  # how often a sink looks for new topics, and for those that are gone
 _REFRESH_MAX_MS = 3_600_000  # librdkafka's limit
 _EOF = KafkaError._PARTITION_EOF
-_BATCH = 5000  # the maximum number of records per put
 
 
 def group_of(connector: str) -> str:
@@ -102,13 +102,11 @@ class SinkTask:
         assert isinstance(config.common, SinkSettings)
         self._config = config
         self._settings = config.common
-        topics = self._settings.topics  # librdkafka takes a name that begins with ^ for a pattern
-        self._is_one_topic = self._settings.pattern is None and len(topics) == 1 and not topics[0].startswith("^")
         self._task = task
         self._tracer = tracer
         self._commit_s = worker.commit_ms / 1000
         client = dict(config.client)
-        self._batch = int(client.pop(MAX_POLL_RECORDS, _BATCH))
+        self._poll_size = PollSize(int(client.pop(MAX_POLL_RECORDS)) if MAX_POLL_RECORDS in client else None)
         if self._settings.pattern is not None:
             # librdkafka looks for new topics at this interval, whatever metadata.max.age.ms is.
             refresh_ms = min(int(client.get("metadata.max.age.ms", _NEW_TOPICS_MS)), _REFRESH_MAX_MS)
@@ -125,6 +123,7 @@ class SinkTask:
         self._committed: dict[TopicPartition, int] = {}
         self._at_end: set[TopicPartition] = set()
         self._assigned: set[TopicPartition] = set()
+        self._ever_assigned: set[TopicPartition] = set()  # a poll may have messages from before a rebalance
         self._ends: dict[TopicPartition, int] = {}  # with --once: the end offsets at the assignment
         # Only the consumer's login: an admin client warns about each of its other settings.
         login = {name: value for name, value in client.items() if name.startswith(_LOGIN)}
@@ -388,7 +387,8 @@ class SinkTask:
             self._delivery.await_in_flight()  # nothing to do meanwhile
             return []
         assignments, connection_failures = self._assignments, self._connection_failures
-        messages = [first, *self._consumer.consume(self._batch - 1, 0)] if self._batch > 1 else [first]
+        more = self._poll_size.records - 1
+        messages = [first, *self._consumer.consume(more, 0)] if more else [first]
         if self._failure is not None:
             raise self._failure
         if self._assignments != assignments:
@@ -440,14 +440,17 @@ class SinkTask:
         self._deleted.check(self._consumer, messages, after)
         # A producer that is faster than the sink would keep --once from ever seeing the end.
         self._at_end.update(place for place, offset in after.items() if offset >= self._ends.get(place, math.inf))
+        began_s = time.monotonic()
         converted = self._conversion.convert(messages, after)
         if isinstance(self._sink, FingerprintingSink):
             # Only now, because messages that could not be converted yet come again.
             self._history.advance(self._last_offsets(messages[:1] if len(after) == 1 else messages[::-1]), after)
         self._delivery.put(converted, after)
+        rows = len(converted.records) if isinstance(converted.records, RowRecords) else 0
+        self._poll_size.note_batch(rows, time.monotonic() - began_s)
 
     def _last_messages(self, messages: Sequence[Message]) -> dict[TopicPartition, Any]:
-        return last_messages(messages, is_one_topic=self._is_one_topic)
+        return last_messages(messages, self._ever_assigned)
 
     def _last_offsets(self, messages: Sequence[Message]) -> dict[tuple[str, int], int]:
         return {place: message.offset() for place, message in self._last_messages(messages).items()}
@@ -504,6 +507,7 @@ class SinkTask:
             self._history.assign(self._sink, own)
         self._consumer.assign([KafkaPartition(*place, own.get(place, OFFSET_INVALID)) for place in places])
         self._assigned = set(places)
+        self._ever_assigned |= self._assigned
         self._deleted.assign(own)
         self._paused -= self._assigned
         self._consumer.resume([KafkaPartition(*place) for place in places])  # a pause outlasts an assignment
