@@ -29,6 +29,7 @@ from bench.many_topics import many_topics_rows
 from bench.memory import Filler
 from bench.platform_start import PlatformStart
 from bench.projections import projection_rows
+from bench.python_consumer import PythonConsume
 from bench.rows import Closable, HasCeilings, HasJvms, Row, Scale, all_rows
 from bench.side_by_side import side_by_side_rows
 from bench.sides import ClientFailed, Side
@@ -57,6 +58,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     options = parse(arguments)
     of_one_broker = [
         *all_rows(),
+        PythonConsume(rate_target=1.0),
+        PythonConsume(rate_target=1.0, backoff_ms=10),
         *many_topics_rows(),
         *transactional_rows(),
         *side_by_side_rows(),
