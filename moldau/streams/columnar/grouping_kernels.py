@@ -35,7 +35,7 @@ def number_by_slots(leads: Any, others: Any, slots: Any, earlier: Any, firsts: A
         if not link:
             firsts[count], earlier[count] = row, slots[lead]
             count += 1
-            slots[lead] = link = count
+            slots[lead] = link = np.int64(count)
         numbers[row] = link - 1
     return count
 

@@ -171,7 +171,8 @@ def _stack_numbers(_typing: Any, count: Any) -> Any:
     def generate(_context: Any, builder: Any, _signature: Any, _arguments: Any) -> Any:
         return cgutils.alloca_once(builder, ir.IntType(64), count.literal_value)  # type: ignore[no-untyped-call]
 
-    return (types.CPointer(types.int64)(count), generate) if isinstance(count, types.IntegerLiteral) else None
+    pointer = types.CPointer(types.int64)  # type: ignore[no-untyped-call]
+    return (pointer(count), generate) if isinstance(count, types.IntegerLiteral) else None
 
 
 byte_at: Any = intrinsic(_byte_at)

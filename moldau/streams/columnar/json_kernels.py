@@ -366,9 +366,9 @@ def _repeated_members(
     data: Any,
     at: int,
     layout: Any,
-    entry: int,
-    known: int,
-    seen: int,
+    entry: Any,
+    known: Any,
+    seen: Any,
     record: Any,
     numbers: Any,
     ends: Any,
@@ -489,7 +489,7 @@ def project(
                 bit = 1 << index if index >= 0 else 0
                 if seen & bit:
                     return -1
-                seen |= bit  # type: ignore[assignment]
+                seen |= bit
                 if (wanted == FRACTION and INTEGER <= kind <= FRACTION) or wanted == kind == NESTED:
                     number, end = begin, at
                 elif wanted != kind and wanted < ANYTHING and not (kind == NULL and nullable & bit):
