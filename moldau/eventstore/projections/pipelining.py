@@ -48,6 +48,7 @@ class StatementPipeline:
         self._driver: Any = connection.connection.driver_connection
         self._execute_now, self._wait_now = connection._exec_single_context, self._driver.wait
         self._pending: list[_PendingResult] = []
+        self._awaited: set[str] = set()  # statements whose results were used: the usual way is faster for them
         self._transformer: Any = None
         self.origin: Any = None
         self._failure: Exception | None = None
@@ -113,6 +114,7 @@ class StatementPipeline:
         connection = self._connection
         return (
             _is_write_without_rows(context.statement, context._is_implicit_returning)
+            and context.statement not in self._awaited
             and not (context.executemany or context._is_supplemental_returning)
             and type(context.cursor) is psycopg.Cursor
             and not (connection._has_events or connection.engine._has_events or connection.dialect._has_events)
@@ -204,6 +206,7 @@ class _PendingResult:
     def _resolved(self) -> Any:
         if self._result is None:
             self._pipeline.drain()
+            self._pipeline._awaited.add(self._context.statement)
             cursor: Any = psycopg.Cursor(self._pipeline._driver)
             self._context.cursor, cursor._tx, cursor._results = cursor, Transformer(cursor), self._responses
             cursor._select_current_result(0)
