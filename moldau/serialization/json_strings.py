@@ -20,7 +20,7 @@ _NAMES = msgspec.json.Decoder(list[str])
 def json_strings_header(value: bytes, json_fields: Sequence[str]) -> tuple[str, bytes] | None:
     """Return the header for a JSON object that has all of `json_fields`, or None if it needs none."""
     fields = _FIELDS.decode(value)
-    names = [name for name in json_fields if memoryview(fields[name])[:1] == b'"']
+    names = [name for name in json_fields if memoryview(fields[name])[0] == ord('"')]
     return (JSON_STRINGS_HEADER, msgspec.json.encode(names)) if names else None
 
 
