@@ -58,8 +58,10 @@ class ProgramEditor:
         """Create the program's topics, and store and return its manifest. Raises StateMismatch and TaskFailed."""
         comparison = first = self.compare(storage)
         comparison.check_recreated_inputs()
-        if mode is not OnEdit.KEEP_STATE and comparison.has_lost_offsets():
-            raise OffsetsLost(self.graph.plan.app)
+        if comparison.has_lost_offsets():
+            if mode is not OnEdit.KEEP_STATE:
+                raise OffsetsLost(self.graph.plan.app)
+            _warn_of_repartitioned_records(self.graph.plan, storage)
         if mode is not OnEdit.KEEP_STATE:
             comparison.check_output_kinds()
         for topic in comparison.interrupted_streams:
@@ -150,6 +152,17 @@ def _log_changes(comparison: Comparison, *, keeps: bool) -> None:
         logger.warning(
             "the stored state has no fingerprints yet, and is taken to be this program's. If the program was edited "
             "since it last ran, start it once with --rebuild-all"
+        )
+
+
+def _warn_of_repartitioned_records(plan: ExecutionPlan, storage: ProgramStorage) -> None:
+    """Without offsets, nothing tells the consumed records that were not purged from those that still wait."""
+    topics = {each.repartition for plans in (plan.tables, plan.joins, plan.operators) for each in plans.values()}
+    if unpurged := sorted(filter(storage.has_records, storage.existing(topics - {""}))):
+        logger.warning(
+            "the offsets are lost, so %s will be read again. If the program did not stop cleanly, the state counts "
+            "its last records twice: repair it with --rebuild-all",
+            ", ".join(unpurged),
         )
 
 

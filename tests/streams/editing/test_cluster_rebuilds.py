@@ -146,12 +146,13 @@ def test_the_advised_command_works_also_after_a_kill(cluster, tmp_path) -> None:
     assert dict(cluster.output("cents")) == {"x": 200, "y": None, "z": 300}
 
 
-def test_a_recreated_input_or_lost_offsets_stop_the_program(cluster) -> None:
+def test_a_recreated_input_or_lost_offsets_stop_the_program(cluster, caplog) -> None:
     cluster.run(large(0))
     cluster.admin.delete_group("test")
     with pytest.raises(StateMismatch, match="group test has lost its offsets"):
         cluster.run(large(0), OnEdit.REBUILD)
     cluster.run(large(0), OnEdit.KEEP_STATE)
+    assert "-repartition will be read again" in caplog.text
     cluster.admin.delete_topic("in")
     make_topic(cluster.connection.bootstrap, "in", 2)
     with pytest.raises(StateMismatch, match="topic in, which was deleted and created again"):
