@@ -2,7 +2,8 @@
 
 The statement is sent at once, and its response is read later: when the handler uses the result, before any other
 statement, after `max_pipelined` statements, and before the commit. If it has failed, the transaction fails with that
-error and for that event, but handlers may have run for later events by then.
+error and for that event, but handlers may have run for later events by then. PostgreSQL logs an error for each of their
+statements too.
 
 A statement still waits in these cases:
 
@@ -19,6 +20,7 @@ from __future__ import annotations
 
 import re
 import sys
+import time
 from collections.abc import Callable, Generator
 from types import FrameType, TracebackType
 from typing import Any, Self
@@ -31,6 +33,9 @@ from sqlalchemy import Connection, CursorResult
 _WRITE = re.compile(r"\s*(INSERT|UPDATE|DELETE)\b", re.IGNORECASE)
 # The modules between a handler's `execute` and the driver. They catch no error of the database.
 _EXECUTING = frozenset(("sqlalchemy.engine.base", "sqlalchemy.sql.elements", f"{__package__}.transaction_guard"))
+# Waking a reader for each response slows the server down. So responses accumulate while it has this many statements
+# left, for less time than it needs for them.
+_BACKLOG, _BACKLOG_PAUSE_S = 20, 0.0004
 
 
 class _EarlierStatementFailed(BaseException):
@@ -174,7 +179,11 @@ class StatementPipeline:
         self, pending: list[_PendingResult], errors: list[tuple[_PendingResult, psycopg.Error]]
     ) -> Generator[Any, Any, None]:
         pgconn, failed = self._driver.pgconn, pq.ExecStatus.FATAL_ERROR
-        for result in pending:
+        for index, result in enumerate(pending):
+            if len(pending) - index > _BACKLOG and pgconn.is_busy():
+                pgconn.consume_input()
+                if pgconn.is_busy():
+                    time.sleep(_BACKLOG_PAUSE_S)
             result._responses = yield from generators.fetch_many(pgconn)
             for response in result._responses:
                 if response.status == failed and not errors:

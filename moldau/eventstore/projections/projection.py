@@ -70,7 +70,7 @@ class Projection:
     """
 
     def __init__(
-        self, name: str, tables: Sequence[Table], *, version: int = 1, max_parked: int = 0, max_pipelined: int = 100
+        self, name: str, tables: Sequence[Table], *, version: int = 1, max_parked: int = 0, max_pipelined: int = 1000
     ) -> None:
         if type(version) is not int or not 1 <= version <= VERSION_MAX:
             raise ValueError(f"projection {name}: version must be an integer from 1 to {VERSION_MAX:,}")
