@@ -17,7 +17,7 @@ import logging
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 
@@ -68,7 +68,7 @@ def is_plain(given: Any, read: Any) -> bool:
             if type(value) in ATOMS:
                 continue
             kind = type(value)
-            values = _plain_values_getter(kind)
+            values = _plain_values_getter(cast(Any, kind))
         if values is None or type(twin) is not kind:
             return False
         for member in (members := values(value)):

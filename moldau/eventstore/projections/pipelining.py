@@ -23,7 +23,7 @@ import sys
 import time
 from collections.abc import Callable, Generator
 from types import FrameType, TracebackType
-from typing import Any, Self
+from typing import Any, Self, cast
 
 import psycopg
 from psycopg import generators, pq
@@ -50,7 +50,7 @@ class StatementPipeline:
 
     def __init__(self, connection: Connection, size_max: int, blame: Callable[[Exception, Any], None]) -> None:
         self._connection, self._size_max, self._blame = connection, size_max, blame
-        self._driver: Any = connection.connection.driver_connection
+        self._driver = cast(Any, connection.connection.driver_connection)
         self._execute_now, self._wait_now = connection._exec_single_context, self._driver.wait
         self._pending: list[_PendingResult] = []
         self._awaited: set[str] = set()  # statements whose results were used: the usual way is faster for them
