@@ -10,6 +10,7 @@ A statement still waits in these cases:
 - Its error could be caught: the handler, or a function through which it is executed, contains `try` or `with`.
 - It has a `RETURNING` clause of your own, or a list of parameter sets.
 - The engine has event listeners, `echo` or a custom cursor class.
+- SQLAlchemy is not 2.0 or 2.1, or psycopg is not 3.2 or 3.3.
 
 Implementation:
 The server gets the same messages as without a pipeline, with a Sync after each statement, so that timeouts and
@@ -26,6 +27,7 @@ from types import FrameType, TracebackType
 from typing import Any, Self, cast
 
 import psycopg
+import sqlalchemy
 from psycopg import generators, pq
 from psycopg.adapt import Transformer
 from sqlalchemy import Connection, CursorResult
@@ -61,10 +63,11 @@ class StatementPipeline:
 
     @staticmethod
     def supports(connection: Connection) -> bool:
-        """Whether the libraries have the internals that are used here."""
+        """Whether the libraries have the internals that are used here. An untested version may have changed them."""
         return (
             type(connection.connection.driver_connection) is psycopg.Connection
-            and hasattr(psycopg, "capabilities")  # since 3.2
+            and sqlalchemy.__version__.startswith(("2.0.", "2.1."))
+            and psycopg.__version__.startswith(("3.2.", "3.3."))
             and psycopg.capabilities.has_pipeline()
             and hasattr(psycopg.Cursor, "_select_current_result")
             and hasattr(connection, "_exec_single_context")
