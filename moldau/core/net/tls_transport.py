@@ -43,6 +43,7 @@ class TlsTransport:
 
     __slots__ = (
         "_closing",
+        "_ended",
         "_incoming",
         "_loop",
         "_missing",
@@ -86,6 +87,7 @@ class TlsTransport:
         self._paused = False
         self._reading = False  # the loop watches for bytes
         self._closing = False
+        self._ended = False  # the end of the stream came with the last bytes
         self.secured = False
 
     def begin(self, on_settled: HandshakeEnded) -> None:
@@ -207,14 +209,14 @@ class TlsTransport:
             self._watch(False)
             return
         room = memoryview(self._protocol.get_buffer(-1))
-        filled, ended = self._fill(room)
+        filled, self._ended = (0, True) if self._ended else self._fill(room)
         if filled:
             self._protocol.buffer_updated(filled)
             if filled >= BULK_BYTES or self._receive_threshold > 1:
                 self._adapt_threshold()
         if self._outgoing.pending:
             self._flush_or_abort()
-        if ended:
+        if self._ended and not self._paused:  # a paused protocol still has requests to handle
             self.abort()
         elif filled == len(room) or self._incoming.pending:
             self._loop.call_soon(self._readable)

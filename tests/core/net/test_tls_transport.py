@@ -266,3 +266,21 @@ def test_a_failure_to_identify_the_client_lets_no_data_through(loop: str) -> Non
 
     with asyncio.Runner(loop_factory=uvloop.new_event_loop if loop == "uvloop" else None) as runner:
         runner.run(main())
+
+
+def test_a_paused_reader_learns_of_the_end_only_when_it_resumes(loop: str) -> None:
+    async def body(ear: Ear, far: socket.socket) -> None:
+        with await secured(far) as client:
+            ear.pause_at = 1
+            client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            client.sendall(b"last requests")
+            client.setblocking(False)
+            with pytest.raises(ssl.SSLWantReadError):
+                client.unwrap()
+            await until(lambda: ear.heard == b"last requests")
+            was_closing = ear.transport.is_closing()
+            ear.transport.resume_reading()
+            await until(lambda: "lost" in ear.events)
+        assert not was_closing
+
+    run(loop, body)
