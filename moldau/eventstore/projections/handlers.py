@@ -65,7 +65,8 @@ class Handlers:
         by_type = {kind: handler for kind in kinds if (handler := self.of(kind)) is not None}
         transaction = None if bridge is None else database.get_transaction()
         handled = [recorded for recorded in events if type(recorded.event) in by_type]
-        with nullcontext() if bridge is None else self._pipeline(database) as pipeline:
+        # A single event gains little, and its handler then stops at the statement that fails.
+        with nullcontext() if bridge is None or len(handled) == 1 else self._pipeline(database) as pipeline:
             for (function, is_async, takes_batch), run in groupby(handled, lambda each: by_type[type(each.event)]):
                 same = list(run)
                 calls: Sequence[Any] = [same] if takes_batch else same

@@ -2,11 +2,12 @@
 
 The statement is sent at once, and its response is read later: when the handler uses the result, before any other
 statement, after `max_pipelined` statements, and before the commit. If it has failed, the transaction fails with that
-error and for that event, but handlers may have run for later events by then. PostgreSQL logs an error for each of their
-statements too.
+error and for that event, but the rest of its handler, and handlers for later events, may have run by then. PostgreSQL
+logs an error for each of their statements too.
 
 A statement still waits in these cases:
 
+- Its transaction has only one event.
 - Its error could be caught: the handler, or a function through which it is executed, contains `try` or `with`.
 - It has a `RETURNING` clause of your own, or a list of parameter sets.
 - The engine has event listeners, `echo` or a custom cursor class.
@@ -230,6 +231,9 @@ class _PendingResult:
 
     def __iter__(self) -> Any:
         return iter(self._resolved())
+
+    def __next__(self) -> Any:
+        return next(self._resolved())
 
     def __enter__(self) -> Any:
         return self._resolved().__enter__()

@@ -287,3 +287,8 @@ async def test_writes_are_pipelined_through_a_pooler(postgresql: PostgreSQL, tmp
         finally:
             engine.dispose()
             pooler.kill()
+
+
+@in_loop
+async def test_a_single_event_waits_for_its_statements(engine: Engine) -> None:
+    assert await apply(engine, [(insert_and_report, 1)]) == [False]
