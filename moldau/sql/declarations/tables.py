@@ -13,6 +13,7 @@ from moldau.sql.declarations.records import RowReader
 from moldau.sql.filters import TIMESTAMP
 from moldau.sql.run import QueryRun
 from moldau.sql.tables import Scan, ScannedTable, quoted
+from moldau.sql.topics.revisions import REVISION, revisions
 from moldau.sql.topics.table import RECORD_COLUMNS, TopicBatch, TopicReader
 from moldau.streams.dsl.app import App
 from moldau.streams.dsl.values.field_types import FieldType
@@ -26,10 +27,11 @@ from moldau.streams.sql.values.types import field_type
 IS_ROW, POSITION = "moldau:is_row", "moldau:position"
 EVENT_TIME = "moldau:event_time"  # a hidden column, in milliseconds
 
-# Offsets decide within a partition. Timestamps decide for a key that has moved, as after partitions were added.
+# Offsets decide within a partition. For a key that has moved to another one, timestamps and then revisions decide.
 _CURRENT = """(
     FROM (FROM {} QUALIFY row_number() OVER (PARTITION BY raw_key, _partition ORDER BY _offset DESC) = 1)
-    QUALIFY row_number() OVER (PARTITION BY raw_key ORDER BY _timestamp DESC, _partition DESC) = 1 AND is_row
+    QUALIFY row_number() OVER (PARTITION BY raw_key ORDER BY _timestamp DESC, revision DESC, _partition DESC) = 1
+        AND is_row
 )"""
 # The times of versions follow `put_in_log_order` and `put_as_newest` of a lookup's row history.
 _VERSIONS = """(
@@ -68,7 +70,7 @@ class StoredTable:
     def open(self, run: QueryRun, form: Form = Form.DECLARED) -> ScannedTable:
         table = self.declared
         fields = [(self._scanned[column], arrow_type(field_type(kind))) for column, kind in table.columns.items()]
-        schema = pa.schema([*fields, *RECORD_COLUMNS, ("raw_key", pa.large_binary()), ("is_row", pa.bool_())])
+        schema = pa.schema([*fields, *RECORD_COLUMNS, REVISION, ("raw_key", pa.large_binary()), ("is_row", pa.bool_())])
         count = run.topic(table.options["topic"]).offset_count
         return ScannedTable(schema, partial(self._scan, run), self._select(form), rows=count)
 
@@ -133,4 +135,4 @@ def _of_records(batch: TopicBatch, name: str) -> pa.Array:
         return to_arrow(batch.records.keys)
     if name == "is_row":
         return pa.array([value is not None for value in batch.records.values])
-    return batch.fixed(name)
+    return revisions(batch) if name == REVISION.name else batch.fixed(name)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple
 
 import duckdb
 import numpy as np
@@ -25,18 +25,19 @@ from moldau.sql.tables import Scan, ScannedTable
 from moldau.sql.topics.captured_deletes import CapturedDeletes
 from moldau.sql.topics.decoding import RecordMask
 from moldau.sql.topics.log import selected
+from moldau.sql.topics.revisions import RETRACTION_HEADER, REVISION, revisions
 from moldau.sql.topics.table import KEY, RECORD_COLUMNS, TopicBatch, TopicReader
 from moldau.streams.columnar.records import Numbers
 
-_RETRACTION = "moldau.retraction"
 _DECODED_AT_ONCE = 2048
-_KEY_COLUMNS = pa.schema(map(RECORD_COLUMNS.field, (KEY, TIMESTAMP, PARTITION, OFFSET)))
-# Offsets decide within a partition. Timestamps decide for a key that has moved, as after partitions were added.
+_KEY_COLUMNS = pa.schema(map(RECORD_COLUMNS.field, (KEY, TIMESTAMP, PARTITION, OFFSET))).append(REVISION)
+# Offsets decide within a partition. For a key that has moved to another one, timestamps and then revisions decide.
 # Digests and numbers need a fraction of the memory of texts and structs.
 _NEWEST = """
 SELECT arg_max(_partition, rank) AS partitions, arg_max(last_offset, rank) AS offsets FROM (
     SELECT md5_number(_key) AS digest, _partition, max(_offset) AS last_offset,
-        arg_max(coalesce(epoch_ms(_timestamp), -1), _offset)::HUGEINT * 4294967296 + _partition AS rank
+        arg_max(coalesce(epoch_ms(_timestamp), -1)::HUGEINT * 4294967296 + revision, _offset) * 4294967296
+            + _partition AS rank
     FROM "keys of latest" WHERE hash(_key) % $passes = $number GROUP BY digest, _partition
 ) GROUP BY digest
 """
@@ -58,12 +59,24 @@ def latest_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedT
     return DocumentTable(run, topic, RECORD_COLUMNS, batches).open(declared, newest.count)
 
 
+class _Position(NamedTuple):
+    partition: int
+    offset: int
+    timestamp: int
+    revision: int
+
+    def is_after(self, other: _Position) -> bool:
+        if self.partition == other.partition:
+            return self.offset > other.offset
+        return (self.timestamp, self.revision) > (other.timestamp, other.revision)
+
+
 class _NewestRecords:
     def __init__(self, reader: TopicReader) -> None:
         self._reader = reader
         self._topic = reader.log.name
         self._captured = CapturedDeletes()
-        self._retractions: dict[bytes, int] = {}  # the last offset, by `_identities`
+        self._retractions: dict[bytes, tuple[_Position, ...]] = {}  # the last in each partition, by `_identities`
         self._offsets = self._find_offsets()
         self.count = sum(map(len, self._offsets.values()))
 
@@ -107,21 +120,28 @@ class _NewestRecords:
             self._captured.note_snapshots(batch)
             self._captured.note_renames(batch)
             batch = _only(batch, has_key & ~self._note_retractions(batch))
-            yield pa.table({name: batch.fixed(name) for name in scan.columns})
+            yield pa.table(
+                {name: revisions(batch) if name == REVISION.name else batch.fixed(name) for name in scan.columns}
+            )
         if keyless:
             self._reader.run.warn(f"latest('{self._topic}') skipped the records without a key: {keyless:,}")
 
     def _note_retractions(self, batch: TopicBatch) -> Mask:
-        if not batch.may_have_header(_RETRACTION):
+        if not batch.may_have_header(RETRACTION_HEADER):
             return np.zeros(len(batch), np.bool_)
-        are_retractions = np.array([_RETRACTION in dict(headers) for headers in batch.headers])
-        self._retractions.update(_identities(_only(batch, are_retractions)))
+        are_retractions = np.array([RETRACTION_HEADER in dict(headers) for headers in batch.headers])
+        for identity, position in _identities(_only(batch, are_retractions)):
+            others = (other for other in self._retractions.get(identity, ()) if other.partition != batch.partition)
+            self._retractions[identity] = (*others, position)
         return are_retractions
+
+    def _is_retracted(self, identity: bytes, position: _Position) -> bool:
+        return any(retraction.is_after(position) for retraction in self._retractions.get(identity, ()))
 
     def _are_rows(self, batch: TopicBatch) -> Mask:
         are_rows = np.array([value not in (None, b"null") for value in batch.records.values])
         if self._retractions:
-            are_rows &= [self._retractions.get(identity, -1) < offset for identity, offset in _identities(batch)]
+            are_rows &= [not self._is_retracted(identity, position) for identity, position in _identities(batch)]
         indexes = np.flatnonzero(are_rows)
         for start in range(0, len(indexes), _DECODED_AT_ONCE):
             part = indexes[start : start + _DECODED_AT_ONCE]
@@ -133,8 +153,9 @@ def _only(batch: TopicBatch, mask: Mask) -> TopicBatch:
     return batch if mask.all() else replace(batch, records=selected(batch.records, mask))
 
 
-def _identities(batch: TopicBatch) -> Iterator[tuple[bytes, int]]:
-    """Yield what a retraction has in common with the record that it takes back, and the offset."""
+def _identities(batch: TopicBatch) -> Iterator[tuple[bytes, _Position]]:
+    """Yield what a retraction has in common with the record that it takes back, and the position."""
     records = batch.records
-    for key, value, offset in zip(records.keys, records.values, records.offsets.tolist(), strict=True):
-        yield hashlib.blake2b(repr((batch.partition, key, value)).encode(), digest_size=16).digest(), offset
+    numbers = zip(records.offsets.tolist(), records.timestamps.tolist(), revisions(batch).to_pylist(), strict=True)
+    for key, value, place in zip(records.keys, records.values, numbers, strict=True):
+        yield hashlib.blake2b(repr((key, value)).encode(), digest_size=16).digest(), _Position(batch.partition, *place)

@@ -79,3 +79,25 @@ def test_incomplete_captured_rows_have_a_warning_until_they_are_replaced(topics,
 def test_the_json_value_null_deletes_a_key(topics, database) -> None:
     topic = topics.new([Sent({"n": 1}, "a"), Sent({"n": 2}, "b"), Sent(b"null", "a")])
     assert database.query(f"SELECT n FROM latest('{topic}')").rows() == [(2,)]
+
+
+@pytest.mark.parametrize(("old", "new"), [(0, 1), (1, 0)])
+def test_a_correction_in_another_partition_replaces_its_result(topics, database, old, new) -> None:
+    revision = "moldau.revision"
+    retraction = {revision: "1", "moldau.retraction": "true"}
+    results = {
+        "closed": [(old, 0, {"moldau.early": "true"}), (new, 1, {})],
+        "revised": [(old, 0, {}), (new, 2, {revision: "1"})],
+        "often": [(old, 0, {revision: "9"}), (new, 3, {revision: "10"})],
+        "retracted": [(old, 0, {}), (new, 0, retraction)],
+        "session": [(old, 0, {}), (new, 0, {"moldau.retraction": "true"})],
+        "restored": [(old, 4, {}), (old, 4, retraction), (new, 4, {revision: "2"})],
+        "invalid": [(old, 0, {revision: "x"}), (old, 0, {revision: "9" * 30}), (new, 5, {revision: "1"})],
+    }
+    records = [
+        Sent({"n": n}, key, partition, 7, headers=headers) for key in results for partition, n, headers in results[key]
+    ]
+    topic = topics.new(records, 2)
+    database.query(f'CREATE TABLE "{topic}" (k TEXT PRIMARY KEY, n INT)').rows()
+    for table in (f"latest('{topic}')", f'"{topic}"'):
+        assert database.query(f"SELECT list(n ORDER BY n) FROM {table}").rows() == [([1, 2, 3, 4, 5],)]

@@ -1,0 +1,28 @@
+"""Orders the results of a window that are in different partitions. They all have the window's timestamp."""
+
+from __future__ import annotations
+
+import numpy as np
+import pyarrow as pa
+
+from moldau.sql.topics.table import TopicBatch
+
+REVISION = pa.field("revision", pa.int32())
+RETRACTION_HEADER = "moldau.retraction"
+_EARLY_HEADER, _REVISION_HEADER = "moldau.early", "moldau.revision"
+_DIGITS_MAX = 9  # fits the column
+
+
+def revisions(batch: TopicBatch) -> pa.Array:
+    """Return numbers that order early results, the first result and its revisions, each before its retraction."""
+    if not batch.may_have_header(_EARLY_HEADER, _REVISION_HEADER, RETRACTION_HEADER):
+        return pa.array(np.zeros(len(batch), np.int32))
+    numbers = [2 * _revision(headers) + (RETRACTION_HEADER in headers) for headers in map(dict, batch.headers)]
+    return pa.array(numbers, REVISION.type)
+
+
+def _revision(headers: dict[str, bytes | None]) -> int:
+    if _EARLY_HEADER in headers:
+        return -1
+    digits = headers.get(_REVISION_HEADER) or b""
+    return int(digits) if digits.isdigit() and len(digits) <= _DIGITS_MAX else 0
