@@ -71,7 +71,6 @@ _METHODS: dict[str, Callable[..., Any]] = {
     "str.replace_all": lambda a, pattern, value, literal: a.str.replace_all(pattern, value, literal=literal),
 }
 
-_MAY_OVERFLOW = frozenset("+-*")
 _MICROS = (-62_135_596_800_000_000, 253_402_300_799_999_999)  # since 1970, of the years 1 to 9999
 _DAYS = (-719_162, 2_932_896)
 _NUMBERS = ("int", "float", "decimal")
@@ -134,7 +133,7 @@ def _compiled(expr: Expr, schema: FieldTypes, only: pl.Expr | None) -> pl.Expr:
             for each, rows in zip(expr.of[1:], (is_true, ~is_true), strict=True)
         ]
         return pl.when(is_true).then(branches[0].cast(DTYPES[kind])).otherwise(branches[1].cast(DTYPES[kind]))
-    if name in _MAY_OVERFLOW and only is not None and not isinstance(expr.of[0], FieldExpr):
+    if _may_overflow(expr) and only is not None and not isinstance(expr.of[0], FieldExpr):
         first = pl.when(only).then(first)  # a constant or `fill_null` has values in the other rows too
     if name in _BINARY:
         return _binary(expr, kind, [first, _compiled(expr.of[1], schema, only)], schema)
@@ -162,9 +161,16 @@ def _compiled(expr: Expr, schema: FieldTypes, only: pl.Expr | None) -> pl.Expr:
     return first.abs() if name == "abs" else first.round(constants[0], mode="half_to_even").cast(DTYPES[kind])
 
 
+def _may_overflow(expr: OperationExpr) -> bool:
+    if expr.name == "//":  # only the smallest integer divided by -1 does
+        divisor = expr.of[1]
+        return not isinstance(divisor, LiteralExpr) or divisor.value == -1
+    return expr.name in ("+", "-", "*")
+
+
 def _binary(expr: OperationExpr, kind: FieldType, operands: list[pl.Expr], schema: FieldTypes) -> pl.Expr:
     name = expr.name
-    if kind is FieldType.INT and name in _MAY_OVERFLOW:
+    if kind is FieldType.INT and _may_overflow(expr):
         return _BINARY[name](*(each.cast(pl.Int128) for each in operands)).cast(pl.Int64)  # type: ignore[no-any-return]
     if kind is FieldType.DATETIME and name in ARITHMETIC:
         micros = argument(expr, 1) // timedelta(microseconds=1)

@@ -37,3 +37,17 @@ def test_numpy_gives_the_result_of_polars_or_none():
             assert column.equals(frame.select(to_polars(expr, schema)).to_series(), check_dtypes=True), (expr, frame)
             compared += 1
     assert 300 < compared < 900
+
+
+@pytest.mark.parametrize("is_constant", [False, True])
+def test_floor_division_fails_only_if_it_overflows(is_constant):
+    def divide(dividends, divisor):
+        expr = col("a") // (divisor if is_constant else col("b"))
+        frame = pl.DataFrame({"a": dividends, "b": [divisor] * len(dividends)})
+        return frame.select(to_polars(expr, value_type(Pair).schema)).to_series().to_list()
+
+    for divisor in NUMBERS:
+        dividends = NUMBERS[:-1] if divisor == -1 else NUMBERS
+        assert divide(dividends, divisor) == [number // divisor if divisor else None for number in dividends]
+    with pytest.raises(pl.exceptions.InvalidOperationError):
+        divide([-(1 << 63)], -1)
