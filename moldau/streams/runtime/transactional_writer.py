@@ -151,6 +151,8 @@ class TransactionalWriter:
 
     def _rejected(self, topic: str, reason: str) -> Unwritable:
         self.counts[topic] -= 1
+        if "size too large" in reason:  # librdkafka's text, for its own limit and for the broker's
+            reason += " (raise the program's message.max.bytes, or the topic's max.message.bytes)"
         return Unwritable(f"topic {topic} rejects the record: {reason}")
 
     def take_timestamps(self) -> dict[str, int | None]:

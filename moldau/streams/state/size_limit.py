@@ -9,6 +9,7 @@
 An entry, or a value of `reduce`, may have 1,000 bytes less than the program's `message.max.bytes`, which is 1,000,000
 by default. If you raise that setting, also raise `max.message.bytes` of the internal topics. The program stops if the
 broker rejects state that is within these limits. A list must also fit into one output record, unless it is exploded.
+Do not lower either setting: joins and other steps write internal records of 512 KiB regardless of them.
 
 Implementation:
 

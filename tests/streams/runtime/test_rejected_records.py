@@ -61,6 +61,7 @@ def test_rejected_writes_go_to_the_dead_letters(tmp_path: Path) -> None:
     found = run(app, [Row(now), Row(now), Row(now + 7_200_000), Row(now), Row(now, 2_000_000), Row(now)], tmp_path, {})
     assert [each.timestamp for each in found["out"]] == [now] * 4
     assert [dict(each.headers)["__streams.errors.offset"] for each in found["dead"]] == [b"2", b"4"]
+    assert ["message.max.bytes" in str(letter.headers) for letter in found["dead"]] == [False, True]
 
 
 def test_a_fatal_error_during_a_delivery_report_is_not_blamed_on_a_record() -> None:
