@@ -291,8 +291,8 @@ class DirectoryConfig:
         "moldau.log.sync.files.max",
         FILES_MAX,
         at_least=1,
-        doc="With sync method auto, up to this many changed files are synced one by one; for more, syncfs is used, "
-        "which also syncs the files of other processes.",
+        doc="With sync method auto, up to this many changed files are always synced one by one. For more, syncfs is "
+        "used, which also syncs the files of other processes, unless moldau.log.sync.occasional.files.max applies.",
     )
     sync_occasional_files_max: int = option(
         "moldau.log.sync.occasional.files.max",
