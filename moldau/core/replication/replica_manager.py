@@ -149,7 +149,7 @@ class ReplicaManager:
         return True
 
     def count_failure(self, code: int) -> None:
-        """Count a batch that was rejected because its partition is not led here."""
+        """Count a batch that was rejected because it is not authorized, or its partition is not led here."""
         self.failures[code] = self.failures.get(code, 0) + 1
 
     def all(self) -> list[Partition]:

@@ -100,6 +100,9 @@ def produce(handler: Handler, ctx: RequestContext, request: ProduceRequest, vers
         refused = remove_denied_topics(ctx, request, partial(ask.topic, AclOperation.WRITE))
     if not refused:
         return handler(ctx, request, version)
+    for topic in refused:
+        for _ in topic.partition_data:
+            ctx.services.replicas.count_failure(code)
 
     def add(answer: ProduceResponse) -> ProduceResponse:
         add_denied_topics(answer, ProduceRequest, refused, code, base_offset=-1)

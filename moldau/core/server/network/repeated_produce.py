@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from time import perf_counter_ns
 from typing import Any
 
 from moldau.core.base.errors import ErrorCode
@@ -97,12 +98,14 @@ class RepeatedProduce(DelayedSingleProduce):
 
     def take(self, view: memoryview, end: int, table: DispatchTable) -> bool:
         """Handle `view[:end]` if it is exactly one such request with its size. No response may be queued."""
+        ctx, endpoint, stop = self._ctx, self._endpoint, end - 3
+        account = ctx.account
+        began_ns = 0 if account is None else perf_counter_ns()  # a sample of the general path would be far too high
         read, template, at, pack_response, response_size, response_head = self._layout
         frame_size, api, correlation, common, index, size, more = read(view)
         if size > 127:
             size += (more - 1) << 7
             at += 1
-        ctx, endpoint, stop = self._ctx, self._endpoint, end - 3
         services = ctx.services
         partitions = self._topics.get(self._topic)
         if (
@@ -123,7 +126,7 @@ class RepeatedProduce(DelayedSingleProduce):
         ):
             self.outdated = True
             return False
-        replicas, shared, account, quotas = services.replicas, endpoint.shared, ctx.account, services.quotas
+        replicas, shared, quotas = services.replicas, endpoint.shared, services.quotas
         if partition.guarded or replicas.refused or shared.sampling or (quotas is not None and quotas.timing):
             return False
         records = view[at + 1 : stop]
@@ -136,13 +139,12 @@ class RepeatedProduce(DelayedSingleProduce):
         shared.requests += 1
         self.request_number = self._counter.requests = self._counter.requests + 1
         self._writer = log.writer
-        if account is not None:
-            account.untimed -= 1
-            account.produced.used += frame_size
         self._frame = pack_response(
             response_size, correlation, response_head, index, offset, log.append_time, log.start_offset, 1
         )
         self.deadline_ms = replicas.now_ms + self._timeout_ms
+        if account is not None:
+            account.count_timed(frame_size, perf_counter_ns() - began_ns)
         if quotas is not None:
             ctx.client_id = self._client_id
             begun = ctx.client(quotas).begin(self._request, frame_size, replicas.now_ms)

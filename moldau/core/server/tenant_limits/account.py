@@ -237,6 +237,13 @@ class TenantAccount:
             produced.used = used
         return max(wait_ms, self.throttle(produced, MAX_PRODUCE))
 
+    def count_timed(self, size: int, spent_ns: int) -> None:
+        """Count a request that has skipped `begin`, but has timed itself. The next sample does not stand for it."""
+        self.untimed -= 1
+        self._granted -= 1
+        self.produced.used += size
+        self.request_time.used += spent_ns
+
     def _check_next_request(self) -> None:
         self._granted -= self.untimed
         self.untimed = 0

@@ -12,7 +12,8 @@ with the retriable `REQUEST_TIMED_OUT`, and its fetches return nothing. As with 
   quarter of a second, or one batch.
 - `max.request.percentage` counts the elapsed time in which brokers decode, handle and respond to requests. 100 is one
   broker's whole time. Only with this limit does a broker interrupt a tenant's pipelined requests to serve others.
-  Without it, the time of small Produce requests is estimated from samples.
+  Without it, small Produce requests can take a faster path, and their time is partly estimated from samples. So set the
+  limit to 100 while you measure what a tenant needs.
 - With that limit, a burst is also slowed to `moldau.tenant.request.burst.percentage` of a broker's time. These pauses
   last at most 100 ms, and are not reported as throttle time. Logins and topic changes count towards them.
 

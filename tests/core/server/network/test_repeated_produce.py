@@ -6,6 +6,7 @@ import errno
 import random
 import struct
 from collections.abc import Iterator
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -15,11 +16,13 @@ from moldau.client.admin.quotas import alter_quotas
 from moldau.client.config import Connection
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.produce import ProduceResponse
-from moldau.core.server.network import session
+from moldau.core.server.network import repeated_produce, session
 from moldau.core.server.network.repeated_produce import RepeatedProduce
+from moldau.core.server.tenant_limits.account import UNTIMED
 from moldau.security.acl import AclOperation, AclResourceType
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.session_server import SessionServer, answers, api_versions, server_on
+from tests.support.deploy.metrics_scrape import samples
 from tests.support.security.authorized_broker import SETTINGS, STRANGER, TOPIC_DENIED, allow
 from tests.support.tenants import tenant_broker
 from tests.support.wire import batches
@@ -192,6 +195,13 @@ def test_a_new_acl_applies_at_once(server: SessionServer, wire: Wire, topic: Top
     assert produce(wire, topic, BATCH).error_code == TOPIC_DENIED
 
 
+def test_a_denied_batch_is_counted_as_an_error(server: SessionServer, wire: Wire, topic: Topic) -> None:
+    allow(server.connect(), STRANGER, AclResourceType.TOPIC, topic.name, AclOperation.WRITE)
+    produce(wire, topic, BATCH)
+    labels = {"request": "Produce", "error": "TOPIC_AUTHORIZATION_FAILED"}
+    assert samples(server.broker).get("kafka_network_requestmetrics_errors_total", **labels) == 1
+
+
 def test_a_new_quota_applies_at_once(server: SessionServer, wire: Wire, topic: Topic, taken: list[bool]) -> None:
     alter_quotas(Connection.build(f"127.0.0.1:{server.broker.port}", ""), {"user": None}, {"producer_byte_rate": 100})
     response = wire.call(produce_request(topic, batches.build([bytes(5000)])), ProduceResponse, 9)
@@ -217,3 +227,27 @@ def test_a_tenant_writes_to_its_own_topic(tmp_path: Path, taken: list[bool]) -> 
             assert (response.name, response.partition_responses[0].base_offset) == ("orders", offset)
         assert any(taken)
         assert fetch(root, namesake)[0].high_watermark == 0
+
+
+@pytest.mark.slow
+def test_a_tenant_is_charged_the_time_of_the_path_that_it_took(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, taken: list[bool]
+) -> None:
+    monkeypatch.setattr(session, "perf_counter_ns", count(step=1000).__next__)
+    monkeypatch.setattr(repeated_produce, "perf_counter_ns", count().__next__, raising=False)
+    charged_ns: list[int] = []
+    take = RepeatedProduce.take
+
+    def recording(template: Any, *arguments: Any) -> bool:
+        charged_ns.append(template._ctx.account.request_time.used)
+        return take(template, *arguments)
+
+    monkeypatch.setattr(RepeatedProduce, "take", recording)
+    with tenant_broker(tmp_path, {}) as site, site.wire("red/admin") as red:
+        topic = new_topic(red)
+        for _ in range(3 * UNTIMED):
+            produce(red, topic, BATCH)
+    fast = sum(taken[:-1])
+    assert fast > UNTIMED
+    assert charged_ns[-1] % 1000 == fast
+    assert (charged_ns[-1] - charged_ns[0]) // 1000 <= 3 * UNTIMED - fast
