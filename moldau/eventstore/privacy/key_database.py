@@ -35,6 +35,7 @@ from sqlalchemy.exc import ArgumentError, DBAPIError, SQLAlchemyError
 
 from moldau.core.base.extras import install_command
 from moldau.eventstore.errors import KeysUnavailable, StoreError
+from moldau.eventstore.poolers import detect_poolers
 
 logger = logging.getLogger(__name__)
 
@@ -114,7 +115,7 @@ class KeyDatabase:
             arguments = {name: value for name, value in limits.items() if name not in parsed.query}
             options = {"pool_pre_ping": True, "isolation_level": "READ COMMITTED", "connect_args": arguments}
         try:
-            self._engine = sql.create_engine(parsed, hide_parameters=True, **options)
+            self._engine = detect_poolers(sql.create_engine(parsed, hide_parameters=True, **options))
         except ModuleNotFoundError as missing:
             raise StoreError(f"keys: the driver {missing.name} is missing: {install_command('postgres')}") from None
         except ArgumentError as error:

@@ -11,11 +11,17 @@ from sqlalchemy import Connection, Engine, create_engine, make_url
 from sqlalchemy.exc import ArgumentError, DBAPIError
 
 from moldau.eventstore.errors import StoreError
+from moldau.eventstore.poolers import detect_poolers
 
 if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncEngine
 
 _CONFLICTS = ("40001", "40P01", "55P03")  # serialization failure, deadlock, lock timeout
+_PREPARED_ELSEWHERE = ("26000", "42P05")  # a prepared statement does not exist, or exists already
+_POOLER_ADVICE = (
+    "a pooler such as PgBouncer may not support prepared statements: pass a postgresql+psycopg:// URL, "
+    'or create a psycopg engine with connect_args={"prepare_threshold": None}'
+)
 
 
 class DatabaseUnavailable(StoreError):
@@ -31,7 +37,7 @@ class Database:
     def __init__(self, given: str | Engine | AsyncEngine) -> None:
         engine = getattr(given, "sync_engine", given)
         self._own = not isinstance(engine, Engine)
-        self.engine: Engine = engine if isinstance(engine, Engine) else _create_engine(engine)
+        self.engine: Engine = engine if isinstance(engine, Engine) else detect_poolers(_create_engine(engine))
 
     @contextmanager
     def transaction(self) -> Iterator[Connection]:
@@ -51,6 +57,8 @@ class Database:
                     connection.connection.rollback()
                 if _is_conflict(error.orig):
                     raise DatabaseUnavailable(f"conflict with another transaction: {reason(error)}") from None
+                if _sqlstate(error.orig) in _PREPARED_ELSEWHERE:
+                    error.add_note(_POOLER_ADVICE)
                 raise
 
     def close(self) -> None:

@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import os
 import random
-import subprocess
 import traceback
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-import psycopg
 import pytest
 from psycopg.adapt import Dumper
 from sqlalchemy import Connection, CursorResult, Engine, create_engine, event, func, select, text
@@ -21,10 +18,8 @@ from sqlalchemy.orm import Session, registry
 from moldau.eventstore import MemoryLog, Projection, Recorded
 from moldau.eventstore.projections import runner
 from tests.eventstore.projections.journal import ENTRIES, Paid, Sent, in_loop, journal, numbers, projected, shop
-from tests.support.apps.connect_rig import until
+from tests.support.apps.pgbouncer import pgbouncer
 from tests.support.apps.postgresql import PostgreSQL
-from tests.support.brokers.ports import free_port
-from tests.support.requirements import need
 
 pytestmark = pytest.mark.slow
 
@@ -264,29 +259,15 @@ async def test_parameters_may_be_large_or_invalid_or_get_a_new_adapter(engine: E
 @in_loop
 async def test_writes_are_pipelined_through_a_pooler(postgresql: PostgreSQL, tmp_path: Path) -> None:
     postgresql.emptied()
-    port, settings = free_port(), tmp_path / "pool.ini"
-    settings.write_text(
-        f"[databases]\ndb = host=127.0.0.1 port={postgresql.port} dbname=postgres user=postgres\n"
-        f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = any\n"
-        f"pool_mode = transaction\ndefault_pool_size = 1\n{'user = nobody' if os.getuid() == 0 else ''}\n"
-    )
-    engine = engine_for(address := f"postgresql://postgres@127.0.0.1:{port}/db")
-
-    def accepts() -> bool:
-        with suppress(psycopg.OperationalError), psycopg.connect(address):
-            return True
-        return False
-
-    with subprocess.Popen([need("pgbouncer"), "-q", str(settings)]) as pooler:
+    with pgbouncer(postgresql, tmp_path) as address:
+        engine = engine_for(address)
         try:
-            until(accepts)
             with pytest.raises(IntegrityError, match="at version 2 of"):
                 await apply(engine, [(insert, 1)] * 5)
             assert all(await apply(engine, [(insert_and_report, number) for number in range(250)]))
             assert numbers(engine) == list(range(250))
         finally:
             engine.dispose()
-            pooler.kill()
 
 
 @in_loop
