@@ -13,6 +13,8 @@ from collections import OrderedDict
 
 from confluent_kafka import KafkaError, Message
 
+from moldau.streams.engine.error_handling import Headers
+
 PERMANENT = frozenset(
     {
         KafkaError.MSG_SIZE_TOO_LARGE,
@@ -29,12 +31,20 @@ def fingerprint(topic: str | None, key: object, value: object) -> int:
     return hash((topic, key or None, value or None))
 
 
+def with_headers(record: int, headers: Headers | None) -> int:
+    """Extend a fingerprint by the headers, which a delivery report lacks.
+
+    Only their size counts, because a value such as a trace id differs when the work is repeated.
+    """
+    return hash((record, sum(len(name) + len(value or b"") for name, value in headers or ())))
+
+
 class RejectedRecords:
     """Outlives the sessions of a process. `findings` counts new findings."""
 
     def __init__(self) -> None:
         self.suspects: OrderedDict[int, str] = OrderedDict()  # the reason, by fingerprint
-        self.rejected: OrderedDict[tuple[int, int | None], str] = OrderedDict()  # by fingerprint and timestamp
+        self.rejected: OrderedDict[tuple[int, int | None], str] = OrderedDict()  # by `with_headers` and time
         self.findings = 0
         self.size_limited_topics: set[str] = set()  # they have rejected a batch for its size
         self.batch_settings: dict[str, int] = {}  # for the producers of this session

@@ -20,7 +20,7 @@ from moldau.client.diagnostics.fatal_errors import unwrap_fatal_errors
 from moldau.client.producer.call_timeout import call_within
 from moldau.streams.engine.error_handling import Headers, OffsetCallback
 from moldau.streams.errors import Unwritable, WriteFailed
-from moldau.streams.runtime.rejected_records import PERMANENT, RejectedRecords, fingerprint
+from moldau.streams.runtime.rejected_records import PERMANENT, RejectedRecords, fingerprint, with_headers
 from moldau.streams.runtime.transaction_timeout import DEFAULT_MS, SETTING, TransactionTimeout
 from moldau.worker.tracing import HEADER, Span, Tracer
 
@@ -118,9 +118,9 @@ class TransactionalWriter:
         delivered = self._report if written is None else _offset_callback(written, self._refusals)
         suspect = None
         if self._refusals.suspects and (found := fingerprint(topic, key, value)) in self._refusals.suspects:
-            if reason := self._refusals.reason(found, timestamp):
+            suspect = with_headers(found, headers)
+            if reason := self._refusals.reason(suspect, timestamp):
                 raise self._rejected(topic, reason)
-            suspect = found
             self._flush()
         if self._tracer is not None:
             headers = [*(each for each in headers or () if each[0] != HEADER), (HEADER, self.traced(()).traceparent)]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from datetime import timedelta
 from pathlib import Path
@@ -16,7 +17,7 @@ from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.model import LATEST
 from moldau.core.protocol.batch import Record
 from moldau.streams import App
-from moldau.streams.errors import WriteFailed
+from moldau.streams.errors import Unwritable, WriteFailed
 from moldau.streams.runtime.rejected_records import RejectedRecords, fingerprint
 from moldau.streams.runtime.transaction_timeout import TransactionTimeout
 from moldau.streams.runtime.transactional_writer import TransactionalWriter
@@ -95,3 +96,24 @@ def test_a_dead_letter_that_is_too_large_becomes_a_reference(tmp_path: Path) -> 
     (letter,) = found["dead"]
     assert (letter.key, letter.value) == (b"in-0@0", b"")
     assert "__streams.errors.omitted" in dict(letter.headers)
+
+
+@pytest.mark.slow
+def test_an_oversized_header_does_not_fail_records_with_the_same_key_and_value(tmp_path: Path) -> None:
+    with InProcessBroker(tmp_path) as broker:
+        connection, rejected = Connection.build(f"127.0.0.1:{broker.port}", ""), RejectedRecords()
+        make_topic(connection.bootstrap, "out", 1, {"max.message.bytes": "2000"})
+        rejected.suspects[fingerprint("out", b"key", b"ping")] = "too large"
+
+        def write(trace: bytes) -> None:
+            timeout = TransactionTimeout({})
+            writer = TransactionalWriter("app", connection, "id", rejected, timeout, None, is_repeatable=False)
+            writer._replace_producer()
+            writer.write("out", b"key", b"ping", headers=[("trace", trace)])
+            writer.commit()
+
+        with pytest.raises(WriteFailed, match="too large"):
+            write(os.urandom(3000))
+        with pytest.raises(Unwritable):
+            write(os.urandom(3000))
+        write(b"small")
