@@ -299,7 +299,8 @@ class DirectoryConfig:
         8,
         at_least=1,
         doc="With sync method auto, up to this many changed files and directories are also synced one by one, as long "
-        "as most syncs cover a single file. A rare syncfs can take long, because much else has been written since.",
+        "as most syncs cover a single file. A rare syncfs can take long, because much else has been written since. "
+        "Set it to 1 if each sync is slow and nothing else writes to the file system.",
     )
     reserve_bytes: int = option(
         "moldau.log.reserve.bytes",
