@@ -29,6 +29,7 @@ class RequestFailure(Enum):
     TIMED_OUT = "timed out"
     LOGIN = "login failed"
     UNSUPPORTED = "the other node does not support this request"
+    NO_ADDRESS = "its address on the inter-broker listener is not known yet"
 
 
 RequestOutcome: TypeAlias = Any | RequestFailure

@@ -149,7 +149,7 @@ class PeerBrokers:
         broker = self._brokers.get(broker_id)
         endpoint = None if broker is None else broker.endpoints.get(self._listener)
         if endpoint is None:
-            then(RequestFailure.UNSUPPORTED)
+            then(RequestFailure.NO_ADDRESS)
         else:
             self._links.send(
                 NodeAddress(endpoint.host, endpoint.port, endpoint.name), request, then, timeout_ms, purpose
