@@ -296,7 +296,7 @@ class DirectoryConfig:
     )
     sync_occasional_files_max: int = option(
         "moldau.log.sync.occasional.files.max",
-        8,
+        2,
         at_least=1,
         doc="With sync method auto, up to this many changed files and directories are also synced one by one, as long "
         "as most syncs cover a single file. A rare syncfs can take long, because much else has been written since. "

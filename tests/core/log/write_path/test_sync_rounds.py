@@ -125,7 +125,7 @@ def after_single_file_rounds(config: DirectoryConfig | None = None) -> tuple[Log
 
 
 def test_an_occasional_round_of_a_few_files_is_durable_without_syncfs() -> None:
-    rig, logs = after_single_file_rounds()
+    rig, logs = after_single_file_rounds(DirectoryConfig(sync_occasional_files_max=8))
     assert not uses_syncfs(rig, logs[:3])
     assert not uses_syncfs(rig, [logs[0], rig.log("new")])
     rig.crash()
@@ -139,7 +139,7 @@ def test_metadata_changes_do_not_make_a_producer_wait_for_syncfs() -> None:
 
 
 def test_a_steady_load_on_several_files_returns_to_syncfs() -> None:
-    rig, logs = after_single_file_rounds()
+    rig, logs = after_single_file_rounds(DirectoryConfig(sync_occasional_files_max=8))
     methods = [uses_syncfs(rig, logs[:3]) for _ in range(30)]
     assert not methods[0]
     assert all(methods[15:])
@@ -147,7 +147,7 @@ def test_a_steady_load_on_several_files_returns_to_syncfs() -> None:
 
 @pytest.mark.parametrize(
     ("config", "files"),
-    [(None, 9), (DirectoryConfig(sync_occasional_files_max=1), 2), (DirectoryConfig(sync_method="syncfs"), 1)],
+    [(None, 3), (DirectoryConfig(sync_occasional_files_max=1), 2), (DirectoryConfig(sync_method="syncfs"), 1)],
 )
 def test_an_occasional_round_above_the_limit_uses_syncfs(config: DirectoryConfig | None, files: int) -> None:
     rig, logs = after_single_file_rounds(config)
