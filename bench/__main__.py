@@ -151,6 +151,18 @@ def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser.add_argument("--save", action="store_true", help="update bench/results.json and the figures in the docs")
     parser.add_argument("--outdated", action="store_true", help="skip the rows that are stored for the current code")
     options = parser.parse_args(arguments)
+    for word in options.rows:
+        try:
+            re.compile(word)
+        except re.error as error:
+            parser.error(f"{word!r} is not a regular expression: {error}")
+    for folder in filter(None, (options.directory, options.output and options.output.parent)):
+        if not Path(folder).is_dir():
+            parser.error(f"the directory {folder} does not exist")
+    if any(given is not None and given <= 0 for given in (options.rounds, options.seconds)):
+        parser.error("--rounds and --seconds must be positive")
+    if not set(options.sides.split(",")) <= {"moldau", "peer"}:
+        parser.error("--sides takes moldau, peer or moldau,peer")
     if options.save and (options.quick or options.seconds or set(options.sides.split(",")) != {"moldau", "peer"}):
         parser.error("--save needs full rounds on both sides: leave out --quick, --seconds and --sides")
     if options.save and options.rounds is not None and options.rounds < conditions.ROUNDS_MIN:

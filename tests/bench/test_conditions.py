@@ -73,3 +73,9 @@ def test_storing_figures_keeps_the_commit_and_editing_code_does_not(tmp_path):
     assert conditions.measured_commit(tmp_path) == commit is not None
     code.write_text("x = 1")
     assert conditions.measured_commit(tmp_path) is None
+
+
+@pytest.mark.parametrize("argument", ["*", "--directory=missing", "--output=missing/a", "--rounds=-1", "--sides=both"])
+def test_a_bad_argument_is_rejected_before_the_run(argument):
+    with pytest.raises(SystemExit):
+        command.parse([argument])
