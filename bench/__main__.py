@@ -168,7 +168,7 @@ def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     if options.save and options.rounds is not None and options.rounds < conditions.ROUNDS_MIN:
         parser.error(f"--save needs at least {conditions.ROUNDS_MIN} rounds")
     if options.save and conditions.measured_commit() is None:
-        parser.error("--save stores the commit with each figure: commit the changes in moldau/ and bench/ first")
+        parser.error("--save needs a git checkout with moldau/ and bench/ committed")
     return options
 
 

@@ -134,7 +134,7 @@ def write_results(path: Path, rows: Sequence[Rounds]) -> None:
 
 def table(rows: Sequence[Rounds]) -> str:
     """The figures as aligned text."""
-    head = ("figure", "unit", "mode", "moldau", "peer", "ratio", "target", "", "spread", "cores", "ceiling")
+    head = ("figure", "unit", "mode", "moldau", "peer", "ratio", "target", "", "spread", "cores", "limit")
     body = [table_row(row.as_result()) for row in rows]
     widths = [max(len(line[column]) for line in (head, *body)) for column in range(len(head))]
     lines = [

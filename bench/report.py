@@ -64,6 +64,8 @@ def key_of(result: Result) -> tuple[str, str]:
 
 
 def section(result: Result) -> str:
+    if result["peer"] is None:
+        return "none"
     if result["against"] != APACHE_KAFKA:
         return str(result["against"])
     return f"{APACHE_KAFKA}, {'three nodes' if 'nodes-3' in result['row'] else 'one node'}"
@@ -84,7 +86,7 @@ def page_figures(results: Sequence[Result]) -> str:
     """The chart, the main rows, and then all figures."""
     by_key = {key_of(result): result for result in results}
     chosen = [(label, by_key[key]) for key, label in MAIN.items() if key in by_key]
-    rows = [(label, each["against"], value(each, "moldau"), *verdict(each), ceiling(each)) for label, each in chosen]
+    rows = [(label, section(each), value(each, "moldau"), *verdict(each), ceiling(each)) for label, each in chosen]
     parts = [
         f"![All ratios, by peer. The tables below have the same figures.](../images/{CHART.name})",
         table(("", "peer", "Moldau", "ratio", "target", "met", "limit"), rows),
