@@ -27,7 +27,7 @@ def batch_settings(cluster: Admin, topics: Iterable[str], rejecting: Collection[
     have the default limit, unless it is one of `rejecting`, which have rejected a batch for its size.
     """
     limits = [
-        _limit_of(cluster, topic) or (CAUTIOUS_BYTES if topic in rejecting else DEFAULT_BYTES)
+        max_message_bytes(cluster, topic) or (CAUTIOUS_BYTES if topic in rejecting else DEFAULT_BYTES)
         for topic in {*topics, *rejecting}
     ]
     limit = min(limits, default=DEFAULT_BYTES)
@@ -35,7 +35,7 @@ def batch_settings(cluster: Admin, topics: Iterable[str], rejecting: Collection[
     return {"batch.size": max(1, limit - limit // 100 - _HEADER_BYTES)} if limit < DEFAULT_BYTES else {}
 
 
-def _limit_of(cluster: Admin, topic: str) -> int | None:
+def max_message_bytes(cluster: Admin, topic: str) -> int | None:
     try:
         configs = cluster.topic_configs(topic)
     except (KafkaException, MoldauError) as error:

@@ -16,9 +16,9 @@ from moldau.streams.dsl.topology import NewTopic
 logger = logging.getLogger("moldau.streams")
 
 
-def prepare_outputs(cluster: Admin, plan: ExecutionPlan) -> None:
-    """The other inputs must exist. Raises ConfigError and KafkaException."""
-    check_outputs(cluster, plan)
+def prepare_outputs(cluster: Admin, plan: ExecutionPlan, *, warns: bool = True) -> None:
+    """The other inputs must exist. `warns`: of a different retention. Raises ConfigError and KafkaException."""
+    check_outputs(cluster, plan, warns=warns)
     created = plan.created_outputs
     inputs = [topic for topic in plan.sources if topic not in created]
     for topic, wanted in created.items():
@@ -31,14 +31,14 @@ def prepare_outputs(cluster: Admin, plan: ExecutionPlan) -> None:
         cluster.new_topics([topic])
 
 
-def check_outputs(cluster: Admin, plan: ExecutionPlan) -> None:
+def check_outputs(cluster: Admin, plan: ExecutionPlan, *, warns: bool = True) -> None:
     """Check those that exist. Raises ConfigError."""
     for topic, wanted in plan.created_outputs.items():
         if cluster.has_topic(topic):
-            check_cleanup(topic, wanted, _configs(cluster, topic))
+            check_cleanup(topic, wanted, _configs(cluster, topic), warns=warns)
 
 
-def check_cleanup(topic: str, wanted: NewTopic, configs: Mapping[str, str]) -> None:
+def check_cleanup(topic: str, wanted: NewTopic, configs: Mapping[str, str], *, warns: bool = True) -> None:
     """Raises ConfigError."""
     policy = configs.get("cleanup.policy", "")
     has_limit = any(int(configs.get(name) or -1) >= 0 for name in ("retention.ms", "retention.bytes"))
@@ -49,7 +49,7 @@ def check_cleanup(topic: str, wanted: NewTopic, configs: Mapping[str, str]) -> N
     elif not wanted.has_row_keys and "compact" in policy:
         loss, needed = "compaction would delete results that share a key", "delete"
     else:
-        if not wanted.is_compacted and "delete" in policy:
+        if warns and not wanted.is_compacted and "delete" in policy:
             _warn_of_retention(topic, wanted.retention_ms, int(configs.get("retention.ms") or -1))
         return
     raise ConfigError(

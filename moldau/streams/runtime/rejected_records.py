@@ -14,6 +14,7 @@ from collections import OrderedDict
 from confluent_kafka import KafkaError, Message
 
 from moldau.streams.engine.error_handling import Headers
+from moldau.streams.runtime.oversized_records import OversizedRecords
 
 PERMANENT = frozenset(
     {
@@ -48,6 +49,7 @@ class RejectedRecords:
         self.findings = 0
         self.size_limited_topics: set[str] = set()  # they have rejected a batch for its size
         self.batch_settings: dict[str, int] = {}  # for the producers of this session
+        self.oversized = OversizedRecords((), lambda _: None, {})  # for this session
         self._last: KafkaError | None = None
         self._watched_commits = 0
 
@@ -66,6 +68,7 @@ class RejectedRecords:
 
     def committed(self) -> None:
         self._watched_commits = max(0, self._watched_commits - 1)
+        self.oversized.committed()
 
     def delivered(self, error: KafkaError | None, message: Message) -> None:
         """The producer's delivery report."""

@@ -116,6 +116,8 @@ class TransactionalWriter:
         if topic not in self._timestamps:
             self._timestamps[topic] = timestamp
         delivered = self._report if written is None else _offset_callback(written, self._refusals)
+        if topic in (oversized := self._refusals.oversized).limits and oversized.exceeds(topic, key, value):
+            raise self._rejected(topic, f"Message size too large for max.message.bytes={oversized.limits[topic]}")
         suspect = None
         if self._refusals.suspects and (found := fingerprint(topic, key, value)) in self._refusals.suspects:
             suspect = with_headers(found, headers)

@@ -25,7 +25,7 @@ from moldau.client.diagnostics.permission_check import RequiredAcl, require_perm
 from moldau.client.diagnostics.tenant_limits import with_limit_note
 from moldau.client.errors import TlsFailed, Unreachable
 from moldau.client.pipeline.model import PipelineError
-from moldau.client.producer.batch_limit import batch_settings
+from moldau.client.producer.batch_limit import batch_settings, max_message_bytes
 from moldau.core.base.backoff import Backoff
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.serialization.copy_origin import OriginMarker
@@ -46,6 +46,7 @@ from moldau.streams.runtime.internal_topics import delete_retention_ms, prepare_
 from moldau.streams.runtime.output_partitions import OutputPartitionWatch, has_moved_rows
 from moldau.streams.runtime.output_retention import RetentionWatch
 from moldau.streams.runtime.output_topics import prepare_outputs
+from moldau.streams.runtime.oversized_records import OversizedRecords
 from moldau.streams.runtime.process_identity import ProcessIdentity
 from moldau.streams.runtime.registry_gate import RegistryGate
 from moldau.streams.runtime.rejected_records import RejectedRecords
@@ -164,7 +165,7 @@ class StreamWorker:
         while not self._stopping.is_requested:
             try:
                 require_inputs(cluster, self._plan)
-                prepare_outputs(cluster, self._plan)
+                prepare_outputs(cluster, self._plan, warns=self.session is None)
                 problem = ""
             except MissingSourceTopic as error:
                 if self._once or self.session is not None:  # the latter: it was deleted while the program ran
@@ -197,6 +198,11 @@ class StreamWorker:
         self._registry.begin_session(ids)
         targets = [*self._plan.outputs, *self._plan.dead_letters, *self._plan.internal_topics]
         self._refusals.use_batch_settings(batch_settings(cluster, targets, self._refusals.size_limited_topics))
+        self._refusals.oversized = OversizedRecords(
+            self._refusals.size_limited_topics,
+            lambda topic: max_message_bytes(self._quick_admin, topic),
+            self.connection.settings,
+        )
         session = WorkerSession(
             self._plan.app,
             self.connection,

@@ -18,6 +18,7 @@ from moldau.client.model import LATEST
 from moldau.core.protocol.batch import Record
 from moldau.streams import App
 from moldau.streams.errors import Unwritable, WriteFailed
+from moldau.streams.runtime.oversized_records import OversizedRecords
 from moldau.streams.runtime.rejected_records import RejectedRecords, fingerprint
 from moldau.streams.runtime.transaction_timeout import TransactionTimeout
 from moldau.streams.runtime.transactional_writer import TransactionalWriter
@@ -32,12 +33,14 @@ class Row(msgspec.Struct):
     size: int = 1
 
 
-def run(app: App, rows: list[Row], directory: Path, settings: dict[str, str]) -> dict[str, list[Record]]:
+def run(
+    app: App, rows: list[Row], directory: Path, settings: dict[str, str], output_configs: dict[str, str] | None = None
+) -> dict[str, list[Record]]:
     with InProcessBroker(directory) as broker:
         connection = Connection.build(f"127.0.0.1:{broker.port}", "", overrides=settings)
         found: dict[str, list[Record]] = {"out": [], "dead": []}
         for topic in ("in", *found):
-            make_topic(connection.bootstrap, topic, 1)
+            make_topic(connection.bootstrap, topic, 1, (output_configs or {}) if topic == "out" else {})
         producer = connection.producer({})
         for row in rows:
             producer.produce("in", msgspec.json.encode(row))
@@ -117,3 +120,26 @@ def test_an_oversized_header_does_not_fail_records_with_the_same_key_and_value(t
         with pytest.raises(Unwritable):
             write(os.urandom(3000))
         write(b"small")
+
+
+@pytest.mark.slow
+def test_oversized_records_do_not_each_abort_a_transaction(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    texts = [os.urandom(15_000).hex() if index % 2 else "x" * 30_000 for index in range(40)]
+    app = App("test")
+    app.stream("in", value=Row, dead_letters="dead").map(lambda row: texts[row.at], value=str).to("out", create=True)
+    with caplog.at_level("INFO", "moldau.streams"):
+        found = run(app, [Row(at) for at in range(40)], tmp_path, {}, {"max.message.bytes": "20000"})
+    assert [record.value for record in found["out"]] == [b"x" * 30_000] * 20  # they fit when compressed
+    assert ["max.message.bytes=20000" in str(letter.headers) for letter in found["dead"]] == [True] * 20
+    assert caplog.text.count("repeating the transaction") <= 2
+    assert caplog.text.count("has retention.ms") == 1
+
+
+def test_the_broker_judges_the_size_after_a_changed_limit_or_with_another_codec() -> None:
+    limits, value = {"out": 1000}, os.urandom(2000)
+    assert not OversizedRecords(["out"], limits.get, {"compression.type": "zstd"}).limits
+    oversized = OversizedRecords(["out"], limits.get, {})
+    assert oversized.exceeds("out", None, value)
+    limits["out"] = 3000
+    oversized.committed()
+    assert not oversized.exceeds("out", None, value)

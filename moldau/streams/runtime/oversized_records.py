@@ -1,0 +1,45 @@
+"""Recognizes records that cannot fit a topic's `max.message.bytes`, so that they do not each abort a transaction.
+
+The limit applies after compression. The size used here is an underestimate: the broker judges the doubtful records.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+
+from moldau.core.protocol.compression import compress, compress_at
+
+_THOROUGH_LEVEL = 12  # lz4's highest; the producer uses its fastest
+_MARGIN = 1.02
+
+
+class OversizedRecords:
+    """For one session. `limit_of` reads a topic's limit, or returns None. `settings` are the user's client settings."""
+
+    def __init__(
+        self, topics: Iterable[str], limit_of: Callable[[str], int | None], settings: Mapping[str, object]
+    ) -> None:
+        uses_lz4 = all(
+            settings.get(name, "lz4") in ("lz4", "none") for name in ("compression.type", "compression.codec")
+        )
+        self._limit_of = limit_of
+        self.limits = {topic: limit for topic in topics if uses_lz4 and (limit := limit_of(topic))}
+        self._confirmed: set[str] = set()  # their limits were read in this transaction
+
+    def exceeds(self, topic: str, key: bytes | None, value: bytes | None) -> bool:
+        """Whether the broker would reject the record. The topic is one of `limits`."""
+        allowed = self.limits[topic] * _MARGIN
+        if len(key or b"") + len(value or b"") <= allowed:
+            return False
+        data = b"".join((key or b"", value or b""))
+        if len(compress("lz4", data)) <= allowed:
+            return False
+        if topic not in self._confirmed:  # an operator may have raised it
+            if self._limit_of(topic) != self.limits[topic]:
+                del self.limits[topic]
+                return False
+            self._confirmed.add(topic)
+        return len(compress_at("lz4", _THOROUGH_LEVEL, data)) > allowed
+
+    def committed(self) -> None:
+        self._confirmed.clear()
