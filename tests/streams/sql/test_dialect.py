@@ -6,7 +6,7 @@ import duckdb
 import pytest
 from sqlglot import exp
 
-from moldau.streams import SqlError
+from moldau.streams import App, SqlError, TestDriver
 from moldau.streams.sql.syntax.dialect import needs_parentheses, parse, sql_of
 from moldau.streams.sql.syntax.misreadings import check_columns_kept
 
@@ -71,3 +71,22 @@ def test_a_tree_that_has_lost_a_column_is_rejected():
 def test_lists_and_their_types_are_still_parsed():
     assert sql_of(parse("ARRAY[1, 2][1]")) == "[1, 2][1]"
     assert sql_of(parse("a::STRUCT(text TEXT[], b INT[2])[]")) == "CAST(a AS STRUCT(text TEXT[], b INT[2])[])"
+
+
+@pytest.mark.slow
+def test_an_arrow_in_an_argument_extracts_json():
+    expected = {
+        "max(json_array_length(doc->'a'->'b'))": 2,
+        "json_keys(doc->'a')": ["b"],
+        "[doc->'a']": [{"b": [1, 2]}],
+        "{'k': doc->'a'}": {"k": {"b": [1, 2]}},
+        "upper(doc->'a'->>'b')": "[1,2]",
+        "list_transform(['a'], lambda x: json_type(doc->x))": ["OBJECT"],
+    }
+    app = App("test")
+    app.sql("CREATE TABLE t (doc JSON)")
+    for index, value in enumerate(expected):
+        app.sql(f"CREATE MATERIALIZED VIEW v{index} AS SELECT {value} AS v FROM t")
+    driver = TestDriver(app)
+    driver.send("t", {"doc": {"a": {"b": [1, 2]}}})
+    assert {value: driver.read(f"v{index}")[-1].json()["v"] for index, value in enumerate(expected)} == expected

@@ -82,7 +82,7 @@ class Scalars:
 
     def _bind(self, value: exp.Expr, types: Types) -> DuckDBPyType:
         names = sorted(fields_in(value) & types.keys())
-        query = f"SELECT ({sql_of(value)})"
+        query = f"SELECT {sql_of(_without_arrows(value))}"
         if names:
             columns = ", ".join(f"NULL::{types[name]} AS {quoted(name)}" for name in names)
             query += f" FROM (SELECT {columns}) GROUP BY {', '.join(map(quoted, names))}"
@@ -243,3 +243,11 @@ def _check_functions(value: exp.Expr) -> None:
             raise SqlError(f"{name} returns several rows, which is not supported here: use unnest(LIST) in FROM", call)
         if catalog.is_aggregate(name):
             raise SqlError(f"the aggregate {name} is not allowed here: compute it in a subquery", call)
+
+
+def _without_arrows(value: exp.Expr) -> exp.Paren:
+    """In an argument, DuckDB first takes `->` for a lambda, and then does not find its column among the groups."""
+    whole = exp.Paren(this=value.copy())
+    for arrow in list(whole.find_all(exp.JSONExtract)):
+        arrow.replace(exp.Anonymous(this="json_extract", expressions=[arrow.this, arrow.expression]))
+    return whole
