@@ -1,9 +1,9 @@
 """With psycopg's blocking driver, a plain handler does not wait for an `INSERT`, `UPDATE` or `DELETE` with parameters.
 
 The statement is sent at once, and its response is read later: when the handler uses the result, before any other
-statement, after `max_pipelined` statements, and before the commit. If it has failed, the transaction fails with that
-error and for that event, but the rest of its handler, and handlers for later events, may have run by then. PostgreSQL
-logs an error for each of their statements too.
+statement, after `max_pipelined` statements or 4 MiB of parameters, and before the commit. If it has failed, the
+transaction fails with that error and for that event, but the rest of its handler, and handlers for later events, may
+have run by then. PostgreSQL logs an error for each of their statements too.
 
 A statement still waits in these cases:
 
@@ -39,6 +39,7 @@ _EXECUTING = frozenset(("sqlalchemy.engine.base", "sqlalchemy.sql.elements", f"{
 # Waking a reader for each response slows the server down. So responses accumulate while it has this many statements
 # left, for less time than it needs for them.
 _BACKLOG, _BACKLOG_PAUSE_S = 20, 0.0004
+_PENDING_BYTES_MAX = 4 << 20  # a pending statement keeps its parameters, for its result or its error
 
 
 class _EarlierStatementFailed(BaseException):
@@ -56,6 +57,7 @@ class StatementPipeline:
         self._driver = cast(Any, connection.connection.driver_connection)
         self._execute_now, self._wait_now = connection._exec_single_context, self._driver.wait
         self._pending: list[_PendingResult] = []
+        self._pending_bytes = 0
         self._awaited: set[str] = set()  # statements whose results were used: the usual way is faster for them
         self._transformer: Any = None
         self.origin: Any = None
@@ -110,7 +112,7 @@ class StatementPipeline:
         return self._wait_now(*arguments, **options)
 
     def _execute(self, dialect: Any, context: Any, statement: Any, parameters: Any) -> Any:
-        if len(self._pending) >= self._size_max:
+        if len(self._pending) >= self._size_max or self._pending_bytes >= _PENDING_BYTES_MAX:
             self.drain()
         if self._is_plain_write(context) and (callers := _uncaught_traceback(sys._getframe(1))) and self._send(context):
             context.cursor = None  # it has many objects, which would keep the garbage collector busy
@@ -161,12 +163,13 @@ class StatementPipeline:
             if not driver.closed:
                 pgconn.exit_pipeline_mode()
             raise self._translated(error, context) from error
+        self._pending_bytes += sum(map(len, filter(None, query.params)))
         return True
 
     def _receive(self) -> None:
         if not self._pending:
             return
-        pending, self._pending = self._pending, []
+        pending, self._pending, self._pending_bytes = self._pending, [], 0
         errors: list[tuple[_PendingResult, psycopg.Error]] = []
         try:
             self._wait_now(self._read_responses(pending, errors))

@@ -273,3 +273,16 @@ async def test_writes_are_pipelined_through_a_pooler(postgresql: PostgreSQL, tmp
 @in_loop
 async def test_a_single_event_waits_for_its_statements(engine: Engine) -> None:
     assert await apply(engine, [(insert_and_report, 1)]) == [False]
+
+
+@in_loop
+async def test_large_parameters_drain_the_pipeline_early(engine: Engine) -> None:
+    passed = []
+
+    def insert_large(database: Connection, number: int) -> None:
+        database.exec_driver_sql("INSERT INTO entries (number) VALUES (length(%s) - %s)", ("x" * (2 << 20), number))
+        passed.append(number)
+
+    with pytest.raises(IntegrityError):
+        await apply(engine, [(insert_large, number) for number in (1, 2, 1, 3, 4, 5)])
+    assert passed == [1, 2, 1, 3]
