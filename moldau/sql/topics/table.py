@@ -162,9 +162,10 @@ def topic_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedTa
     def batches(scan: Scan) -> Iterator[TopicBatch]:
         for batch in reader.batches(scan):
             if batch.may_have_header(*_CORRECTION_HEADERS):
-                run.warn(
-                    f"{topic}: corrections of earlier results count as rows; latest('{topic}') applies them by key"
-                )
+                advice = "give its view WITH (updating = true) and a new topic, and read that with latest()"
+                if not batch.records.keys.null_count():  # a join's rows may have the key of an input
+                    advice = f"latest('{topic}') applies them by key. If several rows share a key, {advice}"
+                run.warn(f"{topic}: corrections of earlier results count as rows; {advice}")
             elif not scan.is_sample and (is_compacted or (is_compacted is None and _repeats_keys(batch))):
                 run.warn(
                     f"{topic}: replaced and deleted rows of a compacted topic, such as an updating view's, count too; "

@@ -101,3 +101,10 @@ def test_a_correction_in_another_partition_replaces_its_result(topics, database,
     database.query(f'CREATE TABLE "{topic}" (k TEXT PRIMARY KEY, n INT)').rows()
     for table in (f"latest('{topic}')", f'"{topic}"'):
         assert database.query(f"SELECT list(n ORDER BY n) FROM {table}").rows() == [([1, 2, 3, 4, 5],)]
+
+
+def test_latest_is_not_advised_for_corrections_without_keys(topics, database) -> None:
+    topic = topics.new([Sent({"n": 1}), Sent({"n": 1}, headers={"moldau.retraction": "true"})])
+    [warning] = database.query(f'FROM "{topic}"').warnings
+    assert "updating = true" in warning
+    assert f"latest('{topic}')" not in warning
