@@ -6,7 +6,13 @@ batches. A slow one does not, and could exceed `max.poll.interval.ms` with them.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
+from confluent_kafka import Message
+
 _USUAL_RECORDS, _MOST_RECORDS = 5000, 20_000
+_ENOUGH_BYTES = 4 << 20  # of values: a batch that has them grows no further
+_BATCHES_AFTER_REJECTION = 100  # stay small, because the search for a bad record writes its batch several times
 _FAST_RECORD_S = 20e-6
 _FAST_BATCHES = 3  # in a row: the time that the target needs for one batch shows only in the next
 
@@ -17,12 +23,29 @@ class PollSize:
     def __init__(self, configured: int | None) -> None:
         self._configured = None if configured is None else max(configured, 1)
         self._fast_batches = 0
+        self._skipped = 0
+        self._small_batches_left = 0
 
     @property
     def records(self) -> int:
-        return self._configured or (_MOST_RECORDS if self._fast_batches >= _FAST_BATCHES else _USUAL_RECORDS)
+        may_grow = self._fast_batches >= _FAST_BATCHES and not self._small_batches_left
+        return self._configured or (_MOST_RECORDS if may_grow else _USUAL_RECORDS)
 
-    def note_batch(self, rows: int, seconds: float) -> None:
-        """`rows` is 0 unless the sink got its records as `RowRecords`."""
+    def steps(self, messages: list[Message]) -> Iterator[int]:
+        """Yield how many more to read. The caller adds them to `messages` before it takes the next step."""
+        step, size_bytes = self._configured or _USUAL_RECORDS, 0
+        for end in range(step, self.records + 1, step):
+            if len(messages) < end:
+                yield end - len(messages)
+            if len(messages) < end or end == self.records:
+                return
+            size_bytes += sum(map(len, filter(None, map(Message.value, messages[-step:]))))
+            if size_bytes >= _ENOUGH_BYTES:
+                return
+
+    def note_batch(self, rows: int, seconds: float, skipped: int = 0) -> None:
+        """`rows` is 0 unless the sink got its records as `RowRecords`. `skipped` is the task's total of bad records."""
+        has_rejected, self._skipped = skipped > self._skipped, skipped
+        self._small_batches_left = _BATCHES_AFTER_REJECTION if has_rejected else max(self._small_batches_left - 1, 0)
         is_fast = rows >= _USUAL_RECORDS and seconds < rows * _FAST_RECORD_S
         self._fast_batches = self._fast_batches + 1 if is_fast else 0

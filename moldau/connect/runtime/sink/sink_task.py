@@ -387,12 +387,15 @@ class SinkTask:
             self._delivery.await_in_flight()  # nothing to do meanwhile
             return []
         assignments, connection_failures = self._assignments, self._connection_failures
-        more = self._poll_size.records - 1
-        messages = [first, *self._consumer.consume(more, 0)] if more else [first]
-        if self._failure is not None:
-            raise self._failure
-        if self._assignments != assignments:
-            del messages[0]  # read before a rebalance: the new assignment decides where to resume
+        messages = [first]
+        for count in self._poll_size.steps(messages):
+            more = self._consumer.consume(count, 0)
+            if self._failure is not None:
+                raise self._failure
+            if self._assignments != assignments:
+                messages = more  # the others were read before a rebalance: the new assignment decides where to resume
+                break
+            messages += more
         is_checked = isinstance(self._sink, FingerprintingSink)
         if is_checked and self._connection_failures != connection_failures:
             # Some may be from before a restore and others from after it, so all are read again.
@@ -447,7 +450,7 @@ class SinkTask:
             self._history.advance(self._last_offsets(messages[:1] if len(after) == 1 else messages[::-1]), after)
         self._delivery.put(converted, after)
         rows = len(converted.records) if isinstance(converted.records, RowRecords) else 0
-        self._poll_size.note_batch(rows, time.monotonic() - began_s)
+        self._poll_size.note_batch(rows, time.monotonic() - began_s, self._task.skipped)
 
     def _last_messages(self, messages: Sequence[Message]) -> dict[TopicPartition, Any]:
         return last_messages(messages, self._ever_assigned)

@@ -1,6 +1,7 @@
 """Polls grow only for a sink that is fast, has a backlog, and has no configured size."""
 
 import pytest
+from confluent_kafka import Message
 
 from moldau.connect.runtime.sink.poll_size import PollSize
 
@@ -22,3 +23,32 @@ def test_the_size_follows_the_last_batches(configured, batches, records):
     for rows, seconds in batches:
         size.note_batch(rows, seconds)
     assert size.records == records
+
+
+@pytest.mark.parametrize(
+    ("configured", "small", "large", "records"),
+    [
+        (None, 30_000, 0, 20_000),
+        (None, 7000, 0, 7000),
+        (None, 5000, 20_000, 10_000),
+        (7000, 0, 9000, 7000),
+        (1, 9, 0, 1),
+    ],
+)
+def test_a_batch_stops_growing_where_its_records_become_large(configured, small, large, records):
+    size = PollSize(configured)
+    for _ in range(3):
+        size.note_batch(*FAST)
+    backlog = [Message(value=None)] * small + [Message(value=bytes(1000))] * large
+    messages = backlog[:1]
+    for count in size.steps(messages):
+        messages += backlog[len(messages) :][:count]
+    assert len(messages) == records
+
+
+def test_batches_stay_small_for_a_while_after_a_bad_record():
+    size, sizes = PollSize(None), []
+    for skipped in [0] * 3 + [1] * 101:
+        size.note_batch(*FAST, skipped)
+        sizes.append(size.records)
+    assert sizes[2:] == [20_000, *[5000] * 100, 20_000]
