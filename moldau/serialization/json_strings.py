@@ -24,7 +24,20 @@ def json_strings_header(value: bytes, json_fields: Sequence[str]) -> tuple[str, 
     return (JSON_STRINGS_HEADER, msgspec.json.encode(names)) if names else None
 
 
-def with_json_texts(fields: dict[str, Any], header: bytes) -> dict[str, Any]:
-    """Return the fields, with JSON text in place of the strings that the header names. Raises ValueError."""
-    names = [name for name in _NAMES.decode(header) if type(fields.get(name)) is str]
-    return fields | {name: msgspec.json.encode(fields[name]).decode() for name in names}
+def marked_strings(value: Any, headers: Sequence[tuple[str, Any]]) -> dict[str, str]:
+    """Return the string fields of a record's value that its header names. Raises ValueError."""
+    if not headers or type(value) is not dict or (header := dict(headers).get(JSON_STRINGS_HEADER)) is None:
+        return {}
+    return {name: value[name] for name in _NAMES.decode(header) if type(value.get(name)) is str}
+
+
+def with_renamed_marks(
+    headers: Sequence[tuple[str, Any]], before: dict[str, Any], after: Any
+) -> Sequence[tuple[str, Any]]:
+    """Return the headers of a transformed value. A string that moved to another field is known by its identity."""
+    if type(after) is not dict or not (marked := marked_strings(before, headers)):
+        return headers
+    identities = set(map(id, marked.values()))
+    moved = [name for name, value in after.items() if id(value) in identities and before.get(name) is not value]
+    header = msgspec.json.encode([*marked, *moved])
+    return [(name, header if name == JSON_STRINGS_HEADER else value) for name, value in headers]

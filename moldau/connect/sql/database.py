@@ -524,6 +524,10 @@ class Database(ABC):
     def delete(self, table: SqlTable, keys: Sequence[str], rows: Rows) -> None:
         """Delete the rows with these keys."""
 
+    def is_json(self, table: SqlTable, column: str) -> bool:
+        """Return whether a column takes only JSON text."""
+        return table.kinds[column] is ColumnKind.JSON
+
     def loose_columns(self, table: SqlTable) -> Collection[str]:
         """Return the text columns that are known to take several spellings, such as `a` and `A`, for one value."""
         del table

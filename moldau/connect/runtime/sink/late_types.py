@@ -51,8 +51,7 @@ class LateTypes:
         """Return the record for the transforms. It has the types only where its converter gave a schema too."""
         if plain.key_schema is None:
             typed = structs.replace(typed, key=plain.key, key_schema=None)
-        has_gained_types = plain.value_schema is None and typed.value_schema is not None
-        return structs.replace(typed, value=plain.value, value_schema=None) if has_gained_types else typed
+        return typed if plain.value_schema else structs.replace(typed, value=plain.value, value_schema=None)
 
     def retyped(self, result: SinkRecord, plain: SinkRecord, typed: SinkRecord) -> SinkRecord:
         """Return what the transforms made of a record, with the types of what they did not change."""

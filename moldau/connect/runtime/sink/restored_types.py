@@ -35,7 +35,7 @@ from moldau.connect.records import Schema, SinkRecord
 from moldau.connect.transforms.chain import Chain
 from moldau.connect.transforms.kafka.structure import HoistField
 from moldau.serialization.changes.headers import TYPES_HEADER, VALUES_HEADER
-from moldau.serialization.json_strings import JSON_STRINGS_HEADER, with_json_texts
+from moldau.serialization.json_strings import JSON_STRINGS_HEADER, marked_strings
 
 _HEADERS = frozenset({TYPES_HEADER, BITS_HEADER, VALUES_HEADER, CAPTURE_HEADER, JSON_STRINGS_HEADER})
 _HEADERS_CACHED = 1000
@@ -75,9 +75,9 @@ class RestoredTypes:
     def restore(self, record: SinkRecord) -> SinkRecord:
         """Return a record with its types. Raises ConversionFailed."""
         headers = dict(record.headers)
-        if (names := headers.get(JSON_STRINGS_HEADER)) is not None and type(record.value) is dict:
+        if JSON_STRINGS_HEADER in headers:
             try:
-                record = structs.replace(record, value=with_json_texts(record.value, names))
+                marked_strings(record.value, record.headers)  # only a check: the column decides how they are stored
             except ValueError as error:
                 raise ConversionFailed(f"the header {JSON_STRINGS_HEADER} is damaged: {error}") from None
         if (types := headers.get(TYPES_HEADER)) is not None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from itertools import repeat
 from operator import itemgetter
 from typing import Any, NamedTuple
@@ -22,6 +23,8 @@ from moldau.connect.runtime.sink.repeated_rows import RepeatedRows
 from moldau.connect.runtime.sink.restored_types import RestoredTypes, needs_restoring
 from moldau.connect.transforms.base import Record
 from moldau.connect.transforms.chain import Chain
+from moldau.serialization.json_strings import marked_strings, with_renamed_marks
+from moldau.serialization.retractions import has_retraction
 from moldau.serialization.wire_format import schema_topics
 
 
@@ -127,7 +130,16 @@ class SinkConversion:
                     record.headers = (*record.headers, PARSED_HEADER)
                 if has_origin_key(record.key, record.value):
                     record.headers = (*record.headers, log_header(record.key))
+        marked = {  # copies, because a transform may change a value in place
+            index: dict(record.value)
+            for index, record in enumerate(inputs if self._types is not None else ())
+            if record.headers and marked_strings(record.value, record.headers)
+        }
         result = self._chain.apply(inputs)
+        for record, origin in zip(result.records, result.origins, strict=True) if marked else ():
+            if origin in marked:
+                with suppress(ValueError):  # a transform has damaged the header, so the sink rejects the record
+                    record.headers = with_renamed_marks(record.headers, marked[origin], record.value)
         for index, rejection in result.rejected.items():
             stage = FailureStage.TRANSFORMATION
             failures[places[index]] = Failure(stage, rejection.error, rejection.why, rejection.step.type)
@@ -157,7 +169,7 @@ class SinkConversion:
         topics = {place.topic for place in after}
         if not self._takes_rows or len(topics) != 1:
             return None
-        if self._types is not None and needs_restoring(headers):
+        if has_retraction(headers) or (self._types is not None and needs_restoring(headers)):
             return None
         rows = self._config.value_converter.decode_rows(list(map(Message.value, messages)))
         if rows is None:

@@ -268,6 +268,11 @@ class MySQLWrites(Database):
         else:  # some versions scan the table for (a, b) IN (...)
             self._delete_where(table, (" AND ".join(self._pairs(keys, row)) for row in rows))
 
+    def is_json(self, table: SqlTable, column: str) -> bool:
+        # MariaDB's JSON is LONGTEXT with this check.
+        definition, quoted = self._described[table.name].definition or "", column.replace("`", "``")
+        return super().is_json(table, column) or f"CHECK (json_valid(`{quoted}`))" in definition
+
     def loose_columns(self, table: SqlTable) -> Collection[str]:
         return self._described[table.name].charsets
 

@@ -6,6 +6,10 @@
 - A batch has the same effect as its records applied one by one, so deferred constraints are checked after each record.
   Batching affects only the inferred types of new columns, and the numbers that a sequence skips when a record is
   rejected.
+- A record with the header `moldau.retraction` is never stored. With `delete.enabled=true` it deletes the row of its
+  key, if the key has `window_start` or the row still has the record's values. Values of JSON, array, enum and similar
+  columns never count as equal. Otherwise the row stays, and the sink warns and counts `skipped_retractions`. To store
+  retractions as rows, remove the header with `DropHeaders`.
 - Views, and tables with triggers, row-level security or a foreign key to themselves, need one statement per record.
   This is slower than the `COPY` used for other tables.
 """
@@ -57,6 +61,10 @@ _WARNINGS = {
     "skipped_keyless_records": (
         "skips the records of a captured table that has lost its key, so its copy is outdated until the source has "
         "a primary key again"
+    ),
+    "skipped_retractions": (
+        "skips retractions, so its table may keep results that a stream program has retracted; to delete them, give "
+        "each result its own record key (for a window, with window_start), upsert by it, and set delete.enabled=true"
     ),
     "appended_updates": (
         "adds a row for each update of a table without a key; for a copy, give its source a primary key or "
@@ -174,6 +182,7 @@ class BaseSqlSink(FingerprintingSink):
         options = replace(
             self._sink_options(),
             replica_mode=self.replica_mode,
+            reads_json_strings_header=self.reads_types_header is not False,
             skips_bad_records=self.skips_bad_records,
             removes_gone_rows=self.removes_gone_rows is not False,
             removes_older_rows=bool(self.removes_gone_rows),

@@ -33,10 +33,12 @@ from moldau.connect.sql.database import Database, TableName
 from moldau.connect.sql.sink.envelopes import EventKind, Placeholder, as_in_topic, event_kind, may_be_events, row_schema
 from moldau.connect.sql.sink.key_changes import NEW_KEY, OLD_KEY, KeyChanges
 from moldau.connect.sql.sink.options import SinkOptions
+from moldau.connect.sql.sink.row_changes import change_of
 from moldau.connect.sql.sink.row_writer import RowWriter
 from moldau.connect.sql.sink.snapshots.gone_rows import GoneRows
 from moldau.connect.sql.sink.tables import TargetTables, UnusableTable
 from moldau.serialization.changes.snapshot_marks import AWAITS_SNAPSHOT, find_mark
+from moldau.serialization.retractions import has_retraction, is_retraction
 
 _Events = Sequence[tuple[SinkRecord, EventKind | None]]
 
@@ -141,8 +143,27 @@ class BatchWriter:
             self.counts["skipped_deletes"] += count - len(records)
         if options.insert_mode != "insert":
             records = list(map(self._without_placeholders, records))
-        if records:
+        if has_retraction(map(attrgetter("headers"), records)):
+            self._write_with_retractions(name, records)
+        elif records:
             self.rows.write(name, records)
+
+    def _write_with_retractions(self, name: TableName, records: Sequence[SinkRecord]) -> None:
+        options = self._options
+        pending: list[SinkRecord] = []
+        for record in records:
+            if not is_retraction(record.headers) or (options.deletes and change_of(options, record).fields is None):
+                pending.append(record)
+                continue
+            if options.deletes and pending:  # they may write or replace the retracted result
+                self.rows.write(name, pending)
+                pending = []
+            if options.deletes and self.rows.holds(name, record):
+                pending.append(structs.replace(record, value=None))
+            else:
+                self.counts["skipped_retractions"] += 1
+        if pending:
+            self.rows.write(name, pending)
 
     def _without_placeholders(self, record: SinkRecord) -> SinkRecord:
         """ExtractNewRecordState keeps them. A record not known to be Debezium's is only checked for the text."""

@@ -55,4 +55,5 @@ class SinkOptions:
     removes_older_rows: bool = False  # also from a table that may have rows from before the sink
     snapshot_wait_records: int = 1_000_000
     replaces_nulls: bool = False
+    reads_json_strings_header: bool = True
     hides_values: bool = False  # whether errors must not show the values of records

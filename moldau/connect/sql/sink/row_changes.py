@@ -11,11 +11,13 @@ import msgspec
 
 from moldau.connect.json_numbers import exact_number
 from moldau.connect.records import Schema, SinkRecord
+from moldau.connect.sql.database import Database, SqlTable
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.statement_groups import RowChange
+from moldau.serialization.json_strings import marked_strings
+from moldau.serialization.retractions import is_retraction
 
 KAFKA_COLUMNS = ("__connect_topic", "__connect_partition", "__connect_offset")
-RETRACTION = "moldau.retraction"  # a stream program takes back the result of a window
 _REGROUPED = "If a program's group_by was edited, the topic mixes old and new keys: use a new topic and table"
 _NULL_GROUP = re.compile(r"\\+N")  # a stream program's key for null, and for a text that looks like that key
 _WITHOUT_NULL = "If a SQL view wrote it, replace the NULL with coalesce(), and write the view to a new topic"
@@ -33,7 +35,7 @@ def change_of(options: SinkOptions, record: SinkRecord) -> RowChange:
             raise ValueError("it has no value; with delete.enabled=true it would delete the row of its key")
         return RowChange(None, key)
     # With another primary key, the row may hold the result of another window.
-    if options.deletes and "window_start" in key and any(name == RETRACTION for name, _ in record.headers):
+    if options.deletes and "window_start" in key and is_retraction(record.headers):
         return RowChange(None, key)
     if not isinstance(fields, dict):
         raise ValueError(_NO_FIELDS)
@@ -47,6 +49,23 @@ def change_of(options: SinkOptions, record: SinkRecord) -> RowChange:
     if options.pk_mode in ("kafka", "record_key"):
         fields = {**fields, **key}
     return RowChange(fields, key)
+
+
+def with_json_texts(
+    options: SinkOptions, database: Database, table: SqlTable, record: SinkRecord, change: RowChange
+) -> RowChange:
+    """Quote the strings that the header `moldau.json.strings` names, if their columns are JSON. Raises ValueError."""
+    fields, key = change
+    texts = {
+        name: msgspec.json.encode(string).decode()
+        for name, string in marked_strings(fields, record.headers).items()
+        if (column := table.column(name))
+        and database.is_json(table, column)
+        and (name not in key or options.pk_mode == "record_value")
+    }
+    if not fields or not texts:
+        return change
+    return RowChange({**fields, **texts}, {name: texts.get(name, part) for name, part in key.items()})
 
 
 def key_of(options: SinkOptions, record: SinkRecord) -> Mapping[str, Any]:

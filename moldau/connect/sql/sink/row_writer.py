@@ -38,19 +38,20 @@ from moldau.connect.sql.sink.migrations.widening import Widening
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.replica_mode import ReplicaMode
 from moldau.connect.sql.sink.row_changes import (
-    RETRACTION,
     change_of,
     field_schemas,
     key_replaces_its_part,
     other_key_field,
+    with_json_texts,
 )
 from moldau.connect.sql.sink.statement_groups import RowChange
 from moldau.connect.sql.sink.tables import READ_AGAIN, TargetTables, Types
 from moldau.connect.sql.sink.text_keys import TextKeys
 from moldau.connect.sql.sink.untyped_values import UntypedValues
-from moldau.connect.sql.values import ValueChanged, column_type, in_zone
+from moldau.connect.sql.values import ColumnKind, ValueChanged, column_type, in_zone
 from moldau.serialization.changes.headers import TEXTS_HEADER, TYPES_HEADER
 from moldau.serialization.changes.snapshot_marks import find_mark
+from moldau.serialization.json_strings import JSON_STRINGS_HEADER
 
 logger = logging.getLogger("moldau.connect")
 
@@ -172,7 +173,6 @@ class RowWriter:
             self._warn_of_partial_key(name, records[-1])
         changes = [change_of(options, record) for record in records]
         if not self._replica.is_captured:
-            self._warn_of_retractions(name, records, changes)
             self._warn_of_other_key(name, records)
         if options.pk_mode == "record_value" and not options.pk_fields:
             changes = [self.logs.with_table_key(name, *pair) for pair in zip(changes, records, strict=True)]
@@ -187,18 +187,21 @@ class RowWriter:
             problem = f"the keys of records for {name} have different fields: list the fields to use"
             raise BadSettings({options.names.pk_fields: problem})
 
-    def _warn_of_retractions(
-        self, name: TableName, records: Sequence[SinkRecord], changes: Sequence[RowChange]
-    ) -> None:
-        if any(
-            record.headers and change.fields is not None and RETRACTION in map(itemgetter(0), record.headers)
-            for record, change in zip(records, changes, strict=True)
-        ):
-            self._reminders.warn(
-                "%s keeps results that a stream program has retracted. To delete those of windows, put window_start "
-                "into the record key and the primary key, and set delete.enabled=true",
-                name,
-            )
+    def holds(self, name: TableName, record: SinkRecord) -> bool:
+        """Return whether the row of a record's key is known to have exactly the record's values."""
+        table, (fields, key) = self._tables.get(name), change_of(self._options, record)
+        if table is None or fields is None:
+            return False
+        fields = _read(self._readers(table, fields, field_schemas(self._options, record, key), False), fields)
+        values = {field: value for field, value in fields.items() if value is not None}
+        for field in values:
+            kind = table.kinds.get(table.column(field) or field)
+            if kind is None or (field not in key and kind in (ColumnKind.JSON, ColumnKind.OTHER)):
+                return False  # the database may have no equality for its type
+        nulls = [column for field in fields if field not in values and (column := table.column(field))]
+        columns, (row,) = self._columns(table, list(values), [tuple(values.values())])
+        stored = self._db.lookup(table, [columns[0], *nulls], columns, row)
+        return stored is not None and all(value is None for value in stored[1:])
 
     def _warn_of_other_key(self, name: TableName, records: Sequence[SinkRecord]) -> None:
         """It does not stop, because the tables of earlier releases may have such keys."""
@@ -306,9 +309,11 @@ class RowWriter:
             self._tables.new_tables.discard(name)
         if not captured and (times := self.logs.zoneless_times(table, fields, values_of)):
             changes = [self.logs.with_zones(*pair, times) for pair in zip(changes, records, strict=True)]
+        if not captured and options.reads_json_strings_header and _have_header(records, JSON_STRINGS_HEADER):
+            changes = [with_json_texts(options, self._db, table, *pair) for pair in zip(records, changes, strict=True)]
         has_captured_rows = self._replica.is_captured or self._is_flattened
         self.has_met_captured_rows |= has_captured_rows
-        if has_captured_rows and _have_texts(records):
+        if has_captured_rows and _have_header(records, TEXTS_HEADER):
             changes, exact_schemas = self._with_exact_values(table, records, changes)
             known = [*known, exact_schemas]
         if self._replica.is_captured:
@@ -568,8 +573,8 @@ def _is_counted(record: SinkRecord) -> bool:
     return (mark := find_mark(record.headers)) is not None and mark.is_counted
 
 
-def _have_texts(records: Sequence[SinkRecord]) -> bool:
-    return TEXTS_HEADER in map(itemgetter(0), chain.from_iterable(map(attrgetter("headers"), records)))
+def _have_header(records: Sequence[SinkRecord], name: str) -> bool:
+    return name in map(itemgetter(0), chain.from_iterable(map(attrgetter("headers"), records)))
 
 
 def _first(schemas: Sequence[Mapping[str, Schema]], field: str) -> Schema | None:

@@ -42,11 +42,23 @@ def test_the_json_of_a_view_arrives_unchanged(target: Target, query: str, inheri
     assert [json.loads(text) for (text,) in target.sql("SELECT doc || '' FROM docs ORDER BY id")] == DOCS
 
 
-def test_only_marked_strings_are_quoted_even_if_a_transform_follows() -> None:
-    records = [SourceRecord("t", b'{"doc":"1","text":"2","x":0}', headers=headers) for headers in ([HEADER], [])]
-    drop = {"transforms": "drop", "transforms.drop.type": "DropFields", "transforms.drop.fields": "x"}
-    values = [record.value for record in decoded(records, SINK | drop)]
-    assert values == [{"doc": '"1"', "text": "2"}, {"doc": "1", "text": "2"}]
+@pytest.mark.slow
+@pytest.mark.parametrize(("settings", "marked"), [({}, '"1"'), ({"moldau.types.header": "false"}, "1")])
+def test_only_marked_strings_are_quoted_even_if_renamed(target: Target, settings: dict[str, str], marked: str) -> None:
+    target.sql("CREATE TABLE docs (renamed json, other json)")
+    records = [SourceRecord("t", b'{"doc":"1","other":"1"}', headers=headers) for headers in ([HEADER], [])]
+    rename = {"transforms": "r", "transforms.r.type": "ReplaceField$Value", "transforms.r.renames": "doc:renamed"}
+    write(records, SINK | rename | settings, target.url, "docs")
+    assert target.sql("SELECT renamed || '', other || '' FROM docs") == [(marked, "1"), ("1", "1")]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("column", "stored"), [("text", "123"), ("int", 123), (None, "123")])
+def test_a_marked_string_is_not_quoted_for_other_columns(target: Target, column: str | None, stored: Any) -> None:
+    if column:
+        target.sql(f"CREATE TABLE docs (doc {column})")
+    write([SourceRecord("t", b'{"doc":"123"}', headers=[HEADER])], SINK | {"auto.create": "true"}, target.url, "docs")
+    assert target.sql("SELECT doc FROM docs") == [(stored,)]
 
 
 def test_a_damaged_header_makes_a_bad_record() -> None:

@@ -1,0 +1,55 @@
+"""A retraction deletes the result that it names, or is skipped with a warning. It never becomes a row."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+from confluent_kafka import Message
+
+from moldau.connect.records import TopicPartition
+from moldau.connect.runtime.config import validate_config
+from moldau.connect.runtime.sink.sink_conversion import SinkConversion
+from moldau.connect.runtime.worker_settings import WorkerSettings
+from tests.connect.sql.conftest import Target
+
+UPSERT = {"insert.mode": "upsert", "pk.mode": "record_key", "pk.fields": "id"}
+RETRACT = [("moldau.retraction", b"true")]
+CHANGES = [
+    *[(1, None, []), (1, None, RETRACT), (1, 7, [])],  # corrected
+    *[(2, 5, []), (2, 5, RETRACT)],  # removed
+    *[(3, 8, []), (3, None, RETRACT), (3, 9, RETRACT)],  # the row has another result
+]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("settings", "rows", "skipped"),
+    [
+        ({}, [(1, 0), (1, 7), (2, 5), (3, 8)], 4),
+        (UPSERT, [(1, 7), (2, 5), (3, 8)], 4),
+        (UPSERT | {"delete.enabled": "true"}, [(1, 7), (3, 8)], 2),
+    ],
+)
+def test_a_retraction_is_never_stored(
+    target: Target, settings: dict[str, str], rows: list[Any], skipped: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    target.sql(f"CREATE TABLE t (id int {'PRIMARY KEY' if settings else ''}, paid int)")
+    common = {"name": "sink", "connector.class": "JdbcSink", "topics": "t", "connection.url": target.url}
+    config, place = validate_config(common | settings, WorkerSettings({})), TopicPartition("t", 0)
+    messages = []
+    for offset, (key, paid, headers) in enumerate(CHANGES):
+        value = json.dumps({"id": key, "paid": paid}).encode()
+        messages.append(Message(topic="t", partition=0, offset=offset, key=b"%d" % key, value=value, headers=headers))
+    sink: Any = config.make()
+    try:
+        sink.start()
+        sink.open([place])
+        conversion = SinkConversion(config, config.make_chain(), takes_rows=sink.takes_rows, tolerates=False)
+        sink.put(conversion.convert(messages, {place: len(messages)}).records)
+    finally:
+        sink.stop()
+    assert sorted(target.sql("SELECT id, coalesce(paid, 0) FROM t")) == rows
+    assert sink.counts["skipped_retractions"] == skipped
+    assert "has retracted" in caplog.text
