@@ -17,7 +17,7 @@ with the retriable `REQUEST_TIMED_OUT`, and its fetches return nothing. As with 
 - With that limit, a burst is also slowed to `moldau.tenant.request.burst.percentage` of a broker's time. These pauses
   last at most 100 ms, and are not reported as throttle time. Logins and topic changes count towards them.
 
-A connection that its client closes while it is throttled counts towards `max.connections` until the throttle ends.
+A connection that its client closes during a throttle or a pause counts towards `max.connections` until that ends.
 """
 
 from __future__ import annotations
