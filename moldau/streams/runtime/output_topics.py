@@ -17,18 +17,32 @@ logger = logging.getLogger("moldau.streams")
 
 
 def prepare_outputs(cluster: Admin, plan: ExecutionPlan, *, warns: bool = True) -> None:
-    """The other inputs must exist. `warns`: of a different retention. Raises ConfigError and KafkaException."""
+    """The other inputs must exist. `warns`: of changed topics. Raises ConfigError and KafkaException."""
     check_outputs(cluster, plan, warns=warns)
     created = plan.created_outputs
     inputs = [topic for topic in plan.sources if topic not in created]
     for topic, wanted in created.items():
-        if cluster.has_topic(topic):
+        exists = cluster.has_topic(topic)
+        if exists and not (warns and wanted.has_row_keys and topic in plan.ordered_outputs):
             continue
         partitions = wanted.partitions or (max(cluster.partition_counts(inputs).values(), default=1) if inputs else 1)
+        if exists:
+            _warn_of_added_partitions(topic, cluster.partition_counts([topic])[topic], partitions)
+            continue
         appended = {"cleanup.policy": "delete", "retention.ms": str(wanted.retention_ms)}
         configs = {"cleanup.policy": "compact"} if wanted.is_compacted else appended
         cluster.create_unless_exists(topic, partitions, -1, configs)
         cluster.new_topics([topic])
+
+
+def _warn_of_added_partitions(topic: str, found: int, wanted: int) -> None:
+    if found > wanted:
+        logger.warning(
+            "%s has %d partitions instead of %d. If they were added, a row's correction goes to another partition "
+            "than the row, and a sink or program may apply the old row last: write the view to a new topic. If not, "
+            "give the view the option partitions = %d",
+            *(topic, found, wanted, found),
+        )
 
 
 def check_outputs(cluster: Admin, plan: ExecutionPlan, *, warns: bool = True) -> None:

@@ -74,3 +74,24 @@ def test_only_the_first_start_warns_of_rows_that_an_output_already_has(tmp_path,
     (warning,) = [text for text in caplog.messages if "from before this program's first start" in text]
     assert "'rows'" in warning
     assert "--rebuild-all" in warning
+
+
+@pytest.mark.slow
+def test_added_partitions_of_a_windowed_view_get_a_warning(tmp_path, caplog):
+    app = App("shop")
+    app.sql(
+        """
+        CREATE TABLE bids (placed TIMESTAMPTZ) WITH (topic = 'bids', timestamp = 'placed');
+        CREATE MATERIALIZED VIEW hours AS
+        SELECT window_start, count(*) AS n FROM tumble(bids, placed, INTERVAL '1 hour') GROUP BY ALL;
+        """
+    )
+    with InProcessBroker(tmp_path) as broker:
+        make_topic(address := f"127.0.0.1:{broker.port}", "bids", 2)
+        cluster = Admin(Connection.build(address, ""))
+        for _ in range(2):
+            prepare_outputs(cluster, app.plan())
+        assert "partitions instead" not in caplog.text
+        cluster.add_partitions("hours", 3, validate_only=False)
+        prepare_outputs(cluster, app.plan())
+    assert "hours has 3 partitions instead of 2" in caplog.text
