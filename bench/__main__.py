@@ -6,6 +6,7 @@ Exits with 1 if a target is missed, a row fails, or `--save` refuses a row.
 from __future__ import annotations
 
 import argparse
+import os
 import re
 import shutil
 import sys
@@ -229,6 +230,7 @@ def run_row(row: Row, sides: Sequence[Side], scale: Scale, filler: Filler | None
         if not isinstance(row, Failover) and (cores := warm_up_jvms(row, side, scale)) is not None:
             for each in rounds.values():
                 each.jit_cores = cores
+    os.sync()  # or the first round would wait for the disk to take what earlier rows have written
     for number in range(scale.rounds):
         load = conditions.OtherLoad()
         for side in sides:
