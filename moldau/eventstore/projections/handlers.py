@@ -40,8 +40,8 @@ class Handler(NamedTuple):
 
 
 class Handlers:
-    def __init__(self, view: str, max_pipelined: int = 0) -> None:
-        self._view, self._max_pipelined = view, max_pipelined
+    def __init__(self, view: str, max_pipelined: int = 0, max_pipelined_bytes: int = 4 << 20) -> None:
+        self._view, self._max_pipelined, self._max_pipelined_bytes = view, max_pipelined, max_pipelined_bytes
         self.by_type: dict[type, Handler] = {}
 
     def add(self, function: Callable[..., Any], events: Iterable[type], *, takes_batch: bool) -> None:
@@ -94,7 +94,7 @@ class Handlers:
             from moldau.eventstore.projections.pipelining import StatementPipeline  # imports psycopg
 
             if StatementPipeline.supports(database):
-                return StatementPipeline(database, self._max_pipelined, self._blame)
+                return StatementPipeline(database, self._max_pipelined, self._max_pipelined_bytes, self._blame)
         return nullcontext()
 
     def _blame(self, error: Exception, origin: tuple[Recorded, bool]) -> None:

@@ -1,7 +1,7 @@
 """With psycopg's blocking driver, a plain handler does not wait for an `INSERT`, `UPDATE` or `DELETE` with parameters.
 
 The statement is sent at once, and its response is read later: when the handler uses the result, before any other
-statement, after `max_pipelined` statements or 4 MiB of parameters, and before the commit. If it has failed, the
+statement, after `max_pipelined` statements or `max_pipelined_bytes`, and before the commit. If it has failed, the
 transaction fails with that error and for that event, but the rest of its handler, and handlers for later events, may
 have run by then. PostgreSQL logs an error for each of their statements too.
 
@@ -39,7 +39,6 @@ _EXECUTING = frozenset(("sqlalchemy.engine.base", "sqlalchemy.sql.elements", f"{
 # Waking a reader for each response slows the server down. So responses accumulate while it has this many statements
 # left, for less time than it needs for them.
 _BACKLOG, _BACKLOG_PAUSE_S = 20, 0.0004
-_PENDING_BYTES_MAX = 4 << 20  # a pending statement keeps its parameters, for its result or its error
 
 
 class _EarlierStatementFailed(BaseException):
@@ -52,8 +51,11 @@ class StatementPipeline:
     `blame` gets that error, and the value that `origin` had when the statement was executed.
     """
 
-    def __init__(self, connection: Connection, size_max: int, blame: Callable[[Exception, Any], None]) -> None:
+    def __init__(
+        self, connection: Connection, size_max: int, bytes_max: int, blame: Callable[[Exception, Any], None]
+    ) -> None:
         self._connection, self._size_max, self._blame = connection, size_max, blame
+        self._bytes_max = bytes_max  # a pending statement keeps its parameters, for its result or its error
         self._driver = cast(Any, connection.connection.driver_connection)
         self._execute_now, self._wait_now = connection._exec_single_context, self._driver.wait
         self._pending: list[_PendingResult] = []
@@ -112,7 +114,7 @@ class StatementPipeline:
         return self._wait_now(*arguments, **options)
 
     def _execute(self, dialect: Any, context: Any, statement: Any, parameters: Any) -> Any:
-        if len(self._pending) >= self._size_max or self._pending_bytes >= _PENDING_BYTES_MAX:
+        if len(self._pending) >= self._size_max or self._pending_bytes >= self._bytes_max:
             self.drain()
         if self._is_plain_write(context) and (callers := _uncaught_traceback(sys._getframe(1))) and self._send(context):
             context.cursor = None  # it has many objects, which would keep the garbage collector busy

@@ -50,9 +50,10 @@ class Projection:
             The run ends if more events than this would be parked, or wait for a parked event of their stream.
         max_pipelined: The number of writes that handlers may send to PostgreSQL before their responses are read. With
             0, each statement waits for its response.
+        max_pipelined_bytes: The size of the parameters of such writes at which their responses are read.
 
     Raises:
-        ValueError: The version is not an integer from 1 to 9,999,999, or `max_parked` or `max_pipelined` is negative.
+        ValueError: The version is not an integer from 1 to 9,999,999, or a limit is negative.
 
     Example:
         >>> from sqlalchemy import Column, Integer, MetaData, String, Table
@@ -70,18 +71,26 @@ class Projection:
     """
 
     def __init__(
-        self, name: str, tables: Sequence[Table], *, version: int = 1, max_parked: int = 0, max_pipelined: int = 1000
+        self,
+        name: str,
+        tables: Sequence[Table],
+        *,
+        version: int = 1,
+        max_parked: int = 0,
+        max_pipelined: int = 1000,
+        max_pipelined_bytes: int = 4 << 20,
     ) -> None:
         if type(version) is not int or not 1 <= version <= VERSION_MAX:
             raise ValueError(f"projection {name}: version must be an integer from 1 to {VERSION_MAX:,}")
-        for option, limit in ("max_parked", max_parked), ("max_pipelined", max_pipelined):
+        limits = {"max_parked": max_parked, "max_pipelined": max_pipelined, "max_pipelined_bytes": max_pipelined_bytes}
+        for option, limit in limits.items():
             if type(limit) is not int or limit < 0:
                 raise ValueError(f"projection {name}: {option} must be an integer of 0 or more")
         self.name = name
         self.tables = tuple(tables)
         self.version = version
         self.max_parked = max_parked
-        self._handlers = Handlers(name, max_pipelined)
+        self._handlers = Handlers(name, max_pipelined, max_pipelined_bytes)
 
     def on(self, *events: type) -> Callable[[H], H]:
         """Register the decorated function as the handler of some event types.

@@ -275,14 +275,15 @@ async def test_a_single_event_waits_for_its_statements(engine: Engine) -> None:
     assert await apply(engine, [(insert_and_report, 1)]) == [False]
 
 
+@pytest.mark.parametrize(("size", "options"), [(2 << 20, {}), (500, {"max_pipelined_bytes": 1000})])
 @in_loop
-async def test_large_parameters_drain_the_pipeline_early(engine: Engine) -> None:
+async def test_large_parameters_drain_the_pipeline_early(engine: Engine, size: int, options: dict[str, int]) -> None:
     passed = []
 
     def insert_large(database: Connection, number: int) -> None:
-        database.exec_driver_sql("INSERT INTO entries (number) VALUES (length(%s) - %s)", ("x" * (2 << 20), number))
+        database.exec_driver_sql("INSERT INTO entries (number) VALUES (length(%s) - %s)", ("x" * size, number))
         passed.append(number)
 
     with pytest.raises(IntegrityError):
-        await apply(engine, [(insert_large, number) for number in (1, 2, 1, 3, 4, 5)])
+        await apply(engine, [(insert_large, number) for number in (1, 2, 1, 3, 4, 5)], **options)
     assert passed == [1, 2, 1, 3]
