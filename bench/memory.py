@@ -7,6 +7,7 @@ fault there: 0.2 to 1.2 s for a GB that is written to the page cache, whoever wr
 from __future__ import annotations
 
 import os
+import sys
 from pathlib import Path
 
 MIB = 1 << 20
@@ -15,16 +16,20 @@ STEP = 4 * MIB
 
 
 class Filler:
-    """Fills the page cache by reading a sparse file. Does nothing if the system does not report free memory."""
+    """Fills the page cache by reading a sparse file. Does nothing if the system does not report free memory.
+
+    Some hosts reclaim a large page cache at once. Filling would then only evict the data of a round, so it gives up.
+    """
 
     def __init__(self, directory: Path) -> None:
         self._path = directory / "page-cache"
         self._at = 0
+        self._is_reclaimed = False
 
     def fill(self) -> None:
         """Read until little memory is free."""
         missing = free_bytes() - LEFT_FREE
-        if missing < STEP:
+        if missing < STEP or self._is_reclaimed:
             return
         with self._path.open("ab+", buffering=0) as file:
             file.truncate(self._at + missing)
@@ -32,6 +37,10 @@ class Filler:
             for at in range(self._at, self._at + missing, STEP):
                 os.preadv(file.fileno(), [room], at)
         self._at += missing
+        if free_bytes() > 2 * LEFT_FREE:
+            self._is_reclaimed = True
+            self._path.unlink()
+            print("bench: this system reclaims its page cache, so bulk rows include page faults", file=sys.stderr)
 
 
 def free_bytes() -> int:

@@ -44,7 +44,8 @@ INPUTS = {
     "q11": ("bids",),
 }
 SQL = installation.HERE / "flink_sql"
-RISING_FROM = 1.05  # a JVM is warm once a run's rate is below this multiple of its best one so far
+RISING_FROM = 1.05  # a JVM is warm once its last rates are below this multiple of its best one before them
+STEADY_RUNS = 2  # a single slow run may be noise
 WARM_UP_S = 1800.0  # no further pass over the queries begins after this time
 CLOSING_ID = 0  # of the last event of a topic, which closes the windows before it
 
@@ -232,12 +233,14 @@ def warm_up(
     jobs: Iterable[str], run: Callable[[str], float], limit_s: float, clock: Callable[[], float] = time.monotonic
 ) -> list[str]:
     """Run the jobs in turn, each until its CPU time stops falling. Returns those for which the time was too short."""
-    deadline_s, best = clock() + limit_s, dict.fromkeys(jobs, math.inf)
+    deadline_s, rising = clock() + limit_s, {job: list[float]() for job in jobs}
     while True:
-        used = {job: run(job) for job in best}
-        best = {job: seconds for job, seconds in used.items() if seconds * RISING_FROM < best[job]}
-        if not best or clock() >= deadline_s:
-            return list(best)
+        for job, seconds in list(rising.items()):
+            seconds.append(run(job))
+            if min(seconds[-STEADY_RUNS:]) * RISING_FROM >= min(seconds[:-STEADY_RUNS], default=math.inf):
+                del rising[job]
+        if not rising or clock() >= deadline_s:
+            return list(rising)
 
 
 def flink_script(query: str, bootstrap: str, application: str, checkpoints: Path) -> str:

@@ -81,14 +81,14 @@ class TwoProcesses:
             events, used = self._run(query, processes)
             rates[figure] = events / used.seconds
             total = Usage(total.seconds + used.seconds, total.cpu_seconds + used.cpu_seconds)
-            if processes == 1:
-                self._ceilings[figure] = rates[figure] * min(PROCESSES, (os.cpu_count() or 1) / used.cores)
+            if processes == PROCESSES:
+                self._ceilings[figure] = rates[figure] * (os.cpu_count() or 1) / used.cores
         return Measured({**rates, self.mean: geometric_mean(rates.values())}, total)
 
     def ceilings(self, side: Side) -> dict[Figure, Ceiling]:
-        """Twice the rate of one process, or less if it and the broker use more than half of the machine."""
+        """The rate at which the processes and the broker would use the whole machine."""
         rates = self._ceilings and {**self._ceilings, self.mean: geometric_mean(self._ceilings.values())}
-        return {figure: Ceiling("perfect scaling on these cores", rate) for figure, rate in rates.items()}
+        return {figure: Ceiling("no idle core", rate) for figure, rate in rates.items()}
 
     def close(self) -> None:
         self._stack.close()
