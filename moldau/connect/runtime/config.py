@@ -11,7 +11,8 @@ the connector's Kafka clients:
   a killed worker move after `session.timeout.ms` (default 15000, or in a cluster the worker's value). A source reads
   its offsets with the worker's settings, so it ignores this prefix, and rejects `bootstrap.servers` under it.
 - Without `max.poll.records`, a SQL sink with `pk.mode=none` takes up to 20,000 records while it writes a backlog fast.
-  It takes 5,000 if they are large, and for a while after a bad record.
+  The batch grows in steps of 5,000 until its values have 4 MiB, and stays at 5,000 for a while after a bad record.
+  Setting `max.poll.records`, higher or lower, replaces all these limits.
 
 `*.plugin.version` and `_comment*` have no effect. Kafka Connect's `offsets.storage.topic` and
 `transaction.boundary=connector` are rejected, and so is `errors.deadletterqueue.*` in a source.

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from confluent_kafka import Message
 
 _USUAL_RECORDS, _MOST_RECORDS = 5000, 20_000
-_ENOUGH_BYTES = 4 << 20  # of values: a batch that has them grows no further
+_ENOUGH_BYTES = 4 << 20  # of values: a batch that has them grows no further, unless max.poll.records is set
 _BATCHES_AFTER_REJECTION = 100  # stay small, because the search for a bad record writes its batch several times
 _FAST_RECORD_S = 20e-6
 _FAST_BATCHES = 3  # in a row: the time that the target needs for one batch shows only in the next
