@@ -2,11 +2,14 @@
 
 Without it, `{"doc": "123"}` could have the string "123" or the JSON text of a number, as captured tables write it.
 Its value is a JSON array of the names. A record without such a field does not have the header.
+
+A string in a list, struct or map is named by a path, such as `/order/doc`. That is a JSON Pointer without the indexes
+of lists, in which `*` matches every key.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -15,29 +18,91 @@ JSON_STRINGS_HEADER = "moldau.json.strings"
 
 _FIELDS = msgspec.json.Decoder(dict[str, msgspec.Raw])
 _NAMES = msgspec.json.Decoder(list[str])
+_ITEMS = msgspec.json.Decoder(list[msgspec.Raw])
+
+_Headers = Sequence[tuple[str, Any]]
+
+
+def path_of(field: str) -> str:
+    """Return the path of a top-level field, which is also the suffix for a nested one."""
+    return "/" + field.replace("~", "~0").replace("/", "~1")
 
 
 def json_strings_header(value: bytes, json_fields: Sequence[str]) -> tuple[str, bytes] | None:
-    """Return the header for a JSON object that has all of `json_fields`, or None if it needs none."""
+    """Return the header for a JSON object, or None if it needs none. `json_fields` are names or paths."""
     fields = _FIELDS.decode(value)
-    names = [name for name in json_fields if memoryview(fields[name])[0] == ord('"')]
+    names = [
+        name
+        for name in json_fields
+        if (memoryview(fields[name])[0] == ord('"') if name in fields else _has_string(value, _keys(name)))
+    ]
     return (JSON_STRINGS_HEADER, msgspec.json.encode(names)) if names else None
 
 
-def marked_strings(value: Any, headers: Sequence[tuple[str, Any]]) -> dict[str, str]:
-    """Return the string fields of a record's value that its header names. Raises ValueError."""
-    if not headers or type(value) is not dict or (header := dict(headers).get(JSON_STRINGS_HEADER)) is None:
+def marked_fields(value: Any, headers: _Headers) -> dict[str, Any]:
+    """Return the top-level strings and lists of a record's value that its header names. Raises ValueError."""
+    if not (names := _names(value, headers)):
         return {}
-    return {name: value[name] for name in _NAMES.decode(header) if type(value.get(name)) is str}
+    strings = {name: value[name] for name in names if type(value.get(name)) is str}
+    if len(strings) == len(names):
+        return strings
+    return strings | {
+        name: field for name, field in value.items() if type(field) in (str, list) and path_of(name) in names
+    }
 
 
-def with_renamed_marks(
-    headers: Sequence[tuple[str, Any]], before: dict[str, Any], after: Any
-) -> Sequence[tuple[str, Any]]:
-    """Return the headers of a transformed value. A string that moved to another field is known by its identity."""
-    if type(after) is not dict or not (marked := marked_strings(before, headers)):
+def marked_values(value: Any, headers: _Headers) -> list[Any]:
+    """Return the strings and lists at any depth of a record's value that its header names. Raises ValueError."""
+    paths = [name for name in _names(value, headers) if name.startswith("/") and name not in value]
+    return [*marked_fields(value, headers).values(), *(item for path in paths for item in _at(value, _keys(path)))]
+
+
+def with_renamed_marks(headers: _Headers, before: dict[str, Any], marked: Sequence[Any], after: Any) -> _Headers:
+    """Return the headers of a transformed value. A `marked` value that moved to a field is known by its identity."""
+    if not (names := _names(after, headers)):
         return headers
-    identities = set(map(id, marked.values()))
-    moved = [name for name, value in after.items() if id(value) in identities and before.get(name) is not value]
-    header = msgspec.json.encode([*marked, *moved])
+    identities = set(map(id, marked))
+    moved = [
+        name if type(value) is str else path_of(name)
+        for name, value in after.items()
+        if id(value) in identities and before.get(name) is not value
+    ]
+    kept = [name for name in names if name.startswith("/") or type(before.get(name)) is str]
+    header = msgspec.json.encode([*kept, *moved])
     return [(name, header if name == JSON_STRINGS_HEADER else value) for name, value in headers]
+
+
+def _names(value: Any, headers: _Headers) -> list[str]:
+    if not headers or type(value) is not dict or (header := dict(headers).get(JSON_STRINGS_HEADER)) is None:
+        return []
+    return _NAMES.decode(header)
+
+
+def _keys(path: str) -> list[str]:
+    return [key.replace("~1", "/").replace("~0", "~") for key in path.split("/")[1:]]
+
+
+def _matching(fields: Mapping[str, Any], key: str) -> list[Any]:
+    return [value for name, value in fields.items() if key in (name, "*")]
+
+
+def _has_string(text: bytes | msgspec.Raw, keys: Sequence[str]) -> bool:
+    """Numbers stay undecoded, because JSON may have some that Python rejects."""
+    first = chr(memoryview(text)[0])
+    if not keys:
+        return first != "{" and b'"' in bytes(text)  # a list of objects is marked needlessly, which changes no value
+    if first == "[":
+        return any(_has_string(item, keys) for item in _ITEMS.decode(text))
+    return first == "{" and any(_has_string(field, keys[1:]) for field in _matching(_FIELDS.decode(text), keys[0]))
+
+
+def _at(root: Any, path: Sequence[str]) -> Iterator[Any]:
+    pending = [(root, path)]
+    while pending:
+        value, keys = pending.pop()
+        if not keys and type(value) in (str, list):
+            yield value
+        if type(value) is list:
+            pending += [(item, keys) for item in value]
+        elif keys and type(value) is dict:
+            pending += [(field, keys[1:]) for field in _matching(value, keys[0])]

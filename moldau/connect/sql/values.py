@@ -9,8 +9,10 @@
   `"2026-03-01T12:00:00Z"` to a timestamp, JSON to `json`. PostgreSQL parses strings for `uuid`, enums, arrays and all
   other types.
 - A string for a JSON column is JSON text, as database sources write it, so `"123"` is a number. To store strings, name
-  their fields in the header `moldau.json.strings`, such as `["doc"]`; SQL views do so. Only JSON columns are
-  affected, and only top-level fields. `moldau.types.header=false` ignores this header.
+  their fields in the header `moldau.json.strings`, such as `["doc"]`; SQL views do so. A path names nested strings:
+  `/docs` the items of a list for a `jsonb[]` column, and `/order/doc` a field that a transform moves to the top level.
+  Views mark whole JSON values, not the strings that a transform takes out of one. Only JSON columns and arrays of JSON
+  are affected. `moldau.types.header=false` ignores this header.
 - A number means milliseconds for a timestamp and days for a date. With schemas, Debezium's types are read in their own
   units.
 """

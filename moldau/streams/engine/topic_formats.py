@@ -132,9 +132,9 @@ class TopicFormats:
         return self._encoders[sink]
 
     def json_columns(self, sink: SinkNode) -> list[str]:
-        """Return the columns of SQL's type JSON, if the sink writes them as nested JSON."""
+        """Return the columns and paths that have SQL's type JSON, if the sink writes them as nested JSON."""
         rows = row_format(self._sinks[sink].type) if sink.format == JSON else None
-        return [] if rows is None else [column for column, kind in rows.columns.items() if str(kind) == "JSON"]
+        return [] if rows is None else rows.json_fields()
 
     def new_encoder(self, topic: str, form: str, value: ValueType, *, is_key: bool = False) -> ValueEncoder:
         if (rows := row_format(value.type)) is not None:

@@ -35,7 +35,7 @@ from moldau.connect.records import Schema, SinkRecord
 from moldau.connect.transforms.chain import Chain
 from moldau.connect.transforms.kafka.structure import HoistField
 from moldau.serialization.changes.headers import TYPES_HEADER, VALUES_HEADER
-from moldau.serialization.json_strings import JSON_STRINGS_HEADER, marked_strings
+from moldau.serialization.json_strings import JSON_STRINGS_HEADER, marked_fields
 
 _HEADERS = frozenset({TYPES_HEADER, BITS_HEADER, VALUES_HEADER, CAPTURE_HEADER, JSON_STRINGS_HEADER})
 _HEADERS_CACHED = 1000
@@ -77,7 +77,7 @@ class RestoredTypes:
         headers = dict(record.headers)
         if JSON_STRINGS_HEADER in headers:
             try:
-                marked_strings(record.value, record.headers)  # only a check: the column decides how they are stored
+                marked_fields(record.value, record.headers)  # only a check: the column decides how they are stored
             except ValueError as error:
                 raise ConversionFailed(f"the header {JSON_STRINGS_HEADER} is damaged: {error}") from None
         if (types := headers.get(TYPES_HEADER)) is not None:

@@ -23,7 +23,7 @@ from moldau.connect.runtime.sink.repeated_rows import RepeatedRows
 from moldau.connect.runtime.sink.restored_types import RestoredTypes, needs_restoring
 from moldau.connect.transforms.base import Record
 from moldau.connect.transforms.chain import Chain
-from moldau.serialization.json_strings import marked_strings, with_renamed_marks
+from moldau.serialization.json_strings import marked_values, with_renamed_marks
 from moldau.serialization.retractions import has_retraction
 from moldau.serialization.wire_format import schema_topics
 
@@ -131,15 +131,15 @@ class SinkConversion:
                 if has_origin_key(record.key, record.value):
                     record.headers = (*record.headers, log_header(record.key))
         marked = {  # copies, because a transform may change a value in place
-            index: dict(record.value)
+            index: (dict(record.value), values)
             for index, record in enumerate(inputs if self._types is not None else ())
-            if record.headers and marked_strings(record.value, record.headers)
+            if record.headers and (values := marked_values(record.value, record.headers))
         }
         result = self._chain.apply(inputs)
         for record, origin in zip(result.records, result.origins, strict=True) if marked else ():
             if origin in marked:
                 with suppress(ValueError):  # a transform has damaged the header, so the sink rejects the record
-                    record.headers = with_renamed_marks(record.headers, marked[origin], record.value)
+                    record.headers = with_renamed_marks(record.headers, *marked[origin], record.value)
         for index, rejection in result.rejected.items():
             stage = FailureStage.TRANSFORMATION
             failures[places[index]] = Failure(stage, rejection.error, rejection.why, rejection.step.type)

@@ -8,13 +8,14 @@ from contextlib import suppress
 from typing import Any
 
 import msgspec
+import sqlalchemy as sa
 
 from moldau.connect.json_numbers import exact_number
 from moldau.connect.records import Schema, SinkRecord
 from moldau.connect.sql.database import Database, SqlTable
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.statement_groups import RowChange
-from moldau.serialization.json_strings import marked_strings
+from moldau.serialization.json_strings import marked_fields
 from moldau.serialization.retractions import is_retraction
 
 KAFKA_COLUMNS = ("__connect_topic", "__connect_partition", "__connect_offset")
@@ -57,15 +58,25 @@ def with_json_texts(
     """Quote the strings that the header `moldau.json.strings` names, if their columns are JSON. Raises ValueError."""
     fields, key = change
     texts = {
-        name: msgspec.json.encode(string).decode()
-        for name, string in marked_strings(fields, record.headers).items()
+        name: _quoted(value)
+        for name, value in marked_fields(fields, record.headers).items()
         if (column := table.column(name))
-        and database.is_json(table, column)
+        and (database.is_json(table, column) if type(value) is str else _is_json_array(table.columns[column]))
         and (name not in key or options.pk_mode == "record_value")
     }
     if not fields or not texts:
         return change
     return RowChange({**fields, **texts}, {name: texts.get(name, part) for name, part in key.items()})
+
+
+def _is_json_array(column_type: object) -> bool:
+    return isinstance(column_type, sa.ARRAY) and isinstance(column_type.item_type, sa.JSON)
+
+
+def _quoted(value: Any) -> Any:
+    if type(value) is list:
+        return list(map(_quoted, value))
+    return msgspec.json.encode(value).decode() if type(value) is str else value
 
 
 def key_of(options: SinkOptions, record: SinkRecord) -> Mapping[str, Any]:

@@ -55,6 +55,9 @@ class RowFormat(Protocol):
 
     def to_json(self, row: Any) -> bytes: ...
 
+    def json_fields(self) -> list[str]:
+        """Return the names and paths that the header `moldau.json.strings` may list."""
+
     def typed_form(self, form: str) -> tuple[type, Callable[[Any], Any]]:
         """Return the Struct for a format other than JSON, and the function that turns a row into one."""
 

@@ -18,6 +18,7 @@ from msgspec.structs import astuple
 from moldau.serialization.changes.column_types import UNKNOWN_TYPE
 from moldau.serialization.changes.column_values import dump_json
 from moldau.serialization.changes.payloads import Payload, PayloadReader, json_payload
+from moldau.serialization.json_strings import path_of
 from moldau.streams.columnar.keys import plain_key
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.dsl.topology import JSON
@@ -26,7 +27,7 @@ from moldau.streams.sql.topics.field_check import FieldCheck
 from moldau.streams.sql.topics.json_batches import ColumnProjection, RowDecoder, is_plain
 from moldau.streams.sql.topics.options import TEXT
 from moldau.streams.sql.topics.value_readers import folded, is_json, read_fields, value_reader
-from moldau.streams.sql.topics.value_writers import Target, ValueWriter, row_type, value_writer
+from moldau.streams.sql.topics.value_writers import Target, ValueWriter, json_paths, row_type, value_writer
 from moldau.streams.sql.values.types import INTEGERS, LISTS, field_type, members
 
 if TYPE_CHECKING:
@@ -178,6 +179,13 @@ class SqlRows:
 
     def to_json(self, row: Any) -> bytes:
         return dump_json(self._written(row, self._json_writers))
+
+    def json_fields(self) -> list[str]:
+        return [
+            field
+            for column, kind in self.columns.items()
+            for field in ([column] if is_json(kind) else json_paths(kind, path_of(column)))
+        ]
 
     def queried(self, row: Any) -> dict[str, Any]:
         return self._written(row, self._python_writers)

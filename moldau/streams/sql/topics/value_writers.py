@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import typing
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, time
 from decimal import Decimal
@@ -17,6 +17,7 @@ import numpy as np
 from duckdb.sqltypes import DuckDBPyType
 
 from moldau.serialization.changes.column_values import dump_json, load_json
+from moldau.serialization.json_strings import path_of
 from moldau.streams.columnar.serde import named_floats
 from moldau.streams.dsl.values.schema import ValueType, struct_type, value_type
 from moldau.streams.dsl.values.value_classes import ValueField
@@ -91,15 +92,33 @@ def value_writer(kind: DuckDBPyType, target: Target) -> ValueWriter:
     return _writer(kind, inner, target)
 
 
+def json_paths(kind: DuckDBPyType, path: str) -> Iterator[str]:
+    """Yield where a value that is written at `path` has the type JSON, as `moldau.json.strings` names it."""
+    inner = members(kind)
+    if is_json(kind):
+        yield path
+    elif kind.id in LISTS:
+        yield from json_paths(inner["child"], path)
+    elif kind.id == "map" and _is_object_key(inner["key"]):
+        yield from json_paths(inner["value"], f"{path}/*")
+    else:
+        for name, member in inner.items():
+            yield from json_paths(member, path + path_of(name))
+
+
+def _is_object_key(key_type: DuckDBPyType) -> bool:
+    return not members(key_type) and not is_json(key_type)
+
+
 def _writer(kind: DuckDBPyType, inner: Mapping[str, ValueWriter], target: Target) -> ValueWriter:
     if kind.id in LISTS:
         return _list_writer(inner["child"])
     if kind.id in STRUCTS:
         return _struct_writer(inner, target)
     if kind.id == "map":
-        key_type = members(kind)["key"]
-        is_object = not members(key_type) and not is_json(key_type)
-        return _map_writer(key_type, inner["value"]) if is_object else _list_writer(_struct_writer(inner, target))
+        if _is_object_key(key_type := members(kind)["key"]):
+            return _map_writer(key_type, inner["value"])
+        return _list_writer(_struct_writer(inner, target))
     if kind.id in ("enum", "interval"):
         return ValueWriter(str, lambda carried: carried.partition(" ")[2])
     special = {Target.JSON: _json_writer, Target.PYTHON: _python_writer}.get(target, _typed_writer)(kind)

@@ -64,3 +64,25 @@ def test_a_marked_string_is_not_quoted_for_other_columns(target: Target, column:
 def test_a_damaged_header_makes_a_bad_record() -> None:
     with pytest.raises(ValueError, match="is damaged"):
         decoded([SourceRecord("t", b'{"doc":"1"}', headers=[(HEADER[0], b"doc")])], SINK)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("selected", "column", "stored"),
+    [
+        ("[doc] AS s", "s jsonb", "s -> 0"),
+        ("[doc] AS s", "s jsonb[]", "s[1]"),
+        ("[doc::TEXT] AS s", "s jsonb[]", "s[1]"),
+        ("[[doc]] AS s", "s json[]", "s[1][1]"),
+        ("{'a/b': doc} AS s", '"s.a/b" jsonb', '"s.a/b"'),
+        ("{'a': doc, 'b': doc::TEXT} AS s", '"s.a" jsonb, "s.b" jsonb', '"s.b"'),
+        ("{'a': [doc]} AS s", '"s.a" jsonb[]', '"s.a"[1]'),
+        ("MAP {'a': doc} AS s", '"s.a" jsonb', '"s.a"'),
+    ],
+)
+def test_nested_json_of_a_view_arrives_unchanged(postgresql: Target, selected: str, column: str, stored: str) -> None:
+    docs = [doc for doc in DOCS if not isinstance(doc, list | dict)]  # those become dimensions or columns
+    flatten = {"transforms": "f", "transforms.f.type": "Flatten$Value"} if "." in column else {}
+    postgresql.sql(f"CREATE TABLE docs (id int, {column})")
+    write(view_records(f"SELECT id, {selected} FROM t", docs, {}), SINK | flatten, postgresql.url, "docs")
+    assert [json.loads(text) for (text,) in postgresql.sql(f"SELECT ({stored})::text FROM docs ORDER BY id")] == docs
