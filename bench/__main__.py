@@ -11,9 +11,10 @@ import re
 import shutil
 import sys
 import tempfile
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import closing
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -31,7 +32,7 @@ from bench.memory import Filler
 from bench.platform_start import PlatformStart
 from bench.projections import projection_rows
 from bench.python_consumer import PythonConsume
-from bench.rows import Closable, HasCeilings, HasJvms, Row, Scale, all_rows
+from bench.rows import Closable, HasCeilings, HasJvms, Measured, Row, Scale, all_rows
 from bench.side_by_side import side_by_side_rows
 from bench.sides import ClientFailed, Side
 from bench.sql_scan import SqlScan
@@ -102,6 +103,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return 2
     scale = Scale.quick() if options.quick else Scale()
     scale = replace(scale, **{key: getattr(options, key) for key in ("rounds", "seconds") if getattr(options, key)})
+    if options.save:
+        scale = replace(scale, repeats_max=conditions.REPEATS_MAX)
     directory = Path(tempfile.mkdtemp(prefix="moldau-bench-", dir=options.directory))
     measured: list[Rounds] = []
     failed: list[str] = []
@@ -231,22 +234,14 @@ def run_row(row: Row, sides: Sequence[Side], scale: Scale, filler: Filler | None
             for each in rounds.values():
                 each.jit_cores = cores
     os.sync()  # or the first round would wait for the disk to take what earlier rows have written
-    for number in range(scale.rounds):
-        load = conditions.OtherLoad()
-        for side in sides:
-            # Other rows write too little to need it, and filling disturbs the round that follows.
-            if filler is not None and any(figure.unit == "MB/s" for figure in row.figures):
-                filler.fill()
-            got = row.measure(side, scale, number)
+    for results, other_cores in quiet_rounds(partial(run_round, row, sides, scale, filler), scale):
+        for side, got in zip(sides, results, strict=True):
             for figure, value in got.values.items():
                 getattr(rounds[figure], side.name).append(value)
                 getattr(rounds[figure], f"{side.name}_cores").append(got.usage.cores)
                 rounds[figure].is_peer_rising |= got.is_rising
-            figures = ", ".join(f"{value:,.4g} {figure.unit}" for figure, value in got.values.items())
-            say(f"{row.name}: round {number + 1}/{scale.rounds} {side.name}: {figures}")
         for figure, ceiling in row.ceilings(sides[0]).items() if isinstance(row, HasCeilings) else ():
             rounds[figure].ceilings.append(ceiling)
-        other_cores = load.cores()
         for each in rounds.values():
             each.other_cores = max(each.other_cores, other_cores)
     if commit == conditions.measured_commit():
@@ -255,13 +250,39 @@ def run_row(row: Row, sides: Sequence[Side], scale: Scale, filler: Filler | None
     return list(rounds.values())
 
 
+def quiet_rounds(measure: Callable[[int], list[Measured]], scale: Scale) -> Iterator[tuple[list[Measured], float]]:
+    """Yield each round's results, and the cores that others used. A disturbed round is repeated on all sides."""
+    number = repeats = 0
+    while number < scale.rounds + repeats:
+        load = conditions.OtherLoad()
+        results, other_cores = measure(number), load.cores()
+        number += 1
+        if other_cores >= conditions.QUIET_BELOW_CORES and repeats < scale.repeats_max:
+            repeats += 1
+            say(f"round {number} is repeated: others used {other_cores:.2f} cores")
+        else:
+            yield results, other_cores
+
+
+def run_round(row: Row, sides: Sequence[Side], scale: Scale, filler: Filler | None, number: int) -> list[Measured]:
+    results = []
+    for side in sides:
+        # Other rows write too little to need it, and filling disturbs the round that follows.
+        if filler is not None and any(figure.unit == "MB/s" for figure in row.figures):
+            filler.fill()
+        results.append(row.measure(side, scale, number))
+        figures = ", ".join(f"{value:,.4g} {figure.unit}" for figure, value in results[-1].values.items())
+        say(f"{row.name}: round {number + 1} {side.name}: {figures}")
+    return results
+
+
 def warm_up_jvms(row: Row, side: Side, scale: Scale) -> float | None:
     """Run unmeasured rounds until the side's JVMs are warm. Returns the cores that their compilers still used."""
     pids = row.jvm_pids(side) if isinstance(row, HasJvms) else side.jvm_pids()
     if not pids or not scale.warm_jvm:
         return None
     # Rounds name their topics by their number, so these numbers follow those of the measured rounds.
-    cores = jit.warm_up(pids, lambda number: row.measure(side, scale, scale.rounds + number))
+    cores = jit.warm_up(pids, lambda number: row.measure(side, scale, scale.rounds + scale.repeats_max + number))
     say(f"{row.name}: the compilers of {side.name} use {cores:.3f} cores")
     return cores
 

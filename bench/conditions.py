@@ -14,6 +14,7 @@ from tests.support.brokers.process import CLOCK_TICKS
 
 ROUNDS_MIN = 3
 QUIET_BELOW_CORES = 0.15
+REPEATS_MAX = 3  # of a row's rounds in which the machine was not quiet
 _KERNEL_THREADS = 2  # their parent; they write back what the benchmark has written
 _MEASURED_CODE = ("moldau", "bench", ":!bench/results.json")
 

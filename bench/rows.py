@@ -28,6 +28,7 @@ class Scale:
     bulk_bytes: int = 1_000_000_000
     idle_seconds: float = 3.0
     warm_jvm: bool = True
+    repeats_max: int = 0
 
     @classmethod
     def quick(cls) -> Scale:

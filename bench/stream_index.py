@@ -9,6 +9,7 @@ continued, so that the broker has also cached what lookups read.
 from __future__ import annotations
 
 import json
+import shutil
 import sys
 import time
 from collections.abc import Iterable
@@ -75,24 +76,23 @@ def measure(broker: BrokerProcess, streams: int) -> dict[str, float]:
 
 
 class StreamIndexMemory:
-    """Measured once, since filling takes minutes and memory hardly varies. A quick run has 1% of the streams."""
+    """Each round fills a new broker, which takes minutes. A quick run has 1% of the streams."""
 
     name = "events-index-memory"
     own_brokers = True
     figures = (MEMORY, RESTART)
 
-    def __init__(self) -> None:
-        self._measured = Measured({}, Usage(1.0, 0.0))
-
     def warm_up(self, side: Side, scale: Scale) -> None:
-        if side.name == "moldau":
-            begun = time.monotonic()
-            found = measure(side.broker, STREAMS // (100 if scale.bulk_bytes < Scale().bulk_bytes else 1))
-            values = {MEMORY: found["memory_mb"], RESTART: found["restart_s"]}
-            self._measured = Measured(values, Usage(time.monotonic() - begun, found["cpu_s"]))
+        """Nothing is kept between rounds."""
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
-        return self._measured if side.name == "moldau" else Measured({}, Usage(1.0, 0.0))
+        if side.name != "moldau":
+            return Measured({}, Usage(1.0, 0.0))
+        begun = time.monotonic()
+        found = measure(side.broker, STREAMS // (100 if scale.bulk_bytes < Scale().bulk_bytes else 1))
+        shutil.rmtree(side.broker.data_dir)
+        values = {MEMORY: found["memory_mb"], RESTART: found["restart_s"]}
+        return Measured(values, Usage(time.monotonic() - begun, found["cpu_s"]))
 
 
 def stream_index_rows() -> list[Row]:

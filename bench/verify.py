@@ -5,7 +5,6 @@ The peer is the first step of a comparison by hand: the databases' own clients e
 
 from __future__ import annotations
 
-import atexit
 import json
 import re
 import subprocess
@@ -53,26 +52,22 @@ class Verify:
         )
         self._stack = ExitStack()
         self._commands: dict[str, list[list[str]]] = {}  # by side
-        self._unfinished: set[str] = set()
 
     def warm_up(self, side: Side, scale: Scale) -> None:
         if not self._commands:
-            atexit.register(self._stack.close)
             self._rows = _ROWS * scale.bulk_bytes // Scale().bulk_bytes
             self._prepare(side.broker.directory.parent)
-        self._unfinished.add(side.name)
         self.measure(side, scale, -1)
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
         begun = time.monotonic()
         peak_bytes = max(map(_peak_bytes, self._commands[side.name]))
         elapsed = time.monotonic() - begun
-        if round_number == scale.rounds - 1:
-            self._unfinished.remove(side.name)
-            if not self._unfinished:
-                self._stack.close()
         values = (elapsed * _ROWS / self._rows, peak_bytes / 1e6)
         return Measured(dict(zip(self.figures, values, strict=True)), Usage(elapsed, 0.0))
+
+    def close(self) -> None:
+        self._stack.close()
 
     def _postgresql(self) -> tuple[Database, list[str]]:
         """A filled database, and the command that exports its table."""

@@ -9,6 +9,7 @@ import pytest
 from bench import __main__ as command
 from bench import conditions
 from bench.figures import Figure, Rounds
+from bench.rows import Scale
 from tests.support.brokers.process import CLOCK_TICKS
 
 GOOD = Rounds(Figure("rate", "MB/s", "synced"), [2.0] * 3, [1.0] * 3, row="start", jit_cores=0.01, commit="0a1b2c3d")
@@ -79,3 +80,13 @@ def test_storing_figures_keeps_the_commit_and_editing_code_does_not(tmp_path):
 def test_a_bad_argument_is_rejected_before_the_run(argument):
     with pytest.raises(SystemExit):
         command.parse([argument])
+
+
+@pytest.mark.parametrize(
+    ("loads", "kept"),
+    [([0.1, 0.1], [0, 1]), ([0.1, 0.5, 0.1], [0, 2]), ([0.5, 0.5, 0.1], [1, 2])],
+)
+def test_a_disturbed_round_is_repeated_up_to_a_limit(monkeypatch, loads, kept):
+    monkeypatch.setattr(conditions.OtherLoad, "cores", iter(loads).__next__)
+    rounds = command.quiet_rounds(lambda number: number, Scale(rounds=2, repeats_max=1))
+    assert list(rounds) == [(number, loads[number]) for number in kept]
