@@ -243,6 +243,14 @@ class Rows(NamedTuple):
     values: Sequence[tuple[Any, ...]]
 
 
+class TypedTuples(list[tuple[Any, ...]]):
+    """The values of `Rows`. A field in `types` is None or has exactly that type; an `int` fits in 64 signed bits."""
+
+    def __init__(self, values: Iterable[tuple[Any, ...]], types: Mapping[str, type]) -> None:
+        super().__init__(values)
+        self.types = types
+
+
 class RowRecords(Sequence[SinkRecord]):
     """Records of one topic whose values are `rows`. `record` builds one by index, on demand."""
 

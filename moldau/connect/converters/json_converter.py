@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from itertools import chain, repeat
-from typing import Any, NamedTuple
+from typing import Annotated, Any, NamedTuple
 
 import msgspec
 
@@ -17,12 +17,18 @@ from moldau.connect.converters.inference import infer_schema
 from moldau.connect.converters.json_envelope import schema_from_json, schema_to_json
 from moldau.connect.converters.json_payloads import PLAIN, payload_reader, to_json
 from moldau.connect.json_numbers import exact_number, has_few_fractions, may_need_decimals
-from moldau.connect.records import Rows, Schema, Texts
+from moldau.connect.records import Rows, Schema, Texts, TypedTuples
 from moldau.connect.settings import Setting, declared, parse_settings
 
 _DECODER = msgspec.json.Decoder()
 _EXACT_DECODER = msgspec.json.Decoder(float_hook=exact_number)
 
+# The decoder checks these almost for free. A typed float would also take integers, and skip `exact_number`.
+_CHECKED_TYPES: dict[type, Any] = {
+    bool: bool | None,
+    int: Annotated[int, msgspec.Meta(ge=-(2**63), le=2**63 - 1)] | None,
+    str: str | None,
+}
 _SKIPPED_BATCHES = 50  # batches to skip after the row reader failed
 _SAMPLE_STEP = 101  # a prime, because kinds of records often alternate
 _SHAPES_MAX = 100  # each needs a class, which is never freed
@@ -180,6 +186,11 @@ class JsonConverter(Converter):
 class _RowDecoders(NamedTuple):
     fast: msgspec.json.Decoder[Any]
     exact: msgspec.json.Decoder[Any]
+    types: Mapping[str, type]
+
+    def decode(self, contents: Sequence[Any], exact: bool) -> TypedTuples:
+        decode = (self.exact if exact else self.fast).decode
+        return TypedTuples(map(msgspec.structs.astuple, map(decode, contents)), self.types)
 
 
 class _RowReader:
@@ -196,22 +207,29 @@ class _RowReader:
         try:
             first = _EXACT_DECODER.decode(contents[0] or b"")
             fields = tuple(first) if type(first) is dict else ()
-            decoders = self._decoders.get(fields) or self._learn(fields)
-            decode = (decoders.exact if exact else decoders.fast).decode
-            return Rows(fields, list(map(msgspec.structs.astuple, map(decode, contents))))  # type: ignore[arg-type]
+            decoders = self._decoders.get(fields) or self._learn(fields, first)
+            try:
+                return Rows(fields, decoders.decode(contents, exact))
+            except msgspec.ValidationError:
+                if not decoders.types:
+                    raise
+            decoders = self._decoders[fields] = _row_decoders(fields, {})  # the types vary, so the sink checks them
+            return Rows(fields, decoders.decode(contents, exact))
         except (ValueError, TypeError, RecursionError):  # msgspec's errors are ValueErrors; None is not JSON
             self._passes = _SKIPPED_BATCHES
             return None
 
-    def _learn(self, fields: tuple[str, ...]) -> _RowDecoders:
+    def _learn(self, fields: tuple[str, ...], first: Any) -> _RowDecoders:
         """Raises ValueError, also for names that msgspec does not take."""
         if not fields or len(self._decoders) >= _SHAPES_MAX:
             raise ValueError("no fields, or too many kinds of them")
-        names = {f"field_{index}": field for index, field in enumerate(fields)}
-        row = msgspec.defstruct(
-            "Row", [(name, Any) for name in names], rename=names, forbid_unknown_fields=True, gc=False
-        )
-        self._decoders[fields] = _RowDecoders(
-            msgspec.json.Decoder(row), msgspec.json.Decoder(row, float_hook=exact_number)
-        )
+        types = {field: type(value) for field, value in first.items() if type(value) in _CHECKED_TYPES}
+        self._decoders[fields] = _row_decoders(fields, types)
         return self._decoders[fields]
+
+
+def _row_decoders(fields: tuple[str, ...], types: Mapping[str, type]) -> _RowDecoders:
+    names = {f"field_{index}": field for index, field in enumerate(fields)}
+    annotations = [(name, _CHECKED_TYPES.get(types.get(field, object), Any)) for name, field in names.items()]
+    row = msgspec.defstruct("Row", annotations, rename=names, forbid_unknown_fields=True, gc=False)
+    return _RowDecoders(msgspec.json.Decoder(row), msgspec.json.Decoder(row, float_hook=exact_number), types)

@@ -491,6 +491,11 @@ class Database(ABC):
         """Values for a column. Raises ValueError for one that does not fit, or that the column would change."""
         return convert(table.kinds[column], values)
 
+    def takes_all(self, table: SqlTable, column: str, type_: type) -> bool:
+        """Return whether `fitted` is known to accept and keep every value of a type of `TypedTuples`."""
+        del table, column, type_
+        return False
+
     def rounded(self, table: SqlTable, column: str, value: Any) -> Any:
         """A value for which `fitted` raised ValueChanged, in a form that the column takes. Raises ValueError."""
         return convert_inexactly(table.kinds[column], value)

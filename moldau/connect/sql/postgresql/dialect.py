@@ -13,6 +13,7 @@ import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime, time, timedelta
+from functools import partial
 from operator import itemgetter
 from typing import Any, NamedTuple
 
@@ -28,6 +29,7 @@ from moldau.connect.sql.address import PostgreSQLAddress
 from moldau.connect.sql.database import Column, Database, Rows, Selected, SqlTable, TableChanged, TableName
 from moldau.connect.sql.fields import field, is_read_as_text, parsed_times
 from moldau.connect.sql.postgresql import catalog, takeover
+from moldau.connect.sql.postgresql.binary_copy import binary_writer, write_each
 from moldau.connect.sql.postgresql.literals import input_text, literal
 from moldau.connect.sql.postgresql.precision import BaseType, require_unchanged
 from moldau.connect.sql.precision import changed_value
@@ -61,6 +63,11 @@ _OFFSETS = ", ".join(f"extract(timezone FROM now() + interval '{hours} hours')::
 _TEMPORAL = (ColumnKind.DATE, ColumnKind.TIME, ColumnKind.TIMESTAMP, ColumnKind.LOCAL_TIMESTAMP)
 _TIME_TYPES = ("time", "timetz", "timestamp", "timestamptz")
 _FINER_THAN_MICROSECONDS = re.compile(r":[0-9]{2}[.][0-9]{6}0*[1-9]|[.][0-9]{6}0*[1-9][0-9]* *[sS]")
+_ALWAYS_FITTING = {
+    (bool, ColumnKind.BOOLEAN, "bool"),
+    (int, ColumnKind.INTEGER, "int8"),
+    (str, ColumnKind.TEXT, "text"),
+}
 _PLAIN_NUMBER = re.compile(r"-?[0-9]+[.][0-9]+")
 
 
@@ -72,7 +79,7 @@ class _PendingCopy(NamedTuple):
     """A COPY that has not ended yet. Further rows for the same statement are added to it."""
 
     statement: str
-    write_row: Callable[[Any], None]
+    write_rows: Callable[[Rows], None]
     contexts: ExitStack
 
 
@@ -328,6 +335,10 @@ class PostgreSQL(Database):
         self._require_same_text(base, [each for each in texts if each is not None])
         return texts
 
+    def takes_all(self, table: SqlTable, column: str, type_: type) -> bool:
+        assert isinstance(table, _PostgreSQLTable)
+        return (type_, table.kinds[column], table.types[column].name) in _ALWAYS_FITTING
+
     def rounded(self, table: SqlTable, column: str, value: Any) -> Any:
         is_text = table.kinds[column] is ColumnKind.OTHER
         return input_text(value) if is_text else super().rounded(table, column, value)
@@ -515,13 +526,10 @@ class PostgreSQL(Database):
             with ExitStack() as contexts:
                 cursor = contexts.enter_context(self.driver.cursor())
                 copy = contexts.enter_context(cursor.copy(statement))
-                if is_binary:
-                    copy.set_types(types)
-                pending = _PendingCopy(statement, copy.write_row, contexts.pop_all())
+                write = contexts.enter_context(binary_writer(copy, types)) if is_binary else partial(write_each, copy)
+                pending = _PendingCopy(statement, write, contexts.pop_all())
             self._copying, self._written = pending, {table.name: table}
-        write = pending.write_row
-        for row in rows:
-            write(row)
+        pending.write_rows(rows)
 
 
 def _can_conflict(table: SqlTable, keys: Sequence[str]) -> bool:

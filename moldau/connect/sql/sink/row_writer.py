@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from datetime import UTC
 from functools import partial
@@ -15,7 +15,7 @@ from typing import Any
 import sqlalchemy as sa
 
 from moldau.connect.converters.types_header import BINARY_HEADER, CAPTURE_HEADER
-from moldau.connect.records import RowRecords, Schema, SinkRecord
+from moldau.connect.records import RowRecords, Schema, SinkRecord, TypedTuples
 from moldau.connect.reminders import Reminders
 from moldau.connect.settings import BadSettings
 from moldau.connect.sql.database import Database, SqlTable, TableName
@@ -152,8 +152,13 @@ class RowWriter:
             if not self.logs.zoneless_times(table, fields, values_of):
                 self._replica.enter(table)
                 step = _CHUNK_ROWS if self._db.inserts_asynchronously else len(rows)
+                fitting = {
+                    field
+                    for field, type_ in (rows.types.items() if isinstance(rows, TypedTuples) else ())
+                    if (column := table.column(field)) and self._db.takes_all(table, column, type_)
+                }
                 for start in range(0, len(rows), step):
-                    self._write_alike(table, fields, rows[start : start + step])
+                    self._write_alike(table, fields, rows[start : start + step], fitting=fitting)
                 return
         self.write(name, list(records))
 
@@ -498,8 +503,15 @@ class RowWriter:
                 readers[field] = read
         return readers
 
-    def _write_alike(self, table: SqlTable, fields: Sequence[str], rows: _Rows, keys: Sequence[str] = ()) -> None:
-        columns, values = self._columns(table, fields, rows)
+    def _write_alike(
+        self,
+        table: SqlTable,
+        fields: Sequence[str],
+        rows: _Rows,
+        keys: Sequence[str] = (),
+        fitting: Collection[str] = (),
+    ) -> None:
+        columns, values = self._columns(table, fields, rows, fitting)
         mode = self._options.insert_mode
         if not columns:
             self._db.insert_defaults(table, len(rows))
@@ -510,8 +522,10 @@ class RowWriter:
         elif len(columns) > len(keys):
             self._db.update(table, columns, keys, values)
 
-    def _columns(self, table: SqlTable, fields: Sequence[str], rows: _Rows) -> tuple[list[str], _Rows]:
-        """The columns for these fields, and the rows with values that fit them."""
+    def _columns(
+        self, table: SqlTable, fields: Sequence[str], rows: _Rows, fitting: Collection[str] = ()
+    ) -> tuple[list[str], _Rows]:
+        """The columns for these fields, and the rows with values that fit them. `fitting` fields need no check."""
         columns: dict[str, Sequence[Any]] = {}
         zone = self._options.zone
         as_it_is = True
@@ -527,7 +541,7 @@ class RowWriter:
                 raise ValueError(f"two of its fields map to the column {column}")
             try:
                 local = values if zone is UTC else in_zone(table.kinds[column], values, zone)
-                columns[column] = self._fitted(table, column, local)
+                columns[column] = local if field in fitting else self._fitted(table, column, local)
             except ValueError as error:
                 raise ValueError(f"{field}: {error}") from None
             as_it_is = as_it_is and columns[column] is values
