@@ -16,8 +16,13 @@ import polars as pl
 _CHUNKED_SLOWDOWN = 8  # gathering a row from several chunks costs as much as copying this many into one
 
 
+def frame_of(columns: list[pl.Series]) -> pl.DataFrame:
+    """Return a frame of named columns of one length. The constructor would examine each of them in Python."""
+    return columns[0].to_frame().hstack(columns[1:], in_place=True) if columns else pl.DataFrame()
+
+
 def select_columns(frame: pl.DataFrame, names: Iterable[str]) -> pl.DataFrame:
-    return pl.DataFrame(list(map(frame.get_column, names)))
+    return frame_of(list(map(frame.get_column, names)))
 
 
 def drop_columns(frame: pl.DataFrame, *names: str) -> pl.DataFrame:
@@ -43,7 +48,7 @@ def take_rows(frame: pl.DataFrame, indexes: npt.NDArray[Any]) -> pl.DataFrame:
     """Return `frame[indexes]`. No index is negative."""
     if len(indexes) == frame.height and (indexes[1:] > indexes[:-1]).all():
         return frame.rechunk()
-    return pl.DataFrame(take_columns(frame.get_columns(), indexes))
+    return frame_of(take_columns(frame.get_columns(), indexes))
 
 
 def take_columns(columns: Iterable[pl.Series], indexes: npt.NDArray[Any]) -> list[pl.Series]:

@@ -24,7 +24,7 @@ from moldau.streams.columnar.batch import (
     internal_columns,
 )
 from moldau.streams.columnar.column_reader import ColumnReader
-from moldau.streams.columnar.frames import drop_columns, select_columns, set_columns, take_rows
+from moldau.streams.columnar.frames import drop_columns, frame_of, select_columns, set_columns, take_rows
 from moldau.streams.columnar.grouping import sort_order
 from moldau.streams.columnar.json_encoder import json_values
 from moldau.streams.columnar.keys import group_keys, partitions_of
@@ -161,9 +161,7 @@ class ShuffleWriter:
 
     def _rows(self, batch: ColumnBatch) -> pl.DataFrame:
         frame = batch.with_fields(self._fields)
-        keys = (
-            group_keys(pl.DataFrame(self._keys(frame)), nulls=self._what.groups_nulls) if self._what.by else frame[KEY]
-        )
+        keys = group_keys(frame_of(self._keys(frame)), nulls=self._what.groups_nulls) if self._what.by else frame[KEY]
         added = [keys.alias(GROUP_KEY)]
         if self._sent_fields is None:
             added.append(self._values(batch).alias(VALUE))

@@ -42,7 +42,7 @@ from moldau.streams.columnar.batch import (
     LazyValues,
     row_numbers,
 )
-from moldau.streams.columnar.frames import constant_column
+from moldau.streams.columnar.frames import constant_column, frame_of
 from moldau.streams.columnar.headers import headers_column
 from moldau.streams.columnar.projection import passes_json
 from moldau.streams.columnar.records import RecordColumns
@@ -329,10 +329,9 @@ class StreamReader:
         if int(timestamps[0]) in _SECONDS and topic not in self._warned:
             self._warned.add(topic)
             logger.warning("%s: timestamp %d looks like seconds, but is read as milliseconds", topic, timestamps[0])
-        numbers = np.arange(len(keys), dtype=np.uint32)
-        return pl.DataFrame(
-            {KEY: keys, TIME: timestamps, STREAM_TIME: self.time.observe(timestamps), ROW: numbers, ORIGIN: numbers}
-        )
+        numbers = row_numbers(ROW, len(keys))
+        times = pl.Series(TIME, timestamps), pl.Series(STREAM_TIME, self.time.observe(timestamps))
+        return frame_of([keys.alias(KEY), *times, numbers, numbers.alias(ORIGIN)])
 
 
 def _converter(flow: Subtopology, partition: int) -> RecordConverter:

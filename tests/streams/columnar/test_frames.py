@@ -4,7 +4,7 @@ import numpy as np
 import polars as pl
 import pytest
 
-from moldau.streams.columnar.frames import constant_column, drop_columns, set_columns, take_rows
+from moldau.streams.columnar.frames import constant_column, drop_columns, frame_of, set_columns, take_rows
 
 
 def chunked_frame():
@@ -24,3 +24,9 @@ def test_columns_are_replaced_added_and_dropped_in_a_copy():
     assert set_columns(frame, columns).equals(frame.with_columns(new=pl.lit("x"), n=pl.lit("x")))
     assert drop_columns(frame, "n", "absent").equals(frame.drop("n"))
     assert frame.equals(chunked_frame())
+
+
+@pytest.mark.parametrize(("width", "height"), [(0, 0), (1, 4), (3, 0), (3, 4)])
+def test_a_frame_of_columns_equals_that_of_the_constructor(width, height):
+    columns = chunked_frame().head(height).get_columns()[:width]
+    assert frame_of(columns).equals(pl.DataFrame(columns))
