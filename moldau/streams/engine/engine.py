@@ -27,7 +27,7 @@ from moldau.streams.dsl.materialized import RecentResultsNode
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, TablePlan
 from moldau.streams.dsl.topology import TOTAL, AggregationNode, Step, needs_old_values, needs_retractions, steps
 from moldau.streams.dsl.windowing import early_interval_of
-from moldau.streams.engine.error_handling import DroppedRecords, ErrorPolicy, OriginalRecord, RecordWriter
+from moldau.streams.engine.error_handling import BulkWriter, DroppedRecords, ErrorPolicy, OriginalRecord, RecordWriter
 from moldau.streams.engine.frontiers import Frontiers, frontiers_of
 from moldau.streams.engine.join_tables import JoinTables, TableCopier, table_shape
 from moldau.streams.engine.joins import StreamTableJoin
@@ -84,6 +84,7 @@ class StreamEngine:
         self._warned: set[str] = set()
         self.plan = plan
         self.write = write
+        self.write_many: BulkWriter | None = None  # a worker sets it
         self.dropped: Counter[str] = Counter()
         self.recent_drops = RecentDrops()
         self.missing_fields = MissingFields()
@@ -307,6 +308,7 @@ class StreamEngine:
         self._flows.setdefault((topic, partition), {})[root] = flow
         place = (partition, self.partitions[topic])
         ordered = (output for output in self.plan.ordered_outputs if self.partitions[output] == place[1])
+        flow.sinks.write_many = self.write_many if write is self.write else None
         flow.sinks.partitions = dict.fromkeys(ordered, partition)
         for plan in self.plan.tables.values():
             if plan.root is not root:
@@ -383,6 +385,7 @@ class StreamEngine:
             old_values=any(map(needs_old_values, plan.step.next)),
             once=self.clock.once,
             budget=self.clock.budget,
+            write_many=self.write_many,
         )
         table.owns_total = self._owns_total(plan.repartition or plan.source, partition)
         self.tables[plan.what.name, partition] = table

@@ -19,7 +19,7 @@ from __future__ import annotations
 import logging
 from asyncio import CancelledError
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Protocol, TypeVar, cast
@@ -93,6 +93,11 @@ class RecordWriter(Protocol):
         headers: Headers | None = None,
         written: OffsetCallback | None = None,
     ) -> None: ...
+
+
+# A faster `RecordWriter` for a topic, keys, values, timestamps and a partition. It returns how many of the first
+# records it has written. The caller writes the others one by one.
+BulkWriter = Callable[[str, Sequence[bytes | None], Sequence[bytes | None], Sequence[int] | None, int], int]
 
 
 class OriginalRecord(NamedTuple):

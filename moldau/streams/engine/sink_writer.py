@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import repeat
+from itertools import islice, repeat
 from typing import Any
 
 from moldau.serialization.json_strings import JSON_STRINGS_HEADER, json_strings_header
@@ -28,7 +28,7 @@ from moldau.streams.dsl.sinks import TOPIC_END, EncodeNode
 from moldau.streams.dsl.stateless import RouteNode
 from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS, SinkNode
 from moldau.streams.dsl.values.schema import ValueType
-from moldau.streams.engine.error_handling import DroppedRecords, Headers, RecordWriter
+from moldau.streams.engine.error_handling import BulkWriter, DroppedRecords, Headers, RecordWriter
 from moldau.streams.engine.removed_rows import TARGET
 from moldau.streams.engine.topic_formats import TopicFormats, ValueEncoder
 from moldau.streams.errors import Unwritable, WriteFailed
@@ -42,6 +42,7 @@ class SinkWriter:
     def __init__(self, write: RecordWriter, formats: TopicFormats) -> None:
         self._write = write
         self._formats = formats
+        self.write_many: BulkWriter | None = None  # a faster equivalent of `write`
         self.partitions: dict[str, int] = {}  # by topic, where the key does not choose the partition
         self._tombstones: dict[SinkNode, deque[int]] = {}  # the origins that are still to be written
 
@@ -122,17 +123,23 @@ class SinkWriter:
         partition = self.partitions.get(output.topic, -1) if isinstance(output, SinkNode) else -1
         values: Sequence[Any] | None = json_values(batch) if output.format == JSON else None
         is_encoded = output.is_encoded or values is not None
+        keys, times, written = frame[KEY].to_list(), frame[TIME].to_list(), 0
+        is_plain = write is self._write and not tombstones and {HEADERS, CHANGE}.isdisjoint(frame.columns)
+        if is_plain and values is not None and isinstance(output, SinkNode) and self.write_many is not None:
+            written = self.write_many(output.topic, keys, values, times, partition)
+            if written == len(values):
+                return
         rows = zip(
             topics,
-            frame[KEY].to_list(),
+            keys,
             batch.selected() if values is None else values,
-            frame[TIME].to_list(),
+            times,
             map(_headers, frame[HEADERS].to_list()) if HEADERS in frame.columns else repeat(None),
             frame[CHANGE].to_list() if CHANGE in frame.columns else repeat(None),
             frame[ORIGIN].to_list(),
             strict=False,
         )
-        for topic, key, value, time, headers, change, origin in rows:
+        for topic, key, value, time, headers, change, origin in islice(rows, written, None):
             while tombstones and tombstones[0] < origin:
                 self._send_tombstone(output, topic, tombstones.popleft(), rejections)
             try:

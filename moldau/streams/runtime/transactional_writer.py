@@ -5,8 +5,9 @@ from __future__ import annotations
 import logging
 import sys
 from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from itertools import chain, repeat
 from typing import Any
 
 from confluent_kafka import KafkaError, KafkaException, Message, Producer, TopicPartition
@@ -59,7 +60,7 @@ class TransactionalWriter:
         self._tracer = tracer
         self._span: Span | None = None  # covers the work of the next commit
         self._producer, self._producer_timeout_ms = self._new_producer(), timeout.ms
-        self._writes: list[tuple[Any, ...]] = []  # of the open transaction
+        self._writes: list[Iterable[tuple[Any, ...]]] = []  # of the open transaction; read at most once
         self.in_transaction = False
         self.counts: defaultdict[str, int] = defaultdict(int)  # records by topic, including uncommitted ones
         self._timestamps: dict[str, int | None] = {}
@@ -147,9 +148,37 @@ class TransactionalWriter:
             raise WriteFailed(f"{topic}: {error.args[0].str()}") from error
         if self._room > 0:
             self._room -= _WRITE_BYTES + len(key or b"") + len(value or b"")
-            self._writes.append((topic, key, value, timestamp, partition, headers, written))
+            self._writes.append(((topic, key, value, timestamp, partition, headers, written),))
         if suspect is not None:
             self._flush(suspect, timestamp)
+
+    def write_many(
+        self,
+        topic: str,
+        keys: Sequence[bytes | None],
+        values: Sequence[bytes | None],
+        times: Sequence[int] | None,
+        partition: int,
+    ) -> int:
+        """Write records without a Python call for each, and return how many of the first ones were written.
+
+        It stops at any problem. The caller passes the other records to `write`, which waits or reports the error.
+        """
+        if self._tracer is not None or self._refusals.needs_reports or topic in self._refusals.oversized.limits:
+            return 0
+        results: list[None] = []  # `extend` keeps those before an exception
+        with suppress(KafkaException, BufferError, TypeError):  # the last for a null timestamp
+            self.begin()
+            options = repeat(partition), repeat(None), repeat(None)
+            results.extend(map(self._producer.produce, repeat(topic), values, keys, *options, times or repeat(0)))
+        if count := len(results):
+            self.counts[topic] += count
+            self._timestamps.setdefault(topic, times[0] if times else None)
+        if count and self._room > 0:
+            self._room -= _WRITE_BYTES * count + sum(map(len, filter(None, chain(keys[:count], values[:count]))))
+            timestamps: Iterable[int | None] = times or repeat(None)
+            self._writes.append(zip(repeat(topic, count), keys, values, timestamps, repeat(partition), strict=False))
+        return count
 
     def _rejected(self, topic: str, reason: str) -> Unwritable:
         self.counts[topic] -= 1
@@ -200,7 +229,7 @@ class TransactionalWriter:
         self._producer.abort_transaction(_REQUEST_TIMEOUT_S)
         self._replace_producer()  # the records that the abort has purged may have left a gap in its sequence numbers
         self._producer.begin_transaction()
-        for each in writes:
+        for each in chain.from_iterable(writes):
             self.write(*each)
         self.counts = counts
 

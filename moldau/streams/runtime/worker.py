@@ -237,6 +237,7 @@ class StreamWorker:
             self._registry.formats,
             memory,
         )
+        engine.write_many = session.writer.write_many
         engine.origins = OriginMarker(self.connection, ids)
         engine.fed.update(session.fed)
         engine.dropped.update(session.dropped)

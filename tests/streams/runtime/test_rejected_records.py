@@ -16,7 +16,7 @@ from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.model import LATEST
 from moldau.core.protocol.batch import Record
-from moldau.streams import App
+from moldau.streams import App, col, when
 from moldau.streams.errors import Unwritable, WriteFailed
 from moldau.streams.runtime.oversized_records import OversizedRecords
 from moldau.streams.runtime.rejected_records import RejectedRecords, fingerprint
@@ -66,6 +66,17 @@ def test_rejected_writes_go_to_the_dead_letters(tmp_path: Path) -> None:
     assert [each.timestamp for each in found["out"]] == [now] * 4
     assert [dict(each.headers)["__streams.errors.offset"] for each in found["dead"]] == [b"2", b"4"]
     assert ["message.max.bytes" in str(letter.headers) for letter in found["dead"]] == [False, True]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("bad", [Row(50, size=2), Row(1 << 45)], ids=["by the client", "by the broker"])
+def test_the_records_around_a_rejected_one_in_a_bulk_write_are_written_once(tmp_path: Path, bad: Row) -> None:
+    app = App("test")
+    text = when(col("size") > 1).then("x" * 2_000_000).otherwise("x")
+    app.stream("in", value=Row, timestamp="at", dead_letters="dead").select(text=text).to("out")
+    topics = run(app, [bad if at == 50 else Row(at) for at in range(1, 100)], tmp_path, {})
+    assert [record.timestamp for record in topics["out"]] == [*range(1, 50), *range(51, 100)]
+    assert [record.value for record in topics["dead"]] == [msgspec.json.encode(bad)]
 
 
 def test_a_fatal_error_during_a_delivery_report_is_not_blamed_on_a_record() -> None:

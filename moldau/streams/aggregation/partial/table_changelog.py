@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 import msgspec
 import polars as pl
 
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
 from moldau.streams.columnar.serde import Broken
-from moldau.streams.engine.error_handling import RecordWriter
+from moldau.streams.engine.error_handling import BulkWriter, RecordWriter
 from moldau.streams.errors import StateMismatch
 from moldau.streams.state.aggregate_store import AggregateStore
 from moldau.streams.state.changelog import Changelog
@@ -37,11 +37,13 @@ class TableChangelog:
         inputs: Mapping[str, str],
         *,
         retracts: bool,
+        write_many: BulkWriter | None = None,
     ) -> None:
         self.offset = 0  # the state includes at least the records before this offset
         self._aggregator = aggregator
         self._topic, self._partition = place
         self._write = write
+        self._write_many = write_many
         self._inputs = dict(inputs)
         self._format = ChangelogFormat(aggregator)
         # Later steps hold the early results only if the earlier runs have sent them.
@@ -55,18 +57,22 @@ class TableChangelog:
         if not self._has_shape:
             write(topic, SHAPE_KEY, self._aggregator.shape.encode(), None, partition)
             self._has_shape = True
-        records = list(self._format.rows(rows))
-        for key, value in records[:-1]:
-            write(topic, key, value, None, partition)
-        for key, value in records[-1:]:
-            write(topic, key, value, None, partition, None, self._reached)
+        keys, values = list(self._format.closed(rows)), list(self._format.values(rows))
+        if keys:
+            self._write_all(keys[:-1], values[:-1])
+            write(topic, keys[-1], values[-1], None, partition, None, self._reached)
+
+    def _write_all(self, keys: Sequence[bytes], values: Sequence[bytes | None]) -> None:
+        topic, partition = self._topic, self._partition
+        written = self._write_many(topic, keys, values, None, partition) if keys and self._write_many else 0
+        for key, value in zip(keys[written:], values[written:], strict=True):
+            self._write(topic, key, value, None, partition)
 
     def _reached(self, offset: int) -> None:
         self.offset = offset + 1
 
     def delete(self, rows: pl.DataFrame) -> None:
-        for key in self._format.closed(rows):
-            self._write(self._topic, key, None, None, self._partition)
+        self._write_all(list(self._format.closed(rows)), [None] * rows.height)
 
     def save_closing(self, window: int, closing: ClosedWindow | None) -> None:
         self._write(self._topic, *closing_record(window, closing), None, self._partition)

@@ -90,8 +90,11 @@ class ChangelogFormat:
 
     def rows(self, state: pl.DataFrame) -> Iterator[tuple[bytes, bytes]]:
         """The changelog records for `state`."""
+        return zip(self.closed(state), self.values(state), strict=True)
+
+    def values(self, state: pl.DataFrame) -> Iterator[bytes]:
         values = zip(*(column.to_list() for column in state.get_columns()[self._groups + 1 :]), strict=True)
-        return zip(self.closed(state), map(_encode, values), strict=True)
+        return map(_encode, values)
 
     def closed(self, state: pl.DataFrame) -> Iterator[bytes]:
         """The changelog keys of the groups in `state`, for tombstones."""
