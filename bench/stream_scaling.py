@@ -9,13 +9,16 @@ import os
 import subprocess
 import sys
 import time
+from collections.abc import Callable
 from contextlib import ExitStack, closing
+from functools import partial
 from itertools import count
 from pathlib import Path
 from statistics import geometric_mean
 
 import polars as pl
 from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka.admin import AdminClient
 
 from bench.applications import PATIENCE_S, running
 from bench.figures import Better, Ceiling, Figure
@@ -60,7 +63,7 @@ class TwoProcesses:
         if self._expected:
             return
         # With this delay, both processes get their partitions in the first rebalance.
-        configs = {"group.initial.rebalance.delay.ms": "1500"}
+        configs = {"group.initial.rebalance.delay.ms": "3000"}
         self._broker = self._stack.enter_context(MoldauBroker(side.broker.directory.parent / "both", configs))
         events = max(scale.bulk_bytes // 125, 2_000_000)
         topics = {**generate(4 * events, bids=False), "bids": generate(events)["bids"]}
@@ -105,7 +108,7 @@ class TwoProcesses:
         # This isolation level does not wait for open transactions.
         settings = {"bootstrap.servers": bootstrap, "group.id": application, "isolation.level": "read_uncommitted"}
         with closing(Consumer(settings)) as consumer, running(command, log) as process:
-            before, used = _watch(process, consumer, query)
+            before, used = _watch(process, consumer, query, partial(self._require_members, application, processes))
         if process.returncode or before > self._events[query] / 2:
             raise ClientFailed(f"{query} failed, or was too short to be measured:\n{log.read_text()[-4000:]}")
         results, self._read_until[query] = committed_results(bootstrap, query, self._read_until[query])
@@ -113,8 +116,16 @@ class TwoProcesses:
             raise ClientFailed(f"{query} with {processes} processes produced {wrong}")
         return self._events[query] - before, used
 
+    def _require_members(self, application: str, processes: int) -> None:
+        admin = AdminClient({"bootstrap.servers": self._broker.bootstrap})
+        members = admin.describe_consumer_groups([application])[application].result().members
+        if sum(bool(member.assignment.topic_partitions) for member in members) != processes:
+            raise ClientFailed(f"{application} began before all its processes had joined")
 
-def _watch(process: subprocess.Popen[bytes], consumer: Consumer, query: str) -> tuple[int, Usage]:
+
+def _watch(
+    process: subprocess.Popen[bytes], consumer: Consumer, query: str, check_start: Callable[[], None]
+) -> tuple[int, Usage]:
     """The events that were committed before the measurement began, and the usage from then to the last result."""
     inputs = [TopicPartition(topic, at) for topic in INPUTS[query] for at in range(PROCESSES)]
     started: list[TopicPartition] = []
@@ -129,6 +140,7 @@ def _watch(process: subprocess.Popen[bytes], consumer: Consumer, query: str) -> 
     while len({each.partition for each in started}) < PROCESSES and is_running():
         started = [each for each in consumer.committed(inputs, PATIENCE_S) if each.offset > 0]
     begun, busy, end, used = time.monotonic(), _busy_seconds(), 0, Usage()
+    check_start()
     while is_running():
         if (newest := consumer.get_watermark_offsets(TopicPartition(query, 0), PATIENCE_S)[1]) != end:
             end, used = newest, Usage(time.monotonic() - begun, _busy_seconds() - busy)
