@@ -43,7 +43,8 @@ class Projection:
 
     Args:
         name: The name that identifies the view and its checkpoint in the database.
-        tables: The SQLAlchemy tables that the projection owns. They are created if they do not exist.
+        tables: The SQLAlchemy tables that the projection owns. Its first run creates them, and replaces empty
+            tables of the same names with a warning. It stops if one would lose its row-level security.
         version: A number that you increase when the tables or handlers change. On PostgreSQL and SQLite, the new
             version is then built beside the live one, and replaces it when it has caught up.
         max_parked: Above 0, an event on which a handler fails is parked, and the view continues with the other streams.

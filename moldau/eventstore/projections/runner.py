@@ -87,12 +87,15 @@ class ProjectionRunner:
             await self._run_with_retries()
 
     async def _run_with_retries(self) -> None:
-        backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
+        # A switch that keeps failing must back off, although the build commits between its attempts.
+        of_events, of_switch = (Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S) for _ in range(2))
         while True:
+            backoff = of_events
             try:
                 await self._open_and_follow(backoff)
                 if not self.view.building:
                     return
+                backoff = of_switch
                 await self._switch()
             except CheckpointConflict as error:
                 log.info("%s: resuming from the stored checkpoint", error)
@@ -165,8 +168,7 @@ class ProjectionRunner:
                     continue
                 for chunk in batch.split(EVENTS_PER_TRANSACTION):
                     await self._commit_or_park(chunk)
-                    if not view.building:  # a switch that keeps failing must back off
-                        backoff.succeeded()
+                    backoff.succeeded()
                     if self.progress is not None:
                         progress = estimate(first, self._position(), end, time.monotonic() - begun_s)
                         sync_result(self.progress(progress), "progress")

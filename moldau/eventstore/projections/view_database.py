@@ -32,6 +32,7 @@ from moldau.eventstore.projections.database import Database, is_aborted, reason
 from moldau.eventstore.projections.handlers import FAILED_EVENT
 from moldau.eventstore.projections.lineage import EXTENDED, Lineage, Source
 from moldau.eventstore.projections.lineage_row import LineageRow
+from moldau.eventstore.projections.postgresql_tables import require_same_types, with_row_security
 from moldau.eventstore.projections.staging import by_metadata, require_unused
 from moldau.eventstore.projections.transaction_guard import TransactionEnded, guarding
 from moldau.eventstore.projections.versions import Version
@@ -233,6 +234,7 @@ class ViewDatabase:
             if events:
                 with self._version.redirected(connection) if self.building else nullcontext(), guarding(connection):
                     self._apply(connection, events)
+                    require_same_types(connection, self._tables, (self._name, self._version.number, self.building))
             # These writes come last, because they fail if the database has rolled back after an ignored error.
             if revision and not self._lineage_row.write(connection, revision, lineage):
                 raise TransactionEnded
@@ -331,11 +333,32 @@ class ViewDatabase:
             columns = self._columns(unread.checkpoint())
             if connection.execute(claim.values(topic=columns["topic"], position=REBUILDING)).rowcount != 1:
                 raise CheckpointConflict(f"the view {self._name} was set up by another process just now")
-            for metadata, tables in by_metadata(self._tables):
-                metadata.drop_all(connection, tables)
-                metadata.create_all(connection, tables)
+            self._replace_tables(connection, rebuild=rebuild)
             self._reset(connection, unread)
             connection.execute(self._update.values(columns))
+
+    def _replace_tables(self, connection: Connection, *, rebuild: bool) -> None:
+        """Raises StoreError if a table would lose its row-level security, unless the user has asked for new tables."""
+        exists = inspect(connection).has_table
+        replaced = [each.name for each in self._tables if exists(each.name, connection.schema_for_object(each))]
+        secured = with_row_security(connection, self._tables)
+        for metadata, tables in by_metadata(self._tables):
+            metadata.drop_all(connection, tables)
+            metadata.create_all(connection, tables)
+        for name in sorted(secured - with_row_security(connection, self._tables)):
+            problem = (
+                f"the table {name} has row-level security, and its replacement from the view {self._name} has none: "
+                "enable it, with its policies, in an `after_create` DDL event of the Table"
+            )
+            if not rebuild:
+                raise StoreError(problem)
+            log.warning("%s", problem)
+        for name in () if rebuild else replaced:
+            log.warning(
+                "view %s has replaced the existing table %s. It has only the columns, indexes, constraints and grants "
+                "that its Table declares",
+                *(self._name, name),
+            )
 
     def _record_tables(self) -> None:
         """Tell later versions which tables to replace. A role that may not create tables can still run the view."""

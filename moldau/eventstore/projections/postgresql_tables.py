@@ -1,0 +1,41 @@
+"""Finds changes that others have made to a view's tables in PostgreSQL."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Sequence
+
+from sqlalchemy import Connection, Table, text
+
+from moldau.eventstore.projections.database import DatabaseUnavailable, quoted
+
+_OIDS = "ARRAY(SELECT CAST(to_regclass(name) AS oid) FROM unnest(CAST(:names AS text[])) name)"
+_ROW_SECURITY = text(f"SELECT relname FROM pg_class WHERE oid = ANY({_OIDS}) AND relrowsecurity")
+_COLUMN_TYPES = text(
+    f"SELECT array_agg(atttypid ORDER BY attrelid, attnum) FROM pg_attribute WHERE attrelid = ANY({_OIDS}) "
+    "AND attnum > 0"
+)
+
+
+def with_row_security(connection: Connection, tables: Sequence[Table]) -> set[str]:
+    """Return the names of the tables that exist and have row-level security."""
+    if connection.dialect.name != "postgresql":
+        return set()
+    return set(connection.scalars(_ROW_SECURITY, _names(connection, tables)))
+
+
+def require_same_types(connection: Connection, tables: Sequence[Table], owner: Hashable) -> None:
+    """Discard the connection and raise DatabaseUnavailable if the columns have changed since `owner` last used it.
+
+    A prepared statement keeps the types of its parameters, so it would store "007" as 7 in a former integer column.
+    Call this after the writes, whose locks keep the types as they are until the commit.
+    """
+    if connection.dialect.name != "postgresql":
+        return
+    types = connection.scalar(_COLUMN_TYPES, _names(connection, tables))
+    if connection.info.setdefault((__name__, owner), types) != types:
+        connection.invalidate()
+        raise DatabaseUnavailable("the columns of its tables have changed, so it connects again")
+
+
+def _names(connection: Connection, tables: Sequence[Table]) -> dict[str, list[str]]:
+    return {"names": [quoted(*filter(None, (connection.schema_for_object(table), table.name))) for table in tables]}
