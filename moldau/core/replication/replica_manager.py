@@ -187,9 +187,14 @@ class ReplicaManager:
     def waiting(self) -> bool:
         return any(partition.waiting for partition in self.all())
 
+    def set_time(self, now_ms: int) -> None:
+        """Also call it before the first tick, which would otherwise find every deadline passed."""
+        self.now_ms = now_ms
+        self.refused.forget(now_ms)
+
     def tick(self, now_ms: int) -> None:
         """Expire delayed requests, maintain ISRs, and run the periodic work of followers and repairs."""
-        self.now_ms = now_ms
+        self.set_time(now_ms)
         laggards = self.peers is not None and now_ms >= self._laggards_due_ms
         if laggards and self.peers is not None:
             self._laggards_due_ms = now_ms + self.peers.isr_timeouts.lag_max_ms // 2
@@ -204,7 +209,6 @@ class ReplicaManager:
         self.index_memory.tick(now_ms)
         if self._removed_replicas:
             self._delete_removed_replicas(now_ms)
-        self.refused.forget(now_ms)
         if self._image is not None:
             self.repairs.tick(self._image, self.peers, now_ms)
         if self.peers is not None:

@@ -192,6 +192,7 @@ class BrokerServer:
         self.listeners.monitoring.watch_cleaner(self.storage.cleaner.stats)
         if CONTROLLER in self.configs.broker.process_roles:
             self.member.enable_local_requests(self.handling.services)
+        self.replicas.set_time(self.env.clock.monotonic_ms())
         self._is_assembled = True
 
     def _start_ticking(self) -> None:

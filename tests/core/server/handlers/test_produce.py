@@ -429,6 +429,18 @@ def test_a_batch_behind_one_that_was_refused_gets_its_error(held: Held, topics: 
     assert send(4) == [ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER] * topics
 
 
+def test_the_first_tick_does_not_forget_a_rejected_batch(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr("moldau.core.server.ticker.INTERVAL_MS", 3_600_000)
+    with Held(tmp_path) as held:
+        topic, broker = new_topic(held.wire), held.broker.broker
+        log, refusal = broker.replicas.by_name[topic.name][0].log, Refusal(ErrorCode.NOT_ENOUGH_REPLICAS)
+        held.broker.on_loop(lambda: log.reject_appends(refusal))
+        assert produce(held.wire, topic, numbered(1, 0, 0)).error_code == refusal.code
+        held.broker.on_loop(lambda: log.reject_appends(None))
+        held.broker.on_loop(broker.time_moved)
+        assert produce(held.wire, topic, numbered(1, 0, 1)).error_code == refusal.code
+
+
 # -- conditional append
 
 CONDITIONAL = {"moldau_append_condition": "key-version"}
