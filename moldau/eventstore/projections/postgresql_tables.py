@@ -6,6 +6,7 @@ from collections.abc import Hashable, Sequence
 
 from sqlalchemy import Connection, Table, text
 
+from moldau.eventstore.errors import StoreError
 from moldau.eventstore.projections.database import DatabaseUnavailable, quoted
 
 _OIDS = "ARRAY(SELECT CAST(to_regclass(name) AS oid) FROM unnest(CAST(:names AS text[])) name)"
@@ -14,6 +15,10 @@ _COLUMN_TYPES = text(
     f"SELECT array_agg(atttypid ORDER BY attrelid, attnum) FROM pg_attribute WHERE attrelid = ANY({_OIDS}) "
     "AND attnum > 0"
 )
+
+
+class RowSecurityMissing(StoreError):
+    """A table's replacement lacks its row-level security."""
 
 
 def with_row_security(connection: Connection, tables: Sequence[Table]) -> set[str]:

@@ -32,7 +32,7 @@ from moldau.eventstore.projections.database import Database, is_aborted, reason
 from moldau.eventstore.projections.handlers import FAILED_EVENT
 from moldau.eventstore.projections.lineage import EXTENDED, Lineage, Source
 from moldau.eventstore.projections.lineage_row import LineageRow
-from moldau.eventstore.projections.postgresql_tables import require_same_types, with_row_security
+from moldau.eventstore.projections.postgresql_tables import RowSecurityMissing, require_same_types, with_row_security
 from moldau.eventstore.projections.staging import by_metadata, require_unused
 from moldau.eventstore.projections.transaction_guard import TransactionEnded, guarding
 from moldau.eventstore.projections.versions import Version
@@ -103,7 +103,12 @@ class ViewDatabase:
                 self._record_tables()
             return
         found = versioned("", self._version.number) if live is None else versioned(live.topic, live.version)
-        self._recreate(found, unread, rebuild=rebuild)
+        try:
+            self._recreate(found, unread, rebuild=rebuild)
+        except RowSecurityMissing:
+            with self.database.transaction() as connection:  # the next run must check again that the tables are empty
+                connection.execute(PROJECTIONS.delete().where(self._row, PROJECTIONS.c.position == REBUILDING))
+            raise
         self._record_tables()
 
     def position(self, topic_id: str) -> Position:
@@ -338,7 +343,7 @@ class ViewDatabase:
             connection.execute(self._update.values(columns))
 
     def _replace_tables(self, connection: Connection, *, rebuild: bool) -> None:
-        """Raises StoreError if a table would lose its row-level security, unless the user has asked for new tables."""
+        """Raises RowSecurityMissing, unless the user has asked for new tables."""
         exists = inspect(connection).has_table
         replaced = [each.name for each in self._tables if exists(each.name, connection.schema_for_object(each))]
         secured = with_row_security(connection, self._tables)
@@ -351,7 +356,7 @@ class ViewDatabase:
                 "enable it, with its policies, in an `after_create` DDL event of the Table"
             )
             if not rebuild:
-                raise StoreError(problem)
+                raise RowSecurityMissing(problem)
             log.warning("%s", problem)
         for name in () if rebuild else replaced:
             log.warning(

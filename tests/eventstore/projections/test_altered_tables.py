@@ -96,3 +96,17 @@ async def test_a_build_that_makes_progress_does_not_back_off_further(engine, mon
         await codes().run(store, engine, once=True)
         await codes(2, fail_once).run(store, engine, once=True)
     assert caplog.text.count("trying again in 0.0 s") == 6
+
+
+@in_loop
+async def test_a_first_run_that_has_stopped_does_not_own_the_table(engine):
+    run(engine, f"CREATE TABLE codes (code int); {SECURE}")
+    view = codes()
+    async with shop(MemoryLog()) as store:
+        with pytest.raises(StoreError, match="row-level security"):
+            await view.run(store, engine, once=True)
+        run(engine, "INSERT INTO codes VALUES (5)")
+        event.listen(view.tables[0], "after_create", DDL(SECURE))
+        with pytest.raises(StoreError, match="rows"):
+            await view.run(store, engine, once=True)
+    assert run(engine, "SELECT code FROM codes") == [5]
