@@ -26,7 +26,7 @@ from bench.cluster import cluster_rows, started_clusters, started_kafka_controll
 from bench.connect import connect_rows
 from bench.eventstore import eventstore_rows
 from bench.failover import Failover, failover_rows, kafka_controlled_rows
-from bench.figures import Rounds, table, write_results
+from bench.figures import Ceiling, Figure, Rounds, table, write_results
 from bench.many_topics import many_topics_rows
 from bench.memory import Filler
 from bench.platform_start import PlatformStart
@@ -54,6 +54,8 @@ from tests.support.brokers.process import StartFailed
 # These abort one row, not the run: the other figures are kept. AssertionError means that a wait timed out, and a
 # skip that a peer is not installed.
 FAILURES = (ClientFailed, StartFailed, KafkaException, AssertionError, pytest.skip.Exception)
+
+Round = tuple[list[Measured], dict[Figure, Ceiling]]
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -234,13 +236,13 @@ def run_row(row: Row, sides: Sequence[Side], scale: Scale, filler: Filler | None
             for each in rounds.values():
                 each.jit_cores = cores
     os.sync()  # or the first round would wait for the disk to take what earlier rows have written
-    for results, other_cores in quiet_rounds(partial(run_round, row, sides, scale, filler), scale):
+    for (results, ceilings), other_cores in quiet_rounds(partial(run_round, row, sides, scale, filler), scale):
         for side, got in zip(sides, results, strict=True):
             for figure, value in got.values.items():
                 getattr(rounds[figure], side.name).append(value)
                 getattr(rounds[figure], f"{side.name}_cores").append(got.usage.cores)
                 rounds[figure].is_peer_rising |= got.is_rising
-        for figure, ceiling in row.ceilings(sides[0]).items() if isinstance(row, HasCeilings) else ():
+        for figure, ceiling in ceilings.items():
             rounds[figure].ceilings.append(ceiling)
         for each in rounds.values():
             each.other_cores = max(each.other_cores, other_cores)
@@ -250,7 +252,7 @@ def run_row(row: Row, sides: Sequence[Side], scale: Scale, filler: Filler | None
     return list(rounds.values())
 
 
-def quiet_rounds(measure: Callable[[int], list[Measured]], scale: Scale) -> Iterator[tuple[list[Measured], float]]:
+def quiet_rounds(measure: Callable[[int], Round], scale: Scale) -> Iterator[tuple[Round, float]]:
     """Yield each round's results, and the cores that others used. A disturbed round is repeated on all sides."""
     number = repeats = 0
     while number < scale.rounds + repeats:
@@ -264,7 +266,7 @@ def quiet_rounds(measure: Callable[[int], list[Measured]], scale: Scale) -> Iter
             yield results, other_cores
 
 
-def run_round(row: Row, sides: Sequence[Side], scale: Scale, filler: Filler | None, number: int) -> list[Measured]:
+def run_round(row: Row, sides: Sequence[Side], scale: Scale, filler: Filler | None, number: int) -> Round:
     results = []
     for side in sides:
         # Other rows write too little to need it, and filling disturbs the round that follows.
@@ -273,7 +275,7 @@ def run_round(row: Row, sides: Sequence[Side], scale: Scale, filler: Filler | No
         results.append(row.measure(side, scale, number))
         figures = ", ".join(f"{value:,.4g} {figure.unit}" for figure, value in results[-1].values.items())
         say(f"{row.name}: round {number + 1} {side.name}: {figures}")
-    return results
+    return results, row.ceilings(sides[0]) if isinstance(row, HasCeilings) else {}
 
 
 def warm_up_jvms(row: Row, side: Side, scale: Scale) -> float | None:
