@@ -127,9 +127,12 @@ def test_ctrl_c_ends_a_command_whose_broker_does_not_answer(command: list[str]) 
     with ExitStack() as stack:
         silent = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
         address = f"127.0.0.1:{silent.getsockname()[1]}"
+        # Another test's client may still try this port. Its request does not mean that the command has started.
+        stack.enter_context(socket.create_connection(silent.getsockname())).sendall(b"another client")
+        options = ["-b", address, "--timeout", "3600", "-X", "client.id=interrupted"]
         process = stack.enter_context(
             subprocess.Popen(
-                [sys.executable, "-m", "moldau", *command, "-b", address, "--timeout", "3600"],
+                [sys.executable, "-m", "moldau", *command, *options],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
@@ -137,8 +140,8 @@ def test_ctrl_c_ends_a_command_whose_broker_does_not_answer(command: list[str]) 
         )
         stack.callback(process.kill)
         waiting = b""
-        while not waiting:  # the first connection only looks whether somebody listens
-            waiting = stack.enter_context(silent.accept()[0]).recv(1)
+        while b"interrupted" not in waiting:
+            waiting = stack.enter_context(silent.accept()[0]).recv(4096)
         process.send_signal(signal.SIGINT)
         assert process.wait(60) == 130
 
