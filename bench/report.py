@@ -91,10 +91,6 @@ def page_figures(results: Sequence[Result]) -> str:
         f"![All ratios, by peer. The tables below have the same figures.](../images/{CHART.name})",
         table(("", "peer", "Moldau", "ratio", "target", "met", "limit"), rows),
     ]
-    if unchecked := sum(result.get("commit") is None for result in results):
-        parts.append(
-            f"† {unchecked} figures were stored without the checks of the [method](#method). Do not rely on them."
-        )
     return "\n\n".join([*parts, "## All figures", all_figures(results)])
 
 
@@ -117,7 +113,7 @@ def verdict(result: Result) -> tuple[str, str, str]:
         bounds.append(f"Moldau < {result['limit']} {result['unit']}")
     ratio = "" if result["ratio"] is None else f"{result['ratio']:.2f}"
     met = {True: "yes", False: "**no**", None: ""}[result["met"]]
-    return ratio if result.get("commit") else f"{ratio}†", ", ".join(bounds), met
+    return ratio, ", ".join(bounds), met
 
 
 def ceiling(result: Result) -> str:
@@ -134,7 +130,7 @@ def cells(result: Result) -> tuple[str, ...]:
         f"{result['spread']:.0%}",
         "" if result["jit_cores"] is None else f"{result['jit_cores']:.0%}",
         str(result["rounds"]),
-        result.get("commit") or "",
+        result["commit"],
         ceiling(result),
     )
 
