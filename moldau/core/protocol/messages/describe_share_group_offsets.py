@@ -1,0 +1,55 @@
+"""DescribeShareGroupOffsets (API key 90): start offsets and lag of share groups. Declarations only."""
+
+from __future__ import annotations
+
+from moldau.core.protocol.schema import array, int16, int32, int64, message, string, struct, uuid
+
+
+@struct
+class DescribeShareGroupOffsetsRequestTopic:
+    topic_name: str = string(entity="topicName")
+    partitions: list[int] = array(int32())
+
+
+@struct
+class DescribeShareGroupOffsetsRequestGroup:
+    group_id: str = string(entity="groupId")
+    topics: list[DescribeShareGroupOffsetsRequestTopic] | None = array(
+        DescribeShareGroupOffsetsRequestTopic, nullable="0+"
+    )
+
+
+@message("request", 90, "0-1", flexible="0+")
+class DescribeShareGroupOffsetsRequest:
+    groups: list[DescribeShareGroupOffsetsRequestGroup] = array(DescribeShareGroupOffsetsRequestGroup)
+
+
+@struct
+class DescribeShareGroupOffsetsResponsePartition:
+    partition_index: int = int32()
+    start_offset: int = int64()
+    leader_epoch: int = int32()
+    lag: int = int64("1+", default=-1, ignorable=True)
+    error_code: int = int16()
+    error_message: str | None = string(nullable="0+", default=None)
+
+
+@struct
+class DescribeShareGroupOffsetsResponseTopic:
+    topic_name: str = string(entity="topicName")
+    topic_id: bytes = uuid()
+    partitions: list[DescribeShareGroupOffsetsResponsePartition] = array(DescribeShareGroupOffsetsResponsePartition)
+
+
+@struct
+class DescribeShareGroupOffsetsResponseGroup:
+    group_id: str = string(entity="groupId")
+    topics: list[DescribeShareGroupOffsetsResponseTopic] = array(DescribeShareGroupOffsetsResponseTopic)
+    error_code: int = int16()
+    error_message: str | None = string(nullable="0+", default=None)
+
+
+@message("response", 90, "0-1", flexible="0+")
+class DescribeShareGroupOffsetsResponse:
+    throttle_time_ms: int = int32()
+    groups: list[DescribeShareGroupOffsetsResponseGroup] = array(DescribeShareGroupOffsetsResponseGroup)

@@ -1,0 +1,45 @@
+"""ReadShareGroupStateSummary (API key 87): the progress of share-partitions. Declarations only."""
+
+from __future__ import annotations
+
+from moldau.core.protocol.schema import array, int16, int32, int64, message, string, struct, uuid
+
+
+@struct
+class PartitionData:
+    partition: int = int32()
+    leader_epoch: int = int32()
+
+
+@struct
+class ReadStateSummaryData:
+    topic_id: bytes = uuid()
+    partitions: list[PartitionData] = array(PartitionData)
+
+
+@message("request", 87, "0-1", flexible="0+")
+class ReadShareGroupStateSummaryRequest:
+    group_id: str = string()
+    topics: list[ReadStateSummaryData] = array(ReadStateSummaryData)
+
+
+@struct
+class PartitionResult:
+    partition: int = int32()
+    error_code: int = int16()
+    error_message: str | None = string(nullable="0+", default=None)
+    state_epoch: int = int32()
+    leader_epoch: int = int32()
+    start_offset: int = int64()
+    delivery_complete_count: int = int32("1+", default=-1, ignorable=True)
+
+
+@struct
+class ReadStateSummaryResult:
+    topic_id: bytes = uuid()
+    partitions: list[PartitionResult] = array(PartitionResult)
+
+
+@message("response", 87, "0-1", flexible="0+")
+class ReadShareGroupStateSummaryResponse:
+    results: list[ReadStateSummaryResult] = array(ReadStateSummaryResult)
