@@ -16,6 +16,7 @@ from moldau.core.base.errors import CorruptData, ErrorCode
 from moldau.core.base.java_order import string_hash
 from moldau.core.base.pending import Pending
 from moldau.core.protocol import codec
+from moldau.core.protocol.schema import schema_of
 
 T = TypeVar("T")
 
@@ -57,6 +58,12 @@ def leading_int16(data: bytes) -> int:
         raise CorruptData(f"a record needs at least 2 bytes, but has {len(data)}")
     number: int = _INT16.unpack_from(data)[0]
     return number
+
+
+def encode_record(key: object, value: object) -> CoordinatorRecord:
+    """Encode a declared key with its type, and its value in version 0. None makes a tombstone."""
+    encoded = _INT16.pack(schema_of(type(key)).key) + codec.encoder(type(key), 0)(key)
+    return CoordinatorRecord(encoded, None if value is None else _INT16.pack(0) + codec.encoder(type(value), 0)(value))
 
 
 def decode_value(message: type[T], value: bytes, newest: int) -> T:

@@ -236,6 +236,11 @@ class LogConfig:
         doc="synced: acks=all is acknowledged when the records are synced to the disk. page-cache: when they are "
         "written, as in Kafka.",
     )
+    takes_dead_letters: bool = option(
+        "errors.deadletterqueue.group.enable",
+        False,
+        doc="Whether share groups may write their dead letters to this topic.",
+    )
     append_condition: str = option(
         "moldau.append.condition",
         "none",

@@ -20,6 +20,7 @@ from moldau.security.tenants.settings import TENANT_VERSION
 METADATA_VERSION = "metadata.version"
 KRAFT_VERSION = "kraft.version"
 GROUP_VERSION = "group.version"  # 1: consumer groups of KIP-848
+SHARE_VERSION = "share.version"  # 1: share groups of KIP-932
 TRANSACTION_VERSION = "transaction.version"
 ELIGIBLE_REPLICAS_VERSION = "eligible.leader.replicas.version"  # 1: KIP-966
 LOG_ENDS_VERSION = "moldau.log.ends.version"  # never finalized: a broker that supports it reports its log ends
@@ -33,6 +34,7 @@ SUPPORTED = {
     METADATA_VERSION: FeatureRange(METADATA_LEVEL, METADATA_LEVEL),
     KRAFT_VERSION: FeatureRange(0, 1),
     GROUP_VERSION: FeatureRange(0, 1),
+    SHARE_VERSION: FeatureRange(0, 1),
     TRANSACTION_VERSION: FeatureRange(0, TRANSACTION_LEVEL),
     ELIGIBLE_REPLICAS_VERSION: FeatureRange(0, 1),
 }
@@ -41,7 +43,7 @@ SUPPORTED = {
 NODE_FEATURES = {**SUPPORTED, TENANT_VERSION: FeatureRange(0, 1)}
 LOG_ENDS = {LOG_ENDS_VERSION: FeatureRange(0, 1)}  # brokers register with this too
 
-UNSUPPORTED_FEATURES = ("share.version", "streams.version")  # Apache Kafka's other features
+UNSUPPORTED_FEATURES = ("streams.version",)  # Apache Kafka's other features
 
 NEEDS_TENANTS = (
     "The cluster has tenants, so a node can join it only if it has an authorizer (authorizer.class.name) and runs a "
@@ -54,6 +56,7 @@ DISABLED_RANGE = FeatureRange(0, 0)  # the supported range of an unknown feature
 DEFAULT_LEVELS = {
     METADATA_VERSION: METADATA_LEVEL,
     GROUP_VERSION: 1,
+    SHARE_VERSION: 1,
     TRANSACTION_VERSION: TRANSACTION_LEVEL,
     ELIGIBLE_REPLICAS_VERSION: 1,
 }

@@ -150,6 +150,14 @@ class Partition(LocalReplica):
         in_sync = self.in_sync
         return in_sync is not None and len(in_sync.isr) < self._min_isr(in_sync)
 
+    def would_skip_damage(self, offset: int) -> bool:
+        """Whether a consumer at `offset` would skip records that are missing here and that another replica has."""
+        damage, in_sync = self.log.damage, self.in_sync
+        if damage is None or damage.kind is DamageKind.CORRUPT:  # the read itself stops at a broken batch
+            return False
+        is_replaceable = in_sync is not None and len(in_sync.isr) > 1
+        return damage.kind is DamageKind.TAIL or (is_replaceable and damage.start <= offset < damage.end)
+
     def _min_isr(self, in_sync: IsrState) -> int:
         return min(self.log.config.min_insync_replicas, len(in_sync.replicas))
 
@@ -333,6 +341,16 @@ class Partition(LocalReplica):
         """
         begun = 0 if self.in_sync is None else min(self.in_sync.epoch_start, self.log.written_offset)
         return self.log.batches(self.log.start_offset, max(self.high_watermark, begun))
+
+    def prune(self, offset: int, replaced_by: int) -> bool:
+        """Delete the records below `offset` if those below `replaced_by` are synced; else start that sync."""
+        if self.log.offline or isinstance(self.log.writes.in_flight, PausedWrite):
+            return False
+        if self.log.synced_offset < replaced_by:
+            self.log.writer.request_sync(self.log)
+            return False
+        self.log.advance_start_offset(offset)
+        return True
 
     # -- LogListener
 

@@ -95,7 +95,7 @@ class BrokerServer:
         self.member.register_controller(random_uuid(env.random(16)))
         self.storage = NodeStorage(env, self.directories, self.controller, self.member.lifecycle, self.live, self._fail)
         self.replicas = self._make_replica_manager()
-        self.coordinators = Coordinators(env, self.controller, self.replicas)
+        self.coordinators = Coordinators(env, self.controller, self.replicas, view)
         self.replicas.on_became_leader = self.coordinators.on_partition_led
         self.controller.on_image.append(self._image_changed)
 
@@ -235,6 +235,7 @@ class BrokerServer:
     def _settings_changed(self, configs: NodeConfig) -> None:
         """Pass dynamically changed settings to the parts that keep a config."""
         self.coordinators.groups.reconfigure(configs.groups)
+        self.coordinators.groups.configure_share_groups(configs.share)
         self.storage.reconfigure(configs)
         if self._is_assembled:
             self.handling.reconfigure(configs)

@@ -14,10 +14,9 @@ librdkafka's synonyms are accepted, and its `error` means `earliest`.
 
 from __future__ import annotations
 
-import re
-
 from moldau.client.consumer.start_offset import milliseconds
 from moldau.client.model import EARLIEST, LATEST
+from moldau.core.base.durations import reset_duration_ms
 
 SETTING = "auto.offset.reset"
 
@@ -26,11 +25,6 @@ _NAMED = {
     **dict.fromkeys(("earliest", "smallest", "beginning", "error"), EARLIEST),
     **dict.fromkeys(("latest", "largest", "end"), LATEST),
 }
-_DURATION = re.compile(
-    r"P(?=.)(?:(\d{1,15})D)?(?:T(?=.)(?:(\d{1,15})H)?(?:(\d{1,15})M)?(?:(\d{1,15}(?:\.\d{1,9})?)S)?)?",
-    re.ASCII | re.IGNORECASE,
-)
-_UNITS_MS = (86_400_000, 3_600_000, 60_000, 1000)
 
 
 def start_timestamp(text: str, now_ms: int) -> int:
@@ -40,9 +34,8 @@ def start_timestamp(text: str, now_ms: int) -> int:
     kind, _, argument = text.partition(":")
     if kind == "by_time":
         return milliseconds(argument)
-    if kind == "by_duration" and (duration := _DURATION.fullmatch(argument)):
-        parts = zip(duration.groups("0"), _UNITS_MS, strict=True)
-        return max(0, now_ms - round(sum(float(number) * unit_ms for number, unit_ms in parts)))
+    if (duration_ms := reset_duration_ms(text)) is not None:
+        return max(0, now_ms - duration_ms)
     raise ValueError(
         "The value must be earliest, latest, by_duration:PnDTnHnMn.nS (such as by_duration:PT2H), "
         "or by_time:TIME (such as by_time:2026-01-31T08:00:00Z)"

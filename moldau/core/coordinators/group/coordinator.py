@@ -37,9 +37,13 @@ from moldau.core.coordinators.group.requests import (
     SyncResult,
 )
 from moldau.core.coordinators.group.shard import GroupShard
+from moldau.core.coordinators.group.share.group import ShareGroup
+from moldau.core.coordinators.group.share.heartbeats import ShareHeartbeat
+from moldau.core.coordinators.group.share.manager import GroupChange, ShareHeartbeatResult
 from moldau.core.coordinators.pending_results import gather_pending, map_pending
 from moldau.core.coordinators.runtime import CoordinatorReply, CoordinatorRuntime
 from moldau.core.coordinators.shard import ClockReading, CoordinatorResult, ShardLog, java_hash, partition_of_hash
+from moldau.core.coordinators.share.config import ShareConfig
 from moldau.core.metadata.image.metadata_image import MetadataImage
 
 T = TypeVar("T")
@@ -90,6 +94,9 @@ class GroupCoordinator:
     def reconfigure(self, config: GroupConfig) -> None:
         """Apply the one dynamic setting."""
         self._world.assignment_interval_ms = config.consumer_assignment_interval_ms
+
+    def configure_share_groups(self, config: ShareConfig) -> None:
+        self._world.share_config = config
 
     def on_topics_deleted(self, topics: Iterable[str]) -> None:
         names = frozenset(topics)
@@ -157,6 +164,34 @@ class GroupCoordinator:
         """ConsumerGroupHeartbeat (KIP-848). The handler has validated the request."""
         return self._ask(request.group_id, lambda shard, waiter, now: shard.consumer_heartbeat(request, waiter, now))
 
+    # Share groups
+
+    def share_heartbeat(
+        self, request: ShareHeartbeat
+    ) -> ShareHeartbeatResult | Refusal | Pending[ShareHeartbeatResult | Refusal]:
+        """ShareGroupHeartbeat. The handler has validated the request."""
+        reply: Any = self._ask(
+            request.group_id, lambda shard, waiter, now: shard.shares.heartbeat(request, waiter, now)
+        )
+        return map_pending(reply, _as_refusal)
+
+    def change_share_group(
+        self, group_id: str, change: GroupChange, *, create: bool = False
+    ) -> ShareGroup | Refusal | Pending[ShareGroup | Refusal]:
+        """Store what `change` does to the group's draft, and return that draft once it is committed."""
+        reply: Any = self._ask(
+            group_id, lambda shard, waiter, _now: shard.shares.change(group_id, change, waiter, create=create)
+        )
+        return map_pending(reply, _as_refusal)
+
+    def share_group(self, group_id: str) -> ShareGroup | Refusal | Pending[ShareGroup | Refusal]:
+        """A copy of the committed group."""
+        return self.change_share_group(group_id, lambda _draft, _image: None)
+
+    def is_share_group(self, group_id: str) -> bool:
+        shard = self._runtime.look(self.partition_for(group_id))
+        return shard is not None and group_id in shard.shares.by_id
+
     # Offsets
 
     def commit(self, request: OffsetCommitParams) -> CoordinatorReply[list[ErrorCode]]:
@@ -223,7 +258,7 @@ class GroupCoordinator:
     def would_create(self, group_id: str) -> bool:
         """Whether this broker coordinates the group, and does not have it."""
         shard = self._runtime.look(self.partition_for(group_id))
-        return shard is not None and group_id not in shard.groups and group_id not in shard.consumers.by_id
+        return shard is not None and not shard.has(group_id)
 
     def shards(self) -> list[GroupShard]:
         """The loaded shards, including uncommitted state. For metrics; read-only."""
@@ -233,6 +268,10 @@ class GroupCoordinator:
         self, group_id: str, decide: Callable[[GroupShard, Pending[T | ErrorCode], ClockReading], CoordinatorResult]
     ) -> CoordinatorReply[T]:
         return self._runtime.ask(self.partition_for(group_id), decide)
+
+
+def _as_refusal(reply: Any) -> Any:
+    return Refusal(reply) if isinstance(reply, ErrorCode) else reply
 
 
 def _fetch_refusal(answer: list[FetchedTopic] | ErrorCode) -> list[FetchedTopic] | ErrorCode:

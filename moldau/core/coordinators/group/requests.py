@@ -21,6 +21,7 @@ NO_EPOCH = -1
 # Group types, as ListGroups names them.
 CLASSIC_TYPE = "classic"
 CONSUMER_TYPE = "consumer"
+SHARE_TYPE = "share"
 # Internal result for a group that exists but is of the other type. Handlers never send this code for it.
 WRONG_GROUP_TYPE = ErrorCode.INCONSISTENT_GROUP_PROTOCOL
 

@@ -23,7 +23,7 @@ from moldau.core.coordinators.group.consumer.manager import ConsumerGroupManager
 from moldau.core.coordinators.group.consumer.migration import tombstones
 from moldau.core.coordinators.group.consumer.records import ConsumerGroupChange
 from moldau.core.coordinators.group.consumer.records import parse as parse_change
-from moldau.core.coordinators.group.consumer.requests import ConsumerHeartbeatParams
+from moldau.core.coordinators.group.consumer.requests import ConsumerHeartbeatParams, ConsumerHeartbeatResult
 from moldau.core.coordinators.group.offset_expiry import OffsetExpiry
 from moldau.core.coordinators.group.offsets import OffsetStore
 from moldau.core.coordinators.group.records import GroupKey, OffsetAndMetadata, OffsetKey
@@ -41,6 +41,7 @@ from moldau.core.coordinators.group.requests import (
     RequestedPartitions,
     SyncParams,
 )
+from moldau.core.coordinators.group.share.manager import ShareGroupManager
 from moldau.core.coordinators.group.states import ClassicGroupState
 from moldau.core.coordinators.shard import ClockReading, CoordinatorRecord, CoordinatorResult, read_result
 from moldau.core.coordinators.timers import CoordinatorTimers
@@ -55,7 +56,7 @@ _OFFSETS_TIMER: TimerKey = (TimerKind.OFFSETS, "", "")
 class GroupShard:
     """Groups by id, and their offsets."""
 
-    __slots__ = ("_config", "_expiry", "_new_uuid", "_timers", "consumers", "groups", "offsets")
+    __slots__ = ("_config", "_expiry", "_new_uuid", "_timers", "consumers", "groups", "offsets", "shares")
 
     def __init__(self, config: GroupConfig, new_uuid: Callable[[], str], world: GroupEnvironment | None = None) -> None:
         self.groups: dict[str, ClassicGroup] = {}
@@ -63,15 +64,21 @@ class GroupShard:
         self._config = config
         self._new_uuid = new_uuid
         self._timers: CoordinatorTimers[TimerKey] = CoordinatorTimers()
-        self.consumers = ConsumerGroupManager(config, world or GroupEnvironment(), self._timers, new_uuid)
+        world = world or GroupEnvironment()
+        self.shares = ShareGroupManager(world, self._timers, self.has)
+        self.consumers = ConsumerGroupManager(config, world, self._timers, new_uuid)
         self._expiry = OffsetExpiry(self.groups, self.consumers, self.offsets, config)
+
+    def has(self, group_id: str) -> bool:
+        """Whether there is a group of any type."""
+        return group_id in self.groups or group_id in self.consumers.by_id or group_id in self.shares.by_id
 
     # Members
 
     def create(self, group_id: str, now: ClockReading) -> CoordinatorResult:
         """Create a classic group if needed, so that the following join is decided against it."""
         consumers = self.consumers.by_id.get(group_id)
-        if group_id in self.groups or (consumers is not None and consumers.subscriptions):
+        if consumers.subscriptions if consumers is not None else self.has(group_id):
             return CoordinatorResult()
         # An empty KIP-848 group is replaced.
         return CoordinatorResult(
@@ -83,6 +90,8 @@ class GroupShard:
         group = self.groups.get(request.group_id)
         if group is None and request.group_id in self.consumers.by_id:
             out.reply(waiter, self.consumers.join(request, now, out))
+        elif request.group_id in self.shares.by_id:
+            out.reply(waiter, JoinResult(error=ErrorCode.INCONSISTENT_GROUP_PROTOCOL, member_id=NO_MEMBER))
         elif group is None:
             # `create` runs for every valid new member, so without a member id the protocols were invalid.
             is_new = request.member_id == NO_MEMBER
@@ -137,6 +146,9 @@ class GroupShard:
         self, request: ConsumerHeartbeatParams, waiter: Waiter, now: ClockReading
     ) -> CoordinatorResult:
         """Handle ConsumerGroupHeartbeat. Replies with a `ConsumerHeartbeatResult`."""
+        if request.group_id in self.shares.by_id:
+            text = f"Group {request.group_id} is not a consumer group."
+            return read_result(waiter, ConsumerHeartbeatResult(ErrorCode.GROUP_ID_NOT_FOUND, text))
         out = CoordinatorResult()
         out.reply(waiter, self.consumers.heartbeat(request, self.groups.get(request.group_id), now, out))
         return out
@@ -169,6 +181,8 @@ class GroupShard:
         return out
 
     def _check_commit(self, request: OffsetCommitParams, now: ClockReading) -> ErrorCode:
+        if request.group_id in self.shares.by_id:
+            return ErrorCode.GROUP_ID_NOT_FOUND
         if request.transactional and (request.generation, request.member_id, request.instance_id) == (
             -1,
             NO_MEMBER,
@@ -267,17 +281,19 @@ class GroupShard:
     def describe(self, group_id: str, waiter: Waiter) -> CoordinatorResult:
         """Replies with a `ClassicGroupDescription`, GROUP_ID_NOT_FOUND or WRONG_GROUP_TYPE."""
         group = self.groups.get(group_id)
-        error = WRONG_GROUP_TYPE if group_id in self.consumers.by_id else ErrorCode.GROUP_ID_NOT_FOUND
+        error = WRONG_GROUP_TYPE if self.has(group_id) else ErrorCode.GROUP_ID_NOT_FOUND
         return read_result(waiter, error if group is None else describe_classic_group(group))
 
     def describe_consumers(self, group_id: str, waiter: Waiter) -> CoordinatorResult:
         """Replies with a `ConsumerGroupDescription`, GROUP_ID_NOT_FOUND or WRONG_GROUP_TYPE."""
-        error = WRONG_GROUP_TYPE if group_id in self.groups else ErrorCode.GROUP_ID_NOT_FOUND
+        error = WRONG_GROUP_TYPE if self.has(group_id) else ErrorCode.GROUP_ID_NOT_FOUND
         return read_result(waiter, self.consumers.describe(group_id) or error)
 
     def list_groups(self, waiter: Waiter) -> CoordinatorResult:
         """Replies with a list of `GroupOverview`."""
-        return read_result(waiter, [*map(group_overview, self.groups.values()), *self.consumers.listed()])
+        return read_result(
+            waiter, [*map(group_overview, self.groups.values()), *self.consumers.listed(), *self.shares.listed()]
+        )
 
     # Time
 
@@ -296,7 +312,9 @@ class GroupShard:
             self._timers.set(_OFFSETS_TIMER, now.monotonic_ms + self._expiry.step(now.wall_ms, out))
             return out
         group = self.groups.get(group_id)
-        if group is None:
+        if group_id in self.shares.by_id:
+            self.shares.expire(group_id, member_id, out)
+        elif group is None:
             self.consumers.expire(kind, group_id, member_id, now, out)
         elif kind is TimerKind.SESSION:
             group.on_session_timeout(member_id, now, out)
@@ -345,13 +363,19 @@ class GroupShard:
             self._replay_group(key.group_id, record.value)
         elif (change := parse_change(record)) is not None:
             self._replay_consumers(change)
+        else:
+            self.shares.replay(record)
 
     def loaded(self, now: ClockReading) -> CoordinatorResult:
         """Loading is complete: restart all sessions."""
         out = CoordinatorResult()
         for group in self.groups.values():
             group.loaded(now, out)
+        # Releases without share groups skipped their records, so another group may have taken the id since.
+        for group_id in self.shares.by_id.keys() & {*self.groups, *self.consumers.by_id}:
+            del self.shares.by_id[group_id]
         self.consumers.loaded(now)
+        self.shares.loaded(now)
         self._timers.set(_OFFSETS_TIMER, now.monotonic_ms + self._config.offsets_retention_check_interval_ms)
         return out
 

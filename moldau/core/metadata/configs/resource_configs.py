@@ -1,6 +1,6 @@
 """Configs of groups and client metrics subscriptions: Kafka 4.3's options and their validation. Pure.
 
-Only the `consumer.` group configs have an effect. The others are stored, validated and described.
+The `streams.` group configs and the subscriptions have no effect. They are only stored, validated and described.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from moldau.core.base.durations import reset_duration_ms
 from moldau.core.base.errors import ConfigError, ErrorCode, Refusal
 from moldau.core.base.options import Option, int32_option, option, parse, table
 
@@ -23,7 +24,7 @@ _MATCHED = frozenset(
 
 
 def _offset_reset(text: str) -> str | None:
-    if text in ("earliest", "latest") or re.fullmatch(r"by_duration:P.+", text):
+    if text in ("earliest", "latest") or reset_duration_ms(text) is not None:
         return None
     return (
         f"Invalid value `{text}` for configuration share.auto.offset.reset. The value must be either 'earliest', "
@@ -32,7 +33,7 @@ def _offset_reset(text: str) -> str | None:
 
 
 def _number(key: str, default: int, doc: str, at_least: int = 1) -> int:
-    served = key.startswith("consumer.")
+    served = not key.startswith("streams.")
     number: int = int32_option(key, default, at_least=at_least, acted_on=served, doc=doc)
     return number
 
@@ -70,21 +71,28 @@ class GroupSettings:
         "share.auto.offset.reset",
         "latest",
         check=_offset_reset,
-        acted_on=False,
         doc="Where a new share group begins to read.",
     )
     share_isolation_level: str = option(
         "share.isolation.level",
         "read_uncommitted",
         choices=("read_committed", "read_uncommitted"),
-        acted_on=False,
         doc="Whether share groups read records of open transactions.",
     )
     share_renew_acknowledge_enable: bool = option(
         "share.renew.acknowledge.enable",
         True,
-        acted_on=False,
         doc="Whether members of share groups may extend the lock of a record.",
+    )
+    dead_letter_topic: str = option(
+        "errors.deadletterqueue.topic.name",
+        "",
+        doc="The topic that gets the records which a share group rejects or has delivered too often.",
+    )
+    dead_letter_copy: bool = option(
+        "errors.deadletterqueue.copy.record.enable",
+        False,
+        doc="Whether a dead letter has the record's key, value and headers, and not only its offset.",
     )
     streams_session_timeout_ms: int = _number(
         "streams.session.timeout.ms", 45_000, "The session timeout of members of a streams group."
@@ -175,6 +183,8 @@ def group_problem(name: str, settings: Mapping[str, str], limits: Mapping[str, i
     except ConfigError as error:
         return Refusal(ErrorCode.INVALID_CONFIG, str(error))
     for bound in _BOUNDS:
+        if bound.key not in settings:  # the broker's default applies
+            continue
         value = getattr(config, rows[bound.key].field)
         if value < limits.get(bound.lowest_name, bound.lowest):
             text = f"{bound.key} must be greater than or equal to {bound.lowest_name}"

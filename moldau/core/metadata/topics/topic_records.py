@@ -27,6 +27,7 @@ from moldau.core.protocol.stored.metadata import (
 
 # Kafka's limit on the records of one atomic operation.
 OPERATIONS_MAX = 10_000
+UNKNOWN_PARTITION = Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "This server does not host this topic-partition.")
 
 _NO_LEADER_CHANGE = -2
 _NO_RECOVERY_STATE_CHANGE = -1
@@ -98,7 +99,7 @@ def _distinct(doomed: Sequence[TopicToDelete]) -> tuple[list[TopicDeletionResult
 def _unknown(entry: TopicToDelete) -> Refusal:
     if entry.name is None:
         return Refusal(ErrorCode.UNKNOWN_TOPIC_ID, "This server does not host this topic ID.")
-    return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "This server does not host this topic-partition.")
+    return UNKNOWN_PARTITION
 
 
 def _replay_topic(draft: MetadataDelta, record: TopicRecord) -> None:

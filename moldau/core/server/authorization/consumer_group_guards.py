@@ -1,17 +1,13 @@
-"""Guards for the consumer group APIs of KIP-848."""
+"""Guards for the heartbeats and descriptions of consumer groups (KIP-848) and share groups."""
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.coordinators.pending_results import map_pending
-from moldau.core.protocol.messages.consumer_group_describe import (
-    ConsumerGroupDescribeRequest,
-    ConsumerGroupDescribeResponse,
-    DescribedGroup,
-)
-from moldau.core.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
+from moldau.core.protocol.messages import consumer_group_describe, share_group_describe
 from moldau.core.server.authorization.access_check import AccessCheck
 from moldau.core.server.dispatch.api_registry import Handler
 from moldau.core.server.dispatch.context import RequestContext
@@ -20,7 +16,7 @@ from moldau.security.acl import AclOperation, AclResourceType
 HIDDEN_TOPICS = "The group has described topic(s) that the client is not authorized to describe."
 
 
-def heartbeat(handler: Handler, ctx: RequestContext, request: ConsumerGroupHeartbeatRequest, version: int) -> Any:
+def heartbeat(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
     """READ on the group, DESCRIBE on each topic that is subscribed by its name."""
     ask = AccessCheck(ctx)
     if not ask.group(AclOperation.READ, request.group_id):
@@ -30,18 +26,14 @@ def heartbeat(handler: Handler, ctx: RequestContext, request: ConsumerGroupHeart
     return handler(ctx, request, version)
 
 
-def describe(handler: Handler, ctx: RequestContext, request: ConsumerGroupDescribeRequest, version: int) -> Any:
+def _describe(row: type[Any], handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
     """DESCRIBE on each group and on all topics assigned to its members."""
     ask = AccessCheck(ctx)
     refused = {name for name in request.group_ids if not ask.group(AclOperation.DESCRIBE, name)}
-    rows = [
-        DescribedGroup(ErrorCode.GROUP_AUTHORIZATION_FAILED, group_id=name)
-        for name in request.group_ids
-        if name in refused
-    ]
+    rows = [row(ErrorCode.GROUP_AUTHORIZATION_FAILED, group_id=name) for name in request.group_ids if name in refused]
     request.group_ids = [name for name in request.group_ids if name not in refused]
 
-    def look(answer: ConsumerGroupDescribeResponse) -> ConsumerGroupDescribeResponse:
+    def look(answer: Any) -> Any:
         answer.groups = rows + [_described(ask, group) for group in answer.groups]
         if request.include_authorized_operations:
             for group in answer.groups:
@@ -52,13 +44,17 @@ def describe(handler: Handler, ctx: RequestContext, request: ConsumerGroupDescri
     return map_pending(handler(ctx, request, version), look)
 
 
-def _described(ask: AccessCheck, group: DescribedGroup) -> DescribedGroup:
+def _described(ask: AccessCheck, group: Any) -> Any:
     topics = {
         topic.topic_name
         for member in group.members
-        for assignment in (member.assignment, member.target_assignment)
+        for assignment in (member.assignment, getattr(member, "target_assignment", member.assignment))
         for topic in assignment.topic_partitions
     }
     if all(ask.topic(AclOperation.DESCRIBE, name) for name in topics):
         return group
-    return DescribedGroup(ErrorCode.TOPIC_AUTHORIZATION_FAILED, HIDDEN_TOPICS, group.group_id)
+    return type(group)(ErrorCode.TOPIC_AUTHORIZATION_FAILED, HIDDEN_TOPICS, group.group_id)
+
+
+describe_consumer_groups = partial(_describe, consumer_group_describe.DescribedGroup)
+describe_share_groups = partial(_describe, share_group_describe.DescribedGroup)

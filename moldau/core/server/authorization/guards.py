@@ -12,6 +12,7 @@ from moldau.core.server.authorization import (
     consumer_group_guards,
     group_guards,
     metadata_guards,
+    share_guards,
     topic_guards,
     transaction_guards,
     user_guards,
@@ -96,14 +97,22 @@ GUARDS: dict[int, Guard | None] = {
     66: transaction_guards.list_all,
     67: cluster(AclOperation.CLUSTER_ACTION),  # AllocateProducerIds
     68: consumer_group_guards.heartbeat,
-    69: consumer_group_guards.describe,
+    69: consumer_group_guards.describe_consumer_groups,
     70: cluster(AclOperation.CLUSTER_ACTION),  # ControllerRegistration
     73: cluster(AclOperation.CLUSTER_ACTION),  # AssignReplicasToDirs
     74: cluster_guards.list_config_resources,
     75: metadata_guards.describe_topic_partitions,
+    76: consumer_group_guards.heartbeat,  # ShareGroupHeartbeat
+    77: consumer_group_guards.describe_share_groups,
+    78: share_guards.member,  # ShareFetch
+    79: share_guards.member,  # ShareAcknowledge
     80: real_cluster(AclOperation.ALTER),  # AddRaftVoter
     81: real_cluster(AclOperation.ALTER),  # RemoveRaftVoter
     82: cluster(AclOperation.CLUSTER_ACTION),  # UpdateRaftVoter
+    **dict.fromkeys(range(83, 88), share_guards.state),
+    90: share_guards.describe_offsets,
+    91: share_guards.change_offsets(AclOperation.READ),  # AlterShareGroupOffsets
+    92: share_guards.change_offsets(AclOperation.DELETE),  # DeleteShareGroupOffsets
 }
 
 # Overrides for controller listeners.

@@ -12,7 +12,7 @@ from moldau.core.metadata import formatter
 from moldau.core.metadata.configs.config_view import ConfigView
 from moldau.core.metadata.controller.quorum_controller import ControllerSettings, QuorumController
 from moldau.core.metadata.topics.topic_creation import NewTopic, TopicDefaults
-from moldau.core.metadata.topics.topic_names import CLUSTER_METADATA
+from moldau.core.metadata.topics.topic_names import CLUSTER_METADATA, SHARE_STATE
 from moldau.core.net.node_client import NodeAddress
 from moldau.core.quorum.driver import QuorumDriver
 from moldau.core.quorum.environment import QuorumEnvironment, QuorumNodes
@@ -72,7 +72,7 @@ def make_controller(
         TopicDefaults(config.num_partitions, config.default_replication_factor, home.ignores_case),
         _internal_topics(configs),
         formatter.read_bootstrap(env.files, home.path),
-        configs.groups.limits(),
+        configs.groups.limits() | configs.share.limits(),
         configs.controller,
         view.log_config,
         side_by_side=bool(config.shared_endpoints()),
@@ -99,13 +99,19 @@ def known_nodes(configs: NodeConfig, cluster_id: str) -> QuorumNodes:
 
 def _internal_topics(configs: NodeConfig) -> dict[str, NewTopic]:
     """How to create the coordinators' internal topics."""
-    groups, transactions = configs.groups, configs.transactions
+    groups, transactions, share = configs.groups, configs.transactions, configs.share
     return {
         TRANSACTIONS_TOPIC: NewTopic(
             TRANSACTIONS_TOPIC,
             transactions.topic_partitions,
             transactions.topic_replication_factor,
             configs=tuple(transactions.topic_configs().items()),
+        ),
+        SHARE_STATE: NewTopic(
+            SHARE_STATE,
+            share.topic_partitions,
+            share.topic_replication_factor,
+            configs=tuple(share.topic_configs().items()),
         ),
         OFFSETS_TOPIC: NewTopic(
             OFFSETS_TOPIC,

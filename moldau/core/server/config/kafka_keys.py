@@ -246,7 +246,7 @@ _REASONS: tuple[tuple[str, tuple[str, ...]], ...] = (
         ("client.quota.", "replication.quota.", "alter.log.dirs.replication."),
     ),
     ("the transaction coordinator does not use it", ("transaction.", "transactional.", "add.partitions.to.txn.")),
-    ("share groups are not supported", ("group.share.", "share.")),
+    ("share groups do not need it here", ("group.share.", "share.")),
     ("streams groups are not supported", ("group.streams.",)),
     (
         "both consumer group protocols are always enabled, and subscriptions follow every topic change",

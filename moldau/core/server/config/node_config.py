@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import Option, parse, table
 from moldau.core.coordinators.group.config import GroupConfig
+from moldau.core.coordinators.share.config import ShareConfig
 from moldau.core.coordinators.transaction.config import TransactionConfig
 from moldau.core.log.broker_config import TOPIC_CONFIG_SYNONYMS, CleanerConfig, topic_default_options, topic_defaults
 from moldau.core.log.config import DirectoryConfig, LogConfig
@@ -36,6 +37,7 @@ _TABLES: tuple[type[Any], ...] = (
     DirectoryConfig,
     CleanerConfig,
     GroupConfig,
+    ShareConfig,
     TransactionConfig,
     QuorumConfig,
     ReplicationConfig,
@@ -74,6 +76,7 @@ class NodeConfig:
     cluster: ClusterConfig = ClusterConfig()  # noqa: RUF009 - frozen
     controller: ControllerConfig = ControllerConfig()  # noqa: RUF009 - frozen
     tenant_limits: TenantLimitsConfig = TenantLimitsConfig()  # noqa: RUF009 - frozen
+    share: ShareConfig = ShareConfig()  # noqa: RUF009 - frozen
 
 
 def options() -> dict[str, Option]:
@@ -100,6 +103,8 @@ def parse_node_config(settings: Mapping[str, str]) -> NodeConfig:
     opened = broker.endpoints() + (broker.controller_endpoints() if CONTROLLER in broker.process_roles else [])
     groups = _pick(GroupConfig, settings)
     groups.check()
+    share = _pick(ShareConfig, settings)
+    share.check()
     return NodeConfig(
         broker,
         _pick(DirectoryConfig, settings),
@@ -128,6 +133,7 @@ def parse_node_config(settings: Mapping[str, str]) -> NodeConfig:
         cluster,
         _pick(ControllerConfig, settings),
         _pick(TenantLimitsConfig, settings),
+        share,
     )
 
 

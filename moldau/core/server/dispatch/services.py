@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from moldau.core.server.dispatch.api_registry import DispatchTable
     from moldau.core.server.dispatch.response_cache import ResponseCache
     from moldau.core.server.quotas.client_quotas import ClientQuotaManager
+    from moldau.core.server.share.services import ShareServices
     from moldau.core.server.tenant_limits.account import TenantAccount
     from moldau.core.server.tenant_limits.limiter import TenantLimiter
     from moldau.core.server.transactions.marker_writer import TxnMarkerWriter
@@ -61,6 +62,7 @@ class BrokerServices:
     marker_writer: TxnMarkerWriter
     fetch_sessions: FetchSessionCache
     cold_reads: Executor
+    share: ShareServices
     authorizer: Authorizer | None = None
     audit: AuditEventQueue | None = None
     trial: Callable[[Mapping[str, str]], str | None] | None = None  # checks new settings against the running broker

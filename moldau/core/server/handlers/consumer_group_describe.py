@@ -25,7 +25,7 @@ from moldau.core.protocol.messages.consumer_group_describe import (
 )
 from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
-from moldau.core.server.handlers.common.coordinators import GROUP_OPERATIONS, to_response
+from moldau.core.server.handlers.common.coordinators import GROUP_OPERATIONS, named_partitions, to_response
 from moldau.core.server.handlers.common.duplicates import limit_duplicates
 
 CLASSIC_MEMBER = 0
@@ -92,11 +92,4 @@ def _member(ctx: RequestContext, member: ConsumerMemberDescription) -> Member:
 
 
 def _assignment(ctx: RequestContext, partitions: Partitions) -> Assignment:
-    """Deleted topics have no name and are omitted. So are those that are no longer shared with the tenant."""
-    tenant = ctx.tenant
-    found = [(ctx.image.topics_by_id.get(topic_id), each) for topic_id, each in partitions.items()]
-    if tenant is not None:
-        found = [(topic, each) for topic, each in found if topic is not None and tenant.own_topic(topic.name)]
-    return Assignment(
-        [TopicPartitions(topic.id, topic.name, sorted(each)) for topic, each in found if topic is not None]
-    )
+    return Assignment([TopicPartitions(*topic) for topic in named_partitions(ctx, partitions)])

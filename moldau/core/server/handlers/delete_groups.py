@@ -26,5 +26,10 @@ def delete_groups(
     def respond(codes: list[ErrorCode]) -> DeleteGroupsResponse:
         return DeleteGroupsResponse(results=list(map(DeletableGroupResult, group_ids, codes)))
 
-    answers = gather_pending([ctx.groups.delete(group_id) for group_id in group_ids])
+    def delete(group_id: str) -> ErrorCode | Pending[ErrorCode]:
+        if ctx.groups.is_share_group(group_id):
+            return ctx.services.share.states.delete_group(group_id)
+        return ctx.groups.delete(group_id)
+
+    answers = gather_pending([delete(group_id) for group_id in group_ids])
     return with_weight(map_pending(answers, respond), len(group_ids))

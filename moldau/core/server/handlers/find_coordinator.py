@@ -1,6 +1,6 @@
-"""FindCoordinator v0-6: which broker coordinates a group, or a transaction.
+"""FindCoordinator v0-6: which broker coordinates a group, a transaction or a share-partition.
 
-v1: key types, messages. v3: flexible. v4: several keys. v6: share partitions, which are not supported.
+v1: key types, messages. v3: flexible. v4: several keys. v6: share-partitions.
 The first lookup creates the coordinator's internal topic, and the response waits for that.
 
 Deviations: Kafka returns COORDINATOR_NOT_AVAILABLE while it creates the topic.
@@ -13,7 +13,9 @@ from typing import NamedTuple
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC
+from moldau.core.coordinators.share.state import SharePartitionKey
 from moldau.core.coordinators.transaction.config import TRANSACTIONS_TOPIC
+from moldau.core.metadata.topics.topic_names import SHARE_STATE
 from moldau.core.protocol.messages.find_coordinator import (
     Coordinator,
     FindCoordinatorRequest,
@@ -24,7 +26,9 @@ from moldau.core.server.dispatch.context import RequestContext
 
 GROUP = 0
 TRANSACTION = 1
-TOPICS = {GROUP: OFFSETS_TOPIC, TRANSACTION: TRANSACTIONS_TOPIC}
+SHARE = 2
+SHARE_SINCE = 6
+TOPICS = {GROUP: OFFSETS_TOPIC, TRANSACTION: TRANSACTIONS_TOPIC, SHARE: SHARE_STATE}
 NO_NODE = -1
 
 
@@ -39,7 +43,7 @@ class CoordinatorAddress(NamedTuple):
 def find_coordinator(
     ctx: RequestContext, request: FindCoordinatorRequest, version: int
 ) -> FindCoordinatorResponse | Pending[FindCoordinatorResponse]:
-    topic = TOPICS.get(request.key_type)
+    topic = _topic(request.key_type, version)
     if topic is None or topic in ctx.image.topics_by_name:
         return _response(ctx, request, version)
     return ctx.controller.ensure_topics([topic]).map(lambda _outcome: _response(ctx, request, version))
@@ -48,9 +52,11 @@ def find_coordinator(
 def _response(ctx: RequestContext, request: FindCoordinatorRequest, version: int) -> FindCoordinatorResponse:
     if version >= 4:
         return FindCoordinatorResponse(
-            coordinators=[_coordinator(key, _find(ctx, request.key_type, key)) for key in request.coordinator_keys]
+            coordinators=[
+                _coordinator(key, _find(ctx, request.key_type, key, version)) for key in request.coordinator_keys
+            ]
         )
-    found = _find(ctx, request.key_type, request.key)
+    found = _find(ctx, request.key_type, request.key, version)
     return FindCoordinatorResponse(
         error_code=found.error,
         error_message=found.error.name,  # "NONE" on success, as in Kafka
@@ -64,12 +70,22 @@ def _coordinator(key: str, found: CoordinatorAddress) -> Coordinator:
     return Coordinator(key, found.node_id, found.host, found.port, found.error, "")
 
 
-def _find(ctx: RequestContext, key_type: int, key: str) -> CoordinatorAddress:
-    name = TOPICS.get(key_type)
+def _topic(key_type: int, version: int) -> str | None:
+    return None if key_type == SHARE and version < SHARE_SINCE else TOPICS.get(key_type)
+
+
+def _find(ctx: RequestContext, key_type: int, key: str, version: int) -> CoordinatorAddress:
+    name = _topic(key_type, version)
     if name is None:
         return CoordinatorAddress(ErrorCode.INVALID_REQUEST)
     topic = ctx.image.topics_by_name.get(name)
-    index = (ctx.groups if key_type == GROUP else ctx.services.transactions).partition_for(key)
+    if key_type == SHARE:
+        try:
+            index = ctx.services.share.coordinator.partition_for(SharePartitionKey.parse(key))
+        except ValueError:
+            return CoordinatorAddress(ErrorCode.INVALID_REQUEST)
+    else:
+        index = (ctx.groups if key_type == GROUP else ctx.services.transactions).partition_for(key)
     if topic is None or index >= len(topic.partitions):
         return CoordinatorAddress(ErrorCode.COORDINATOR_NOT_AVAILABLE)
     leader = topic.partitions[index].leader

@@ -19,9 +19,7 @@ from moldau.core.metadata.brokers.log_directories import offline_replicas
 from moldau.core.metadata.controller.controller_client import create_topics_request
 from moldau.core.metadata.image.metadata_image import MetadataImage, TopicImage
 from moldau.core.metadata.topics.topic_names import (
-    CONSUMER_OFFSETS,
     INTERNAL_TOPICS,
-    TRANSACTION_STATE,
     topic_name_problem,
 )
 from moldau.core.protocol import codec
@@ -44,8 +42,6 @@ WHOLE_ERROR_SINCE = 13
 WEIGHT_EACH = 300  # bytes of memory that one topic of a request takes
 CREATE_TOPICS_VERSION = 7
 CREATED_MAX = 1000  # topics created per request; the rest are reported as unknown, and clients retry
-# Internal topics of unsupported features, whose settings we do not know.
-NOT_SERVED = INTERNAL_TOPICS - {CONSUMER_OFFSETS, TRANSACTION_STATE}
 
 # Called with the context, the request and its response.
 Look = Callable[[RequestContext, MetadataRequest, MetadataResponse], None]
@@ -98,7 +94,7 @@ def to_create(ctx: RequestContext, request: MetadataRequest) -> list[str]:
         return []
     known = ctx.image.topics_by_name
     names = {topic.name: None for topic in request.topics if topic.name and topic.topic_id == ZERO_UUID}
-    made = (name for name in names if name not in known and name not in NOT_SERVED and topic_name_problem(name) is None)
+    made = (name for name in names if name not in known and topic_name_problem(name) is None)
     return list(islice(made, CREATED_MAX))
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable
+from functools import cached_property
 from typing import TYPE_CHECKING, TypeVar
 
 from moldau.core.base.clock import Clock, SystemClock
@@ -25,6 +26,8 @@ if TYPE_CHECKING:
     from moldau.core.server.network.connections import ConnectionManager, SessionFactory
 
 T = TypeVar("T")
+
+COLD_READ_THREADS = 2
 
 
 class NodeEnvironment:
@@ -56,6 +59,11 @@ class NodeEnvironment:
         """Start a thread pool."""
         self._workers.append(ThreadExecutor(self.loop, name, threads))
         return self._workers[-1]
+
+    @cached_property
+    def cold_reads(self) -> Executor:
+        """The pool for reads that may block."""
+        return self.worker("cold-reads", COLD_READ_THREADS)
 
     def log_directory(self, path: str) -> LogDirectory:
         """Create the object of a log directory, with its threads, without opening it."""

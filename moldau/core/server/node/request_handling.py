@@ -32,8 +32,6 @@ if TYPE_CHECKING:
     from moldau.core.server.node.coordinators import Coordinators
     from moldau.core.server.node.environment import NodeEnvironment
 
-COLD_READ_THREADS = 2
-
 
 class RequestHandling:
     """Builds the handlers' services, and keeps their settings and access rights current.
@@ -85,7 +83,8 @@ class RequestHandling:
                 env.random,
                 configs.tenant_limits.fetch_sessions_percentage,
             ),
-            cold_reads=env.worker("cold-reads", COLD_READ_THREADS),
+            cold_reads=env.cold_reads,
+            share=coordinators.share,
             authorizer=create_authorizer(config, self._acl_image(controller.image)),
             logins=self.logins,
             to_controller=member.channel("forwarding"),

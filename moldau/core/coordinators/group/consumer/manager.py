@@ -42,6 +42,7 @@ from moldau.core.coordinators.group.requests import (
 )
 from moldau.core.coordinators.group.tenant_topics import GroupImages, stored_classic_topics, stored_topics
 from moldau.core.coordinators.shard import ClockReading, CoordinatorResult
+from moldau.core.coordinators.share.config import ShareConfig
 from moldau.core.coordinators.timers import CoordinatorTimers
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
 
@@ -54,12 +55,13 @@ _MEMBER_TIMERS = (TimerKind.SESSION, TimerKind.REVOKE, TimerKind.JOIN, TimerKind
 
 
 class GroupEnvironment:
-    """The inputs of all groups that change at run time: the committed metadata and one dynamic setting."""
+    """The inputs of all groups that change at run time: the committed metadata and dynamic settings."""
 
-    __slots__ = ("assignment_interval_ms", "group_images", "image")
+    __slots__ = ("assignment_interval_ms", "group_images", "image", "share_config")
 
     def __init__(self, assignment_interval_ms: int = 0) -> None:
         self.image = MetadataImage()
+        self.share_config = ShareConfig()
         self.group_images = GroupImages()
         self.assignment_interval_ms = assignment_interval_ms
 

@@ -7,7 +7,9 @@ from typing import TypeVar
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
+from moldau.core.coordinators.group.assignors import Partitions
 from moldau.core.coordinators.pending_results import map_pending
+from moldau.core.server.dispatch.context import RequestContext
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -30,3 +32,13 @@ def to_response(
 def client_host(host: str) -> str:
     """A client's address as groups show it: Kafka stores Java's form, with a slash."""
     return f"/{host}"
+
+
+def named_partitions(ctx: RequestContext, partitions: Partitions) -> list[tuple[bytes, str, list[int]]]:
+    """(topic id, name, partitions) without deleted topics, and those that are no longer shared with the tenant."""
+    tenant, topics = ctx.tenant, ctx.image.topics_by_id
+    return [
+        (topic_id, topics[topic_id].name, sorted(indexes))
+        for topic_id, indexes in partitions.items()
+        if topic_id in topics and (tenant is None or tenant.own_topic(topics[topic_id].name))
+    ]

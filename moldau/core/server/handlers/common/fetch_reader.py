@@ -301,13 +301,13 @@ class FetchReader:
         """Whether the reader would skip, or truncate, records that are missing here and that another replica has."""
         if damage.kind is DamageKind.CORRUPT:
             return False  # the read itself stops at the broken batch
-        in_sync = partition.in_sync
         if damage.kind is DamageKind.TAIL:
             return True
         if self.follower >= 0:
             return offset < damage.end and (damage.kind is DamageKind.HEAD or offset >= damage.start)
-        replaceable = not isinstance(partition, Partition) or (in_sync is not None and len(in_sync.isr) > 1)
-        return replaceable and damage.start <= offset < damage.end
+        if isinstance(partition, Partition):
+            return partition.would_skip_damage(offset)
+        return damage.start <= offset < damage.end
 
     def _early_result(self, partition: LocalReplica, part: FetchPartition) -> PartitionData | None:
         """An early result: an error for an unknown follower, or a preferred read replica for a consumer."""

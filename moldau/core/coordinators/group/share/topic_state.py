@@ -1,0 +1,100 @@
+"""A share group's record of which partitions have state at the share coordinators.
+
+    (none) -> initializing -> initialized -> deleting -> (none)
+
+The group stores its intent before it asks the share coordinators, so that a crash leaves no state that it does not know
+about. The functions work on a draft.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from typing import TypeAlias
+
+from moldau.core.coordinators.group.consumer.target_assignment import topic_ids
+from moldau.core.coordinators.group.share.group import ShareGroup
+from moldau.core.coordinators.share.state import UNSET
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.protocol.stored.share_groups import (
+    ShareGroupStatePartitionMetadataValue,
+    TopicInfo,
+    TopicPartitionsInfo,
+)
+
+TopicIdPartition: TypeAlias = tuple[bytes, int]
+StartOffsets: TypeAlias = dict[TopicIdPartition, int]
+
+
+def missing(group: ShareGroup, image: MetadataImage, topics: Iterable[bytes] | None = None) -> StartOffsets:
+    """The partitions without state, by default of the subscribed topics.
+
+    A partition that was added to one of the group's topics starts at 0. With `share.auto.offset.reset=latest`, the
+    group would skip what was produced to it before the first fetch.
+    """
+    initialized = group.initialized
+    return {
+        (topic_id, index): 0 if topic_id in initialized else UNSET
+        for topic_id in (topic_ids(group.subscribed_names(), image) if topics is None else topics)
+        for index in range(len(image.topics_by_id[topic_id].partitions))
+        if index not in initialized.get(topic_id, ())
+    }
+
+
+def known_topics(group: ShareGroup) -> set[bytes]:
+    """The topics that may have state."""
+    initializing, initialized, deleting = _read(group)
+    return deleting | {topic_id for topic_id, _ in initializing | initialized}
+
+
+def mark_initializing(draft: ShareGroup, image: MetadataImage, partitions: Collection[TopicIdPartition]) -> None:
+    initializing, initialized, deleting = _read(draft)
+    topics = {topic_id for topic_id, _ in partitions}
+    _write(draft, image, initializing.union(partitions), initialized, deleting - topics)
+
+
+def mark_initialized(draft: ShareGroup, image: MetadataImage, partitions: Collection[TopicIdPartition]) -> None:
+    initializing, initialized, deleting = _read(draft)
+    done = initializing.intersection(partitions)
+    _write(draft, image, initializing - done, initialized | done, deleting)
+
+
+def mark_deleting(draft: ShareGroup, image: MetadataImage, topics: Collection[bytes]) -> None:
+    initializing, initialized, deleting = _read(draft)
+    doomed = {partition for partition in initializing | initialized if partition[0] in topics}
+    _write(draft, image, initializing - doomed, initialized - doomed, deleting.union(topics))
+
+
+def mark_deleted(draft: ShareGroup, image: MetadataImage, topics: Collection[bytes]) -> None:
+    initializing, initialized, deleting = _read(draft)
+    _write(draft, image, initializing, initialized, deleting.difference(topics))
+
+
+def _read(group: ShareGroup) -> tuple[set[TopicIdPartition], set[TopicIdPartition], set[bytes]]:
+    initializing, initialized = (
+        {(topic.topic_id, index) for topic in topics for index in topic.partitions}
+        for topics in (group.topics.initializing_topics, group.topics.initialized_topics)
+    )
+    return initializing, initialized, {topic.topic_id for topic in group.topics.deleting_topics}
+
+
+def _write(
+    draft: ShareGroup,
+    image: MetadataImage,
+    initializing: set[TopicIdPartition],
+    initialized: set[TopicIdPartition],
+    deleting: set[bytes],
+) -> None:
+    """Deleted topics are left out: the share coordinators drop their state by themselves."""
+    existing = image.topics_by_id
+
+    def listed(partitions: set[TopicIdPartition]) -> list[TopicPartitionsInfo]:
+        topics: dict[bytes, list[int]] = {}
+        for topic_id, index in sorted(partitions):
+            if topic_id in existing:
+                topics.setdefault(topic_id, []).append(index)
+        return [TopicPartitionsInfo(topic_id, existing[topic_id].name, indexes) for topic_id, indexes in topics.items()]
+
+    doomed = [TopicInfo(topic_id, existing[topic_id].name) for topic_id in sorted(deleting) if topic_id in existing]
+    value = ShareGroupStatePartitionMetadataValue(listed(initializing), listed(initialized), doomed)
+    if value != draft.topics:
+        draft.put(value)

@@ -1,0 +1,417 @@
+"""The records of a share-partition between its start offset and the first one that was never read.
+
+    AVAILABLE -> ACQUIRED -> ACKNOWLEDGED                  accepted
+        ^           |  +---> (ARCHIVING ->) ARCHIVED       rejected, or out of deliveries
+        +-----------+                                      released, or its lock expired
+
+They are kept as runs of offsets in the same state, without holes. A change applies at once and is collected for the
+share coordinator; nothing is rolled back, because a leader that cannot store its changes loads the state again.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import groupby
+from operator import attrgetter
+from typing import Final, NamedTuple, Protocol
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.options import LONG_MAX
+from moldau.core.coordinators.share.state import (
+    ACKNOWLEDGED,
+    ACQUIRED,
+    ARCHIVED,
+    ARCHIVING,
+    AVAILABLE,
+    COMPLETE,
+    OffsetRange,
+    merge,
+)
+from moldau.core.metadata.configs.resource_configs import GroupSettings
+from moldau.core.protocol.messages.share_fetch import AcquiredRecords
+
+# Kafka's AcknowledgeType. GAP: the offset has no record.
+GAP: Final = 0
+ACCEPT: Final = 1
+RELEASE: Final = 2
+REJECT: Final = 3
+RENEW: Final = 4
+
+_last, _unit = attrgetter("last"), attrgetter("unit")
+
+
+class Acknowledgement(Protocol):
+    """An AcknowledgementBatch: one type for all its offsets, or one for each."""
+
+    first_offset: int
+    last_offset: int
+    acknowledge_types: list[int]
+
+
+class LogBatch(NamedTuple):
+    """A batch of the log, and where it is in the bytes that were read."""
+
+    first: int
+    last: int
+    position: int = 0
+    end_position: int = 0
+    is_aborted: bool = False  # only set for a read_committed group
+
+
+class Demand(NamedTuple):
+    """What a member asks for. Unless `is_strict`, it gets whole batches even if that exceeds `max_records`."""
+
+    member_id: str
+    max_records: int
+    batch_size: int
+    is_strict: bool
+
+
+class FailedRecords(NamedTuple):
+    """Offsets that wait for their dead letters."""
+
+    first: int
+    last: int
+    delivery_count: int
+    is_rejected: bool
+
+
+@dataclass(slots=True, eq=False)
+class _Unit:
+    """Records that were first acquired together, and are delivered together again."""
+
+    size: int
+    is_split: bool = False
+
+
+@dataclass(slots=True)
+class _Run:
+    first: int
+    last: int
+    state: int
+    deliveries: int
+    unit: _Unit
+    member_id: str = ""
+    deadline_ms: int = 0
+    is_rejected: bool = False
+
+
+class InFlightRecords:
+    """The offsets from `start_offset` to below `end_offset`. `counts` has their number in each state."""
+
+    def __init__(self, settings: GroupSettings, start_offset: int, stored: Iterable[OffsetRange] = ()) -> None:
+        self.settings = settings
+        self.start_offset = self.end_offset = start_offset
+        self.counts = [0] * (ARCHIVED + 1)
+        self.changes: list[OffsetRange] = []
+        self.next_expiry_ms = LONG_MAX  # no lock ends earlier
+        self.exhausted = 0  # how many records have run out of deliveries
+        self._runs: list[_Run] = []
+        self._available_from = start_offset  # no earlier offset is AVAILABLE
+        for first, last, state, deliveries in stored:
+            self._extend(first - 1, AVAILABLE)
+            if state not in COMPLETE:
+                is_failed = settings.dead_letter_topic and deliveries >= settings.share_delivery_count_limit
+                state = ARCHIVING if is_failed else AVAILABLE
+            self._extend(last, state, deliveries)
+        self._advance()
+
+    def take_changes(self) -> list[OffsetRange]:
+        """What has to be stored along with the current start offset."""
+        ranges: list[OffsetRange] = []
+        merge(ranges, self.changes, self.start_offset)
+        self.changes = []
+        return ranges
+
+    # Acquiring
+
+    def next_offset(self) -> int | None:
+        """The first offset that can be acquired; None while too many records are in flight."""
+        for run in self._available():
+            self._available_from = run.first
+            return run.first
+        return self.end_offset if self._room() > 0 else None
+
+    def last_wanted(self, max_records: int) -> int:
+        """How far the log must be read to acquire this many records."""
+        left, last = self._budget(max_records), self.end_offset - 1
+        unit = None
+        for run in self._available():
+            if left <= 0 and run.unit is not unit:
+                break
+            left, last, unit = left - (run.last - run.first + 1), run.last, run.unit
+        return self.end_offset + left - 1 if left > 0 and self._room() > 0 else last
+
+    def acquire(self, demand: Demand, batches: Sequence[LogBatch], now_ms: int) -> list[AcquiredRecords]:
+        """Lock records for a member. `batches` were read from `next_offset` on."""
+        left, has_room = self._budget(demand.max_records), self._room() > 0
+        self._archive_below(batches[0].first, (AVAILABLE,))  # compaction has removed them
+        chosen, left = self._choose_available(batches[-1].last, left, demand.is_strict)
+        if left > 0 and has_room and self.end_offset <= batches[-1].last:
+            chosen += self._choose_new(demand, batches, left)
+        for batch in batches:
+            if batch.is_aborted:
+                for run in self._isolate(batch.first, batch.last):
+                    if run.state == AVAILABLE:
+                        self._finish(run, ARCHIVED)
+        acquired: list[AcquiredRecords] = []
+        previous = None
+        for first, last in chosen:
+            for run in self._isolate(first, last):
+                if run.state != AVAILABLE:
+                    continue
+                self._set_state(run, ACQUIRED)
+                run.deliveries += 1
+                self._lock(run, demand.member_id, now_ms)
+                if previous == (run.unit, run.first - 1, run.deliveries):
+                    acquired[-1].last_offset = run.last
+                else:
+                    acquired.append(AcquiredRecords(run.first, run.last, run.deliveries))
+                previous = (run.unit, run.last, run.deliveries)
+        self._advance()
+        return acquired
+
+    def _choose_available(self, last_read: int, left: int, is_strict: bool) -> tuple[list[tuple[int, int]], int]:
+        """The ranges to deliver from those in flight, and how many more records may follow."""
+        chosen: list[tuple[int, int]] = []
+        suspect_from = max(2, (self.settings.share_delivery_count_limit + 1) // 2)
+        for _, grouped in groupby(self._available(last_read), _unit):
+            runs = list(grouped)
+            is_suspect = any(run.deliveries >= suspect_from for run in runs)
+            if is_suspect and chosen:
+                return chosen, 0
+            most = self._suspects_at_once(runs, suspect_from) if is_suspect else LONG_MAX
+            most = min(most, left) if is_strict else most
+            for run in runs:
+                size = min(most, min(run.last, last_read) - run.first + 1)
+                if size > 0:
+                    chosen.append((run.first, run.first + size - 1))
+                    most, left = most - size, left - size
+            if is_suspect or left <= 0:
+                return chosen, 0
+        return chosen, left
+
+    def _suspects_at_once(self, runs: list[_Run], suspect_from: int) -> int:
+        """Records that keep failing come in ever smaller portions, and alone at their last delivery.
+
+        So a record that crashes its worker does not use up the deliveries of its neighbours.
+        """
+        limit = self.settings.share_delivery_count_limit
+        deliveries = next(run.deliveries for run in runs if run.deliveries >= suspect_from)
+        before_last = 0
+        for run in runs:
+            if limit > 2 and run.deliveries == limit - 1:
+                break
+            before_last += run.last - run.first + 1
+        return max(1, min(before_last, runs[0].unit.size >> (deliveries - suspect_from + 1)))
+
+    def _choose_new(self, demand: Demand, batches: Sequence[LogBatch], left: int) -> list[tuple[int, int]]:
+        first = self.end_offset
+        wanted = last = min(first + left - 1, batches[-1].last)
+        for batch in batches:
+            if batch.first > wanted:
+                break
+            last = max(last, batch.last)
+            if not demand.is_strict and batch.first - self.end_offset >= demand.batch_size:
+                self._extend(batch.first - 1, AVAILABLE)
+        self._extend(last, AVAILABLE)
+        return [(first, wanted if demand.is_strict else last)]
+
+    # Acknowledging
+
+    def acknowledge(self, member_id: str, batches: Sequence[Acknowledgement], now_ms: int) -> Refusal | None:
+        """Apply all of a member's acknowledgements, or none. Offsets below the start offset are ignored."""
+        previous = -1
+        for batch in batches:
+            if batch.last_offset >= self.start_offset:
+                if refusal := self._check(member_id, batch, repeats=batch.first_offset <= previous):
+                    return refusal
+                previous = batch.last_offset
+        for batch in batches:
+            for first, last, kind in _by_type(batch):
+                for run in self._isolate(first, last):
+                    if kind == ACCEPT:
+                        self._finish(run, ACKNOWLEDGED)
+                    elif kind == RENEW:
+                        self._lock(run, member_id, now_ms)
+                    elif kind == RELEASE:
+                        self._release(run)
+                    elif kind == REJECT:
+                        run.is_rejected = True
+                        self._fail(run)
+                    else:
+                        self._finish(run, ARCHIVED)
+        self._advance()
+        return None
+
+    def _check(self, member_id: str, batch: Acknowledgement, *, repeats: bool) -> Refusal | None:
+        """Kafka's errors and messages."""
+        if not self._runs:
+            return _invalid("Batch record not found. The request batch offsets are not found in the cache.")
+        if batch.last_offset >= self.end_offset:
+            end = "first" if batch.first_offset >= self.end_offset else "last"
+            text = f"Batch record not found. The {end} offset in request is past acquired records."
+            return Refusal(ErrorCode.INVALID_REQUEST, text)
+        for run in self._between(batch.first_offset, batch.last_offset):
+            if repeats or (run.state != ACQUIRED and run.unit.is_split):
+                return _invalid("The offset cannot be acknowledged. The offset is not acquired.")
+            if run.state != ACQUIRED:
+                return _invalid("The batch cannot be acknowledged. The batch is not in the acquired state.")
+            if run.member_id != member_id:
+                return _invalid(f"Member is not the owner of {'offset' if run.unit.is_split else 'batch record'}")
+        if not self.settings.share_renew_acknowledge_enable and RENEW in batch.acknowledge_types:
+            return _invalid("Renewing acquisition locks is not enabled for the group.")
+        return None
+
+    def release_all(self, member_id: str) -> None:
+        """The member's session has ended."""
+        for run in self._runs:
+            if run.state == ACQUIRED and run.member_id == member_id:
+                self._release(run)
+        self._advance()
+
+    def expire(self, now_ms: int) -> int:
+        """Release the records whose locks have ended, and return their number."""
+        locked = self.counts[ACQUIRED]
+        self.next_expiry_ms = LONG_MAX
+        for run in self._runs:
+            if run.state == ACQUIRED and run.deadline_ms <= now_ms:
+                self._release(run)
+            elif run.state == ACQUIRED:
+                self.next_expiry_ms = min(self.next_expiry_ms, run.deadline_ms)
+        self._advance()
+        return locked - self.counts[ACQUIRED]
+
+    # Records that are not delivered again
+
+    def skip_to(self, offset: int, *, unlock: bool) -> int:
+        """The log has no records below `offset`. Returns how many unfinished offsets that affects."""
+        before = self.counts[ARCHIVED]
+        self._archive_below(offset, (AVAILABLE, ACQUIRED) if unlock else (AVAILABLE,))
+        skipped = self.counts[ARCHIVED] - before
+        self._advance()
+        return skipped
+
+    def failed(self) -> list[FailedRecords]:
+        """The records that wait for their dead letters, in order."""
+        runs = (run for run in self._runs if run.state == ARCHIVING)
+        return [FailedRecords(run.first, run.last, run.deliveries, run.is_rejected) for run in runs]
+
+    def archive(self, written: Iterable[FailedRecords]) -> None:
+        """These records have their dead letters."""
+        for records in written:
+            for run in self._isolate(records.first, records.last):
+                self._finish(run, ARCHIVED)
+        self._advance()
+
+    def _archive_below(self, offset: int, states: tuple[int, ...]) -> None:
+        first = self.start_offset if ACQUIRED in states else self._available_from
+        if not self.counts[AVAILABLE] and ACQUIRED not in states:
+            first = self.end_offset
+        if first < offset:
+            self._extend(offset - 1, AVAILABLE)
+            for run in self._isolate(first, offset - 1):
+                if run.state in states:
+                    self._finish(run, ARCHIVED)
+
+    # Transitions
+
+    def _lock(self, run: _Run, member_id: str, now_ms: int) -> None:
+        run.member_id, run.deadline_ms = member_id, now_ms + self.settings.share_record_lock_duration_ms
+        self.next_expiry_ms = min(self.next_expiry_ms, run.deadline_ms)
+
+    def _release(self, run: _Run) -> None:
+        if run.deliveries >= self.settings.share_delivery_count_limit:
+            self.exhausted += run.last - run.first + 1
+            self._fail(run)
+        else:
+            self._available_from = min(self._available_from, run.first)
+            self._finish(run, AVAILABLE)
+
+    def _fail(self, run: _Run) -> None:
+        self._finish(run, ARCHIVING if self.settings.dead_letter_topic else ARCHIVED)
+
+    def _finish(self, run: _Run, state: int) -> None:
+        """End a delivery, and note the change for the coordinator."""
+        self._set_state(run, state)
+        stored = AVAILABLE if state == ARCHIVING else state
+        self.changes.append(OffsetRange(run.first, run.last, stored, run.deliveries))
+
+    def _set_state(self, run: _Run, state: int) -> None:
+        size = run.last - run.first + 1
+        self.counts[run.state] -= size
+        self.counts[state] += size
+        run.state = state
+
+    # The runs
+
+    def _room(self) -> int:
+        return self.settings.share_partition_max_record_locks - (self.end_offset - self.start_offset)
+
+    def _budget(self, max_records: int) -> int:
+        """Without room, the records in flight can still be delivered again."""
+        room = self._room()
+        return min(max_records, room) if room > 0 else max_records
+
+    def _available(self, last: int = LONG_MAX) -> list[_Run]:
+        if not self.counts[AVAILABLE]:
+            return []
+        return [run for run in self._between(self._available_from, last) if run.state == AVAILABLE]
+
+    def _between(self, first: int, last: int) -> list[_Run]:
+        """The runs that overlap a range."""
+        runs = self._runs
+        if last < self.start_offset:
+            return []
+        return runs[bisect_left(runs, first, key=_last) : bisect_left(runs, last, key=_last) + 1]
+
+    def _isolate(self, first: int, last: int) -> list[_Run]:
+        """The runs within a range, after splitting those at its ends."""
+        low = self._split_before(first)
+        return self._runs[low : self._split_before(last + 1)]
+
+    def _split_before(self, offset: int) -> int:
+        runs = self._runs
+        index = bisect_left(runs, offset, key=_last)
+        if index == len(runs) or (run := runs[index]).first >= offset:
+            return index
+        rest = _Run(
+            offset, run.last, run.state, run.deliveries, run.unit, run.member_id, run.deadline_ms, run.is_rejected
+        )
+        run.last, run.unit.is_split = offset - 1, True
+        runs.insert(index + 1, rest)
+        return index + 1
+
+    def _extend(self, last: int, state: int, deliveries: int = 0) -> None:
+        if (size := last - self.end_offset + 1) > 0:
+            self._runs.append(_Run(self.end_offset, last, state, deliveries, _Unit(size)))
+            self.counts[state] += size
+            self.end_offset = last + 1
+
+    def _advance(self) -> None:
+        finished = 0
+        for run in self._runs:
+            if run.state not in COMPLETE:
+                break
+            self.counts[run.state] -= run.last - run.first + 1
+            self.start_offset = run.last + 1
+            finished += 1
+        del self._runs[:finished]
+
+
+def _by_type(batch: Acknowledgement) -> Iterator[tuple[int, int, int]]:
+    """Yield (first offset, last offset, type)."""
+    first, types = batch.first_offset, batch.acknowledge_types
+    if len(types) == 1:
+        yield first, batch.last_offset, types[0]
+        return
+    for kind, same in groupby(types):
+        size = len(list(same))
+        yield first, first + size - 1, kind
+        first += size
+
+
+def _invalid(message: str) -> Refusal:
+    return Refusal(ErrorCode.INVALID_RECORD_STATE, message)

@@ -1,0 +1,195 @@
+"""One shard of the share coordinator: the share-partitions of one partition of `__share_group_state`.
+
+    key    | int16 type | group, topic id, partition |   type 0 a snapshot, type 1 an update since the last snapshot
+    value  | int16 version 0 | message |
+
+Each operation takes the PartitionData of its API, and returns a record to append, a Refusal, or None.
+"""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import dataclass, field, replace
+from typing import Any, TypeAlias
+
+from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
+from moldau.core.base.pending import Pending
+from moldau.core.coordinators.batches import read, read_plain
+from moldau.core.coordinators.shard import (
+    ClockReading,
+    CoordinatorRecord,
+    CoordinatorResult,
+    decode_value,
+    encode_record,
+    leading_int16,
+)
+from moldau.core.coordinators.share.state import UNSET, OffsetRange, SharePartitionKey, merge, ranges_of
+from moldau.core.protocol import codec
+from moldau.core.protocol.messages import initialize_share_group_state, read_share_group_state, write_share_group_state
+from moldau.core.protocol.stored.share_state import (
+    ShareSnapshotKey,
+    ShareSnapshotValue,
+    ShareUpdateKey,
+    ShareUpdateValue,
+    StateBatch,
+)
+
+log = logging.getLogger("moldau.groups")
+
+Outcome: TypeAlias = CoordinatorRecord | Refusal | None
+
+SNAPSHOT_TYPE, UPDATE_TYPE = 0, 1
+_FENCED_LEADER = Refusal(
+    ErrorCode.FENCED_LEADER_EPOCH, "The leader epoch in the request is older than the epoch on the broker."
+)
+_FENCED_STATE = Refusal(
+    ErrorCode.FENCED_STATE_EPOCH,
+    "The share coordinator rejected the request because the share-group state epoch did not match.",
+)
+
+
+@dataclass(slots=True)
+class ShareState:
+    """`state_epoch` changes when the offsets are reset. `complete_count`: finished records after the start offset."""
+
+    snapshot_epoch: int = UNSET
+    state_epoch: int = 0
+    leader_epoch: int = 0
+    start_offset: int = UNSET
+    complete_count: int = UNSET
+    ranges: list[OffsetRange] = field(default_factory=list)
+    updates: int = 0  # since the last snapshot
+
+    def apply(self, update: ShareUpdateValue) -> None:
+        if update.start_offset != UNSET:
+            self.start_offset = update.start_offset
+        self.leader_epoch = max(self.leader_epoch, update.leader_epoch)
+        self.complete_count = update.delivery_complete_count
+        merge(self.ranges, ranges_of(update.state_batches), self.start_offset)
+        self.updates += 1
+
+
+class ShareShard:
+    def __init__(self, updates_per_snapshot: int) -> None:
+        self.states: dict[SharePartitionKey, ShareState] = {}
+        self._updates_per_snapshot = updates_per_snapshot
+
+    def initialize(
+        self, key: SharePartitionKey, request: initialize_share_group_state.PartitionData, wall_ms: int
+    ) -> Outcome:
+        before = self.states.get(key) or ShareState()
+        if request.state_epoch != UNSET and request.state_epoch < before.state_epoch:
+            return _FENCED_STATE
+        is_unset = request.start_offset == UNSET
+        if is_unset and key in self.states and request.state_epoch == before.state_epoch:
+            return None  # a delayed retry must not erase the progress since the first attempt
+        count = UNSET if is_unset else 0
+        state = ShareState(before.snapshot_epoch, request.state_epoch, before.leader_epoch, request.start_offset, count)
+        return snapshot(key, state, wall_ms)
+
+    def read(self, key: SharePartitionKey, request: read_share_group_state.PartitionData, wall_ms: int) -> Outcome:
+        """Fence the partition's earlier leaders."""
+        state = self.states.get(key)
+        if state is None:
+            return _uninitialized("Read")
+        if request.leader_epoch in (UNSET, state.leader_epoch):
+            return None
+        if request.leader_epoch < state.leader_epoch:
+            return _FENCED_LEADER
+        update = ShareUpdateValue(state.snapshot_epoch, request.leader_epoch, state.start_offset, state.complete_count)
+        return self._update(key, state, update, wall_ms)
+
+    def write(self, key: SharePartitionKey, request: write_share_group_state.PartitionData, wall_ms: int) -> Outcome:
+        state = self.states.get(key)
+        if state is None:
+            return _uninitialized("Write")
+        if request.leader_epoch != UNSET and request.leader_epoch < state.leader_epoch:
+            return _FENCED_LEADER
+        if request.state_epoch not in (UNSET, state.state_epoch):  # a higher one is of a deleted group of this name
+            return _FENCED_STATE
+        start_offset, count = request.start_offset, request.delivery_complete_count
+        if UNSET < start_offset < state.start_offset:  # a delayed write must not bring accepted records back
+            start_offset, count = state.start_offset, state.complete_count
+        batches = [StateBatch(*offsets) for offsets in ranges_of(request.state_batches)]
+        update = ShareUpdateValue(state.snapshot_epoch, state.leader_epoch, start_offset, count, batches)
+        return self._update(key, state, update, wall_ms)
+
+    def delete(self, key: SharePartitionKey) -> Outcome:
+        return encode_record(ShareSnapshotKey(*key), None) if key in self.states else None
+
+    def _update(
+        self, key: SharePartitionKey, state: ShareState, update: ShareUpdateValue, wall_ms: int
+    ) -> CoordinatorRecord:
+        if state.updates < self._updates_per_snapshot:
+            return encode_record(ShareUpdateKey(*key), update)
+        after = replace(state, ranges=list(state.ranges))
+        after.apply(update)
+        return snapshot(key, after, wall_ms)
+
+    # CoordinatorShard
+
+    def load(self, batch: bytes) -> int:
+        """Replay one stored batch and return its record count. Unreadable data is logged and skipped."""
+        try:
+            pairs = read_plain(batch) or read(batch).pairs
+            for pair in pairs:
+                self.replay(CoordinatorRecord(*pair))
+        except CorruptData as error:
+            log.error("skipping an unreadable batch of __share_group_state: %s", error)
+            return 0
+        return len(pairs)
+
+    def replay(self, record: CoordinatorRecord) -> None:
+        """Apply one record. Raises CorruptData."""
+        kind = leading_int16(record.key)
+        if kind not in (SNAPSHOT_TYPE, UPDATE_TYPE):
+            return
+        fields = codec.decoder(ShareSnapshotKey, 0)(record.key, 2, len(record.key))[0]  # both types have these
+        key = SharePartitionKey(fields.group_id, fields.topic_id, fields.partition)
+        if record.value is None:
+            self.states.pop(key, None)
+        elif kind == UPDATE_TYPE:
+            if key not in self.states:  # its snapshot was pruned, so a newer one follows
+                self.states[key] = ShareState()
+            self.states[key].apply(decode_value(ShareUpdateValue, record.value, 0))
+        else:
+            value = decode_value(ShareSnapshotValue, record.value, 0)
+            self.states[key] = ShareState(
+                value.snapshot_epoch,
+                value.state_epoch,
+                value.leader_epoch,
+                value.start_offset,
+                value.delivery_complete_count,
+                ranges_of(value.state_batches),
+            )
+
+    def loaded(self, now: ClockReading) -> CoordinatorResult:  # noqa: ARG002 - this shard has no timers
+        return CoordinatorResult()
+
+    def next_deadline_ms(self) -> int | None:
+        return None
+
+    def expire(self, now: ClockReading) -> CoordinatorResult | None:  # noqa: ARG002
+        return None
+
+    def unload(self) -> list[Pending[Any]]:
+        return []
+
+
+def snapshot(key: SharePartitionKey, state: ShareState, wall_ms: int) -> CoordinatorRecord:
+    """The record that makes all earlier ones of this key redundant."""
+    value = ShareSnapshotValue(
+        state.snapshot_epoch + 1,
+        state.state_epoch,
+        state.leader_epoch,
+        state.start_offset,
+        state.complete_count,
+        wall_ms,
+        wall_ms,
+        [StateBatch(*offsets) for offsets in state.ranges],
+    )
+    return encode_record(ShareSnapshotKey(*key), value)
+
+
+def _uninitialized(operation: str) -> Refusal:
+    return Refusal(ErrorCode.INVALID_REQUEST, f"{operation} operation on uninitialized share partition not allowed.")

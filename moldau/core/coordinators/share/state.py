@@ -1,0 +1,100 @@
+"""The stored state of a share-partition: a start offset, and ranges of later offsets with their delivery state."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable
+from operator import attrgetter
+from typing import Any, Final, NamedTuple
+
+from moldau.core.base.ids import uuid_from_text, uuid_text
+
+# Kafka's RecordState. Plain numbers, because enum members are slow to look up in Python 3.11.
+AVAILABLE: Final = 0
+ACQUIRED: Final = 1  # never stored
+ACKNOWLEDGED: Final = 2
+ARCHIVING: Final = 3  # waits for its dead letter; stored as AVAILABLE, since Kafka 4.3 would never finish it
+ARCHIVED: Final = 4
+COMPLETE: Final = frozenset((ACKNOWLEDGED, ARCHIVED))
+
+UNSET: Final = -1  # a start offset, a count or an epoch
+
+_first_offset, _last_offset = attrgetter("first_offset"), attrgetter("last_offset")
+
+
+class SharePartitionKey(NamedTuple):
+    """One group's view of one partition."""
+
+    group_id: str
+    topic_id: bytes
+    partition: int
+
+    @property
+    def text(self) -> str:
+        """The key of FindCoordinator."""
+        return f"{self.group_id}:{uuid_text(self.topic_id)}:{self.partition}"
+
+    @classmethod
+    def parse(cls, text: str) -> SharePartitionKey:
+        """The inverse of `text`. Raises ValueError."""
+        group_id, topic_id, partition = text.rsplit(":", 2)
+        if not group_id.strip():
+            raise ValueError("the group id is empty")
+        return cls(group_id, uuid_from_text(topic_id), int(partition))
+
+
+class OffsetRange(NamedTuple):
+    """Has the fields of the StateBatch in Kafka's messages and records."""
+
+    first_offset: int
+    last_offset: int
+    delivery_state: int
+    delivery_count: int
+
+
+def ranges_of(batches: Iterable[Any]) -> list[OffsetRange]:
+    """Convert the StateBatch structs of any message."""
+    return [
+        OffsetRange(batch.first_offset, batch.last_offset, batch.delivery_state, batch.delivery_count)
+        for batch in batches
+    ]
+
+
+def merge(ranges: list[OffsetRange], changes: Iterable[OffsetRange], start_offset: int) -> None:
+    """Apply changes to sorted, disjoint ranges, and drop the offsets below `start_offset`.
+
+    The further state wins, so the order of changes does not matter, and neither does a repeated or delayed write.
+    """
+    for change in changes:
+        if change.last_offset >= max(change.first_offset, start_offset):
+            low = bisect_left(ranges, change.first_offset - 1, key=_last_offset)
+            high = bisect_right(ranges, change.last_offset + 1, key=_first_offset)
+            ranges[low:high] = _overlay(ranges[low:high], change)
+    del ranges[: bisect_left(ranges, start_offset, key=_last_offset)]
+    if ranges and ranges[0].first_offset < start_offset:
+        ranges[0] = OffsetRange(start_offset, *ranges[0][1:])
+
+
+def _overlay(touched: list[OffsetRange], change: OffsetRange) -> list[OffsetRange]:
+    """`touched` overlap or adjoin `change`, so the result has no holes."""
+    result: list[OffsetRange] = []
+
+    def extend(first: int, last: int, source: OffsetRange) -> None:
+        if first <= last:
+            if result and result[-1][2:] == source[2:]:
+                first = result.pop().first_offset
+            result.append(OffsetRange(first, last, *source[2:]))
+
+    first, last = change[:2]
+    for old in touched:
+        extend(old.first_offset, first - 1, old)
+        extend(first, old.first_offset - 1, change)
+        extend(max(first, old.first_offset), min(last, old.last_offset), max(old, change, key=_progress))
+        extend(last + 1, old.last_offset, old)
+        first = old.last_offset + 1
+    extend(first, last, change)
+    return result
+
+
+def _progress(offsets: OffsetRange) -> tuple[bool, int, int]:
+    return offsets.delivery_state in COMPLETE, offsets.delivery_count, offsets.delivery_state

@@ -1,0 +1,118 @@
+"""Shared by the handlers of share groups: the checks of a request, and the acknowledgements that it carries."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from moldau.core.base.errors import ErrorCode, KafkaError, Refusal
+from moldau.core.base.pending import Pending
+from moldau.core.coordinators.group.share.topic_state import TopicIdPartition
+from moldau.core.coordinators.share.in_flight import GAP, REJECT, RENEW, Acknowledgement
+from moldau.core.metadata.features import SHARE_VERSION
+from moldau.core.metadata.topics.topic_records import UNKNOWN_PARTITION
+from moldau.core.protocol.messages.share_acknowledge import ShareAcknowledgeRequest
+from moldau.core.protocol.messages.share_fetch import ShareFetchRequest
+from moldau.core.replication.partition import Partition
+from moldau.core.server.authorization.handler_checks import DENIED, may_read
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.share.sessions import ShareSession
+from moldau.core.server.share.share_partition import CONFIRMED
+
+MEMBER_ID_MAX = 36
+DISABLED = Refusal(
+    ErrorCode.UNSUPPORTED_VERSION,
+    "Share groups are not enabled on this cluster. Run: moldau cluster upgrade --feature share.version=1",
+)
+INVALID_GROUP_ID = Refusal(ErrorCode.INVALID_GROUP_ID, "The group id is invalid.")
+
+
+def is_enabled(ctx: RequestContext) -> bool:
+    return ctx.image.features.get(SHARE_VERSION, 0) >= 1
+
+
+def group_problem(ctx: RequestContext, group_id: str) -> Refusal | None:
+    """For the requests of admin clients."""
+    if not is_enabled(ctx):
+        return DISABLED
+    return None if group_id else INVALID_GROUP_ID
+
+
+def check_member(ctx: RequestContext, group_id: str | None, member_id: str | None) -> tuple[str, str]:
+    """Return both ids. Raises KafkaError."""
+    if not is_enabled(ctx):
+        raise KafkaError(DISABLED.code, DISABLED.message)
+    if group_id is None or not member_id or len(member_id) > MEMBER_ID_MAX:
+        raise KafkaError(ErrorCode.INVALID_REQUEST)
+    return group_id, member_id
+
+
+def led_partition(ctx: RequestContext, place: TopicIdPartition) -> Partition | ErrorCode:
+    """A partition that this broker leads and the client may read. Checked on each use, since sessions last long."""
+    topic_id, index = place
+    services = ctx.services
+    hosted = services.replicas.by_id.get(topic_id)
+    if hosted is None:
+        return ErrorCode.UNKNOWN_TOPIC_ID
+    if services.authorizer is not None and not may_read(ctx, "", topic_id):
+        return DENIED
+    if not 0 <= index < len(hosted):
+        return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    partition = hosted[index]
+    if partition is not None and partition.log.offline:
+        return ErrorCode.KAFKA_STORAGE_ERROR
+    return ErrorCode.NOT_LEADER_OR_FOLLOWER if partition is None or partition.closed else partition
+
+
+def acknowledge(
+    ctx: RequestContext, session: ShareSession, request: ShareFetchRequest | ShareAcknowledgeRequest
+) -> dict[TopicIdPartition, Refusal | Pending[Refusal]]:
+    """Apply a request's acknowledgements. Each of its partitions gets CONFIRMED or an error."""
+    listed: dict[TopicIdPartition, list[Acknowledgement]] = {}
+    for topic in request.topics:
+        for part in topic.partitions:
+            listed.setdefault((topic.topic_id, part.partition_index), []).extend(part.acknowledgement_batches)
+    results: dict[TopicIdPartition, Refusal | Pending[Refusal]] = {}
+    for place, batches in listed.items():
+        partition = led_partition(ctx, place)
+        if isinstance(partition, ErrorCode):
+            results[place] = Refusal(partition)
+        elif not batches:
+            results[place] = CONFIRMED
+        elif not _is_valid(batches, RENEW if request.is_renew_ack else REJECT):
+            results[place] = Refusal(ErrorCode.INVALID_REQUEST)
+        elif share_partition := session.group.partitions.get(place):
+            results[place] = share_partition.acknowledge(session.member_id, batches)
+        else:
+            results[place] = UNKNOWN_PARTITION
+    return results
+
+
+def _is_valid(batches: Sequence[Acknowledgement], highest_type: int) -> bool:
+    previous = -1
+    for batch in batches:
+        first, last, types = batch.first_offset, batch.last_offset, batch.acknowledge_types
+        if not previous <= first <= last or len(types) not in (1, last - first + 1):
+            return False
+        if min(types) < GAP or max(types) > highest_type:
+            return False
+        previous = last
+    return True
+
+
+def fill_response(
+    ctx: RequestContext, response: Any, parts: dict[TopicIdPartition, Any], topic_type: type[Any], node_type: type[Any]
+) -> None:
+    """Add the partitions' results by topic. Those that have moved name their leader."""
+    topics: dict[bytes, Any] = {}
+    leaders: set[int] = set()
+    for (topic_id, index), part in parts.items():
+        if topic_id not in topics:
+            topics[topic_id] = topic_type(topic_id)
+        topics[topic_id].partitions.append(part)
+        if part.error_code and part.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:
+            part.current_leader = type(part.current_leader)(*ctx.leader_of("", topic_id, index))
+            leaders.add(part.current_leader.leader_id)
+    response.responses = list(topics.values())
+    if leaders:
+        response.node_endpoints = [node_type(*node) for leader in sorted(leaders) for node in ctx.nodes(leader)]

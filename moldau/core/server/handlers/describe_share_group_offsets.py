@@ -1,0 +1,106 @@
+"""DescribeShareGroupOffsets v0-1: the start offsets of share groups, of all their topics if none is named. v1: lag.
+
+Deviations: the start offset includes the latest acknowledgement, where Kafka's is one write behind. An unavailable
+share coordinator is an error of the partition, where Kafka returns -1.
+"""
+
+from __future__ import annotations
+
+from typing import TypeAlias
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.pending import Pending
+from moldau.core.coordinators.group.share.group import ShareGroup
+from moldau.core.coordinators.pending_results import gather_pending, map_pending, when_complete, with_weight
+from moldau.core.coordinators.share.operations import SUMMARIZE
+from moldau.core.coordinators.share.state import UNSET, SharePartitionKey
+from moldau.core.protocol.messages import describe_share_group_offsets as messages
+from moldau.core.protocol.messages import read_share_group_state_summary as summary
+from moldau.core.protocol.messages.describe_share_group_offsets import (
+    DescribeShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsResponse,
+)
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.coordinators import named_partitions
+from moldau.core.server.handlers.common.duplicates import limit_duplicates
+from moldau.core.server.handlers.common.share_requests import DISABLED, is_enabled
+from moldau.core.server.metrics.leader_offsets import LeaderOffsets, MetricsPartition
+
+Group: TypeAlias = messages.DescribeShareGroupOffsetsResponseGroup
+Topic: TypeAlias = messages.DescribeShareGroupOffsetsResponseTopic
+Part: TypeAlias = messages.DescribeShareGroupOffsetsResponsePartition
+
+
+@handles(DescribeShareGroupOffsetsRequest)
+def describe_share_group_offsets(
+    ctx: RequestContext, request: DescribeShareGroupOffsetsRequest, version: int
+) -> DescribeShareGroupOffsetsResponse | Pending[DescribeShareGroupOffsetsResponse]:
+    limit_duplicates([group.group_id for group in request.groups])
+
+    def respond(groups: list[Group]) -> DescribeShareGroupOffsetsResponse:
+        return DescribeShareGroupOffsetsResponse(groups=groups)
+
+    entries = sum(1 + sum(1 + len(topic.partitions) for topic in group.topics or ()) for group in request.groups)
+    return with_weight(map_pending(gather_pending([_group(ctx, group) for group in request.groups]), respond), entries)
+
+
+def _group(ctx: RequestContext, asked: messages.DescribeShareGroupOffsetsRequestGroup) -> Pending[Group]:
+    result: Pending[Group] = Pending()
+    group_id = asked.group_id
+
+    def describe_all(group: ShareGroup | Refusal) -> None:
+        if not isinstance(group, Refusal):
+            _describe(ctx, group_id, [topic[1:] for topic in named_partitions(ctx, group.initialized)], result)
+        elif group.code is ErrorCode.GROUP_ID_NOT_FOUND:
+            result.complete(Group(group_id))
+        else:
+            result.complete(Group(group_id, [], group.code, group.message))
+
+    if not is_enabled(ctx):
+        describe_all(DISABLED)
+    elif asked.topics is None:
+        when_complete(ctx.groups.share_group(group_id), describe_all)
+    else:
+        _describe(ctx, group_id, [(topic.topic_name, topic.partitions) for topic in asked.topics], result)
+    return result
+
+
+def _describe(ctx: RequestContext, group_id: str, wanted: list[tuple[str, list[int]]], result: Pending[Group]) -> None:
+    group = Group(group_id)
+    existing: dict[MetricsPartition, Part] = {}
+    for name, indexes in wanted:
+        known = ctx.image.topics_by_name.get(name)
+        topic = Topic(name) if known is None else Topic(name, known.id)
+        group.topics.append(topic)
+        for index in indexes:
+            part = Part(index, UNSET)
+            if known is not None and 0 <= index < len(known.partitions):
+                part = existing.setdefault(MetricsPartition(name, known.id, index), part)
+            topic.partitions.append(part)
+
+    def summarized(states: list[summary.PartitionResult]) -> None:
+        def respond(ends: dict[MetricsPartition, int]) -> None:
+            for (place, part), state in zip(existing.items(), states, strict=True):
+                local = ctx.replicas.get(place.topic, place.partition)
+                _fill_in(part, state, ends.get(place) if local is None else local.high_watermark)
+            result.complete(group)
+
+        remote = [place for place in existing if ctx.replicas.get(place.topic, place.partition) is None]
+        LeaderOffsets(ctx.replicas, ctx.clock, lambda: ctx.image).ends(remote).then(respond)
+
+    persister = ctx.services.share.persister
+    calls = [
+        persister.run(SUMMARIZE, SharePartitionKey(group_id, topic_id, index), summary.PartitionData(index))
+        for _, topic_id, index in existing
+    ]
+    when_complete(gather_pending(calls), summarized)
+
+
+def _fill_in(part: Part, state: summary.PartitionResult, end_offset: int | None) -> None:
+    if state.error_code:
+        part.error_code, part.error_message = state.error_code, state.error_message
+        return
+    part.start_offset, part.leader_epoch = state.start_offset, state.leader_epoch
+    if end_offset is not None and UNSET not in (state.start_offset, state.delivery_complete_count):
+        part.lag = max(0, end_offset - state.start_offset - state.delivery_complete_count)

@@ -1,0 +1,215 @@
+"""ShareFetch v1-2: acknowledges records, and acquires more from the partitions of the member's session.
+
+The epoch 0 starts a session, and -1 ends it. v2: RENEW, and a strict limit on the number of records.
+Deviations: records that the request releases can be acquired by the same request. One partition's records are limited
+by `moldau.share.partition.fetch.max.bytes`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+
+from moldau.core.base.errors import ErrorCode, KafkaError, Refusal
+from moldau.core.base.executors import do_nothing
+from moldau.core.base.pending import Pending
+from moldau.core.coordinators.group.share.topic_state import TopicIdPartition
+from moldau.core.coordinators.pending_results import ENTRY_WEIGHT, when_complete
+from moldau.core.coordinators.share.in_flight import Demand
+from moldau.core.protocol.messages.share_fetch import (
+    NodeEndpoint,
+    PartitionData,
+    ShareFetchableTopicResponse,
+    ShareFetchRequest,
+    ShareFetchResponse,
+)
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.share_requests import acknowledge, check_member, fill_response, led_partition
+from moldau.core.server.share.sessions import FINAL_EPOCH, INITIAL_EPOCH, ShareSession
+from moldau.core.server.share.share_partition import SharePartition
+
+RECORD_LIMIT = 1  # Kafka's ShareAcquireMode
+UNKNOWN_PARTITIONS_MAX = 1000  # in a session; a client can hear of a partition before this broker does
+
+
+@handles(ShareFetchRequest)
+def share_fetch(ctx: RequestContext, request: ShareFetchRequest, version: int) -> Pending[ShareFetchResponse]:
+    group_id, member_id = check_member(ctx, request.group_id, request.member_id)
+    sessions, epoch = ctx.services.share.sessions, request.share_session_epoch
+    acknowledges = any(part.acknowledgement_batches for topic in request.topics for part in topic.partitions)
+    fetches = request.max_bytes or request.min_bytes or request.max_records or request.max_wait_ms
+    if (request.is_renew_ack and fetches) or (epoch == INITIAL_EPOCH and acknowledges):
+        raise KafkaError(ErrorCode.INVALID_REQUEST)
+    if epoch != INITIAL_EPOCH:
+        session = sessions.resume(group_id, member_id, epoch)
+    elif opened := sessions.open(group_id, member_id, ctx):
+        session, ctx.on_closed = opened, partial(sessions.disconnected, ctx)
+    else:
+        return _limit_reached(ctx, request)
+    _update_session(ctx, session, request)
+    fetch = ShareFetch(ctx, session, request)
+    if acknowledges:
+        fetch.acknowledge()
+    if epoch == FINAL_EPOCH:
+        sessions.close(session)
+    fetch.start(acquires=epoch != FINAL_EPOCH and request.max_records > 0 and request.max_bytes > 0)
+    return fetch
+
+
+def _limit_reached(ctx: RequestContext, request: ShareFetchRequest) -> Pending[ShareFetchResponse]:
+    """Responds after the wait, since clients retry at once."""
+    result: Pending[ShareFetchResponse] = Pending()
+    response = ShareFetchResponse(error_code=ErrorCode.SHARE_SESSION_LIMIT_REACHED)
+    result.on_abandoned = ctx.services.loop.call_later(request.max_wait_ms / 1000, result.complete, response).cancel
+    return result
+
+
+def _update_session(ctx: RequestContext, session: ShareSession, request: ShareFetchRequest) -> None:
+    """Raises KafkaError."""
+    partitions, before = session.partitions, len(session.partitions)
+    for topic in request.topics:
+        for part in topic.partitions:
+            place = (topic.topic_id, part.partition_index)
+            if place not in partitions:
+                partitions[place] = True
+                if share_partition := session.group.partitions.get(place):
+                    share_partition.revalidate()
+    for forgotten in request.forgotten_topics_data:
+        for index in forgotten.partitions:
+            partitions.pop((forgotten.topic_id, index), None)
+    if len(partitions) > max(before, UNKNOWN_PARTITIONS_MAX):
+        known = ctx.replicas.by_id
+        unknown = sum(not 0 <= index < len(known.get(topic_id, ())) for topic_id, index in partitions)
+        if unknown > UNKNOWN_PARTITIONS_MAX:
+            ctx.services.share.sessions.close(session)
+            raise KafkaError(ErrorCode.INVALID_REQUEST, f"The session has {unknown} partitions that do not exist.")
+
+
+class ShareFetch(Pending[ShareFetchResponse]):
+    """Completes when its acknowledgements are stored, and it has records or its wait is over."""
+
+    __slots__ = ("_ctx", "_is_fetching", "_parts", "_request", "_session", "_timer", "_unconfirmed", "_watched")
+
+    def __init__(self, ctx: RequestContext, session: ShareSession, request: ShareFetchRequest) -> None:
+        super().__init__(self._stop_waiting)
+        self.weight += ENTRY_WEIGHT * len(session.partitions)
+        self._ctx = ctx
+        self._session = session
+        self._request = request
+        self._parts: dict[TopicIdPartition, PartitionData] = {}
+        self._watched: dict[TopicIdPartition, SharePartition] = {}
+        self._timer: asyncio.TimerHandle | None = None
+        self._is_fetching = True
+        self._unconfirmed = 0
+
+    def acknowledge(self) -> None:
+        results = acknowledge(self._ctx, self._session, self._request)
+        self._unconfirmed = len(results)
+        for place, result in results.items():
+            when_complete(result, partial(self._acknowledged, place))
+
+    def start(self, *, acquires: bool) -> None:
+        ctx, session, wait_ms = self._ctx, self._session, self._request.max_wait_ms
+        places = list(session.partitions) if acquires else []
+        turn = self._request.share_session_epoch % (len(places) or 1)  # so that no partition starves
+        for place in places[turn:] + places[:turn]:
+            partition = led_partition(ctx, place)
+            if isinstance(partition, ErrorCode):
+                self._fail(place, partition)
+            else:
+                self._watched[place] = ctx.services.share.sessions.share_partition(session.group, partition)
+        if self._acquire(is_last_try=wait_ms <= 0) or wait_ms <= 0 or not self._watched:
+            self._end_fetch()
+            return
+        if ctx.authentication is not None:
+            wait_ms = ctx.authentication.cap_wait_ms(wait_ms)
+        self._timer = ctx.services.loop.call_later(wait_ms / 1000, self._time_out)
+        session.end_wait = self._end_fetch
+        for share_partition in self._watched.values():
+            share_partition.waiters[self] = None
+
+    def retry(self) -> None:
+        if self._is_fetching and self._acquire(is_last_try=False):
+            self._end_fetch()
+
+    def _time_out(self) -> None:
+        self._acquire(is_last_try=True)
+        self._end_fetch()
+
+    def _acquire(self, *, is_last_try: bool) -> bool:
+        """Returns whether there are records to send."""
+        request, services = self._request, self._ctx.services
+        records_left, bytes_left = request.max_records, min(request.max_bytes, services.config.fetch_max_bytes)
+        if request.min_bytes > 1 and not is_last_try:
+            available = sum(watched.available_bytes(bytes_left) for watched in self._watched.values())
+            if available < min(request.min_bytes, bytes_left):
+                return False
+        is_strict = request.share_acquire_mode == RECORD_LIMIT
+        for place, share_partition in self._watched.items():
+            if share_partition.error is not None:
+                self._fail(place, share_partition.error.code)
+            elif records_left > 0 and bytes_left > 0 and self._may_acquire(share_partition):
+                demand = Demand(self._session.member_id, records_left, request.batch_size, is_strict)
+                try:
+                    found = share_partition.acquire(
+                        demand, min(bytes_left, services.share.sessions.config.read_bytes_max)
+                    )
+                except KafkaError as error:
+                    self._fail(place, error.code)
+                    continue
+                if found is not None:
+                    part = self._part(place)
+                    part.error_code, (part.records, part.acquired_records) = 0, found
+                    records_left -= sum(offsets.last_offset - offsets.first_offset + 1 for offsets in found[1])
+                    bytes_left -= len(found[0])
+                    if self._timer is None:  # the weight of a waiting response is fixed
+                        self.weight += len(found[0])
+        return records_left < request.max_records
+
+    def _may_acquire(self, share_partition: SharePartition) -> bool:
+        """A leader that may have been replaced could deliver what its successor has confirmed as accepted."""
+        services, partition = self._ctx.services, share_partition.partition
+        if self._timer is not None and led_partition(self._ctx, share_partition.key[1:]) is not partition:
+            return False
+        lease = services.replicas.lease
+        return lease is None or lease.covers(partition, services.fetch_sessions, services.clock.monotonic_ms())
+
+    def _part(self, place: TopicIdPartition) -> PartitionData:
+        part = self._parts.get(place)
+        if part is None:
+            part = self._parts[place] = PartitionData(place[1], records=b"")
+        return part
+
+    def _fail(self, place: TopicIdPartition, code: ErrorCode) -> None:
+        self._part(place).error_code = code
+        self._session.partitions[place] = True
+
+    def _acknowledged(self, place: TopicIdPartition, outcome: Refusal) -> None:
+        part = self._part(place)
+        part.acknowledge_error_code, part.acknowledge_error_message = outcome.code, outcome.message
+        self._unconfirmed -= 1
+        self._respond()
+
+    def _end_fetch(self) -> None:
+        self._stop_waiting()
+        must_list = self._session.partitions
+        for place in self._watched:
+            if must_list.get(place):
+                must_list[place] = bool(self._part(place).error_code)
+        self._respond()
+
+    def _stop_waiting(self) -> None:
+        self._is_fetching = False
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer, self._session.end_wait = None, do_nothing
+            for share_partition in self._watched.values():
+                del share_partition.waiters[self]
+
+    def _respond(self) -> None:
+        if not (self._is_fetching or self._unconfirmed or self.done):
+            lock_ms = self._session.group.settings.share_record_lock_duration_ms
+            response = ShareFetchResponse(acquisition_lock_timeout_ms=lock_ms)
+            fill_response(self._ctx, response, self._parts, ShareFetchableTopicResponse, NodeEndpoint)
+            self.complete(response)

@@ -1,0 +1,44 @@
+"""The share coordinator's APIs for other brokers, which differ only in their operation.
+
+InitializeShareGroupState v0, ReadShareGroupState v0, WriteShareGroupState v0-1, DeleteShareGroupState v0, and
+ReadShareGroupStateSummary v0-1. v1: the number of finished records, for the lag.
+Deviations: a write never lowers the start offset or reopens a finished record, and needs the exact state epoch.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from itertools import islice
+from typing import Any
+
+from moldau.core.coordinators.pending_results import gather_pending, map_pending, with_weight
+from moldau.core.coordinators.share.operations import OPERATIONS, StateOperation
+from moldau.core.coordinators.share.state import SharePartitionKey
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+
+
+def share_group_state(operation: StateOperation, ctx: RequestContext, request: Any, version: int) -> Any:
+    if not request.group_id or not all(topic.partitions for topic in request.topics):
+        return operation.response()
+    coordinator = ctx.services.share.coordinator
+    replies = [
+        coordinator.run(operation, SharePartitionKey(request.group_id, topic.topic_id, part.partition), part)
+        for topic in request.topics
+        for part in topic.partitions
+    ]
+
+    def respond(results: list[Any]) -> Any:
+        rest = iter(results)
+        return operation.response(
+            [
+                operation.topic_result(topic.topic_id, list(islice(rest, len(topic.partitions))))
+                for topic in request.topics
+            ]
+        )
+
+    return with_weight(map_pending(gather_pending(replies), respond), len(replies))
+
+
+for _operation in OPERATIONS:
+    handles(_operation.request)(partial(share_group_state, _operation))

@@ -1,0 +1,179 @@
+"""Creates, resets and deletes a share group's state, on the broker that coordinates the group.
+
+Each takes three steps: the group stores its intent, the share coordinators act, and the group stores the outcome. Only
+one such change runs per group, so that a joining member cannot overwrite offsets that are being reset.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Collection
+from typing import Any, TypeAlias
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.pending import Pending, completed
+from moldau.core.coordinators.group.coordinator import GroupCoordinator
+from moldau.core.coordinators.group.share import heartbeats, topic_state
+from moldau.core.coordinators.group.share.group import ShareGroup
+from moldau.core.coordinators.group.share.topic_state import StartOffsets, TopicIdPartition
+from moldau.core.coordinators.pending_results import gather_pending, when_complete
+from moldau.core.coordinators.share.operations import DELETE, INITIALIZE, StateOperation
+from moldau.core.coordinators.share.state import SharePartitionKey
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.protocol.messages import delete_share_group_state as delete
+from moldau.core.protocol.messages import initialize_share_group_state as initialize
+from moldau.core.server.share.persister import StatePersister, refusal_of
+
+log = logging.getLogger("moldau.groups")
+
+Requests: TypeAlias = dict[TopicIdPartition, Any]  # the PartitionData for each share coordinator
+Results: TypeAlias = dict[TopicIdPartition, Refusal]  # with the code NONE on success
+
+NOT_EMPTY = Refusal(ErrorCode.NON_EMPTY_GROUP, "The group is not empty.")
+_BUSY = Refusal(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, "The group's offsets are being changed.")
+
+
+class ShareGroupStates:
+    def __init__(self, groups: GroupCoordinator, persister: StatePersister) -> None:
+        self._groups = groups
+        self._persister = persister
+        self._busy: set[str] = set()
+
+    def initialize(self, group_id: str) -> None:
+        """Create the state of the subscribed partitions that have none. The next heartbeat retries a failure."""
+
+        def begin(draft: ShareGroup, image: MetadataImage) -> Requests:
+            return _begin_initializing(draft, image, topic_state.missing(draft, image))
+
+        def end(draft: ShareGroup, image: MetadataImage, results: Results) -> None:
+            if error := first_error(results):
+                log.warning("share group %r cannot be initialized: %s %s", group_id, error.code.name, error.message)
+                if error.code is ErrorCode.FENCED_STATE_EPOCH:  # by what a deleted group of this name has left
+                    heartbeats.bump_epoch(draft, image)
+            _end_initializing(draft, image, results)
+
+        self._change(group_id, INITIALIZE, begin, end)
+
+    def alter(self, group_id: str, offsets: StartOffsets) -> Pending[Results | Refusal]:
+        """Set start offsets of existing partitions in an empty or new group."""
+
+        def begin(draft: ShareGroup, image: MetadataImage) -> Requests | Refusal:
+            if draft.members:
+                return NOT_EMPTY
+            if offsets:
+                heartbeats.bump_epoch(draft, image)  # fences the leaders that still have the old state
+            # Otherwise the topics' other partitions would later look as if they had been added.
+            others = topic_state.missing(draft, image, {topic_id for topic_id, _ in offsets})
+            return _begin_initializing(draft, image, others | offsets)
+
+        return self._change(group_id, INITIALIZE, begin, _end_initializing, create=True)
+
+    def delete_topics(self, group_id: str, topics: Collection[bytes]) -> Pending[Results | Refusal]:
+        """Delete an empty group's state of some topics. Those without state get no results."""
+
+        def begin(draft: ShareGroup, image: MetadataImage) -> Requests | Refusal:
+            return _begin_deleting(draft, image, topic_state.known_topics(draft).intersection(topics))
+
+        def end(draft: ShareGroup, image: MetadataImage, results: Results) -> None:
+            topic_state.mark_deleted(draft, image, {topic_id for topic_id, _ in _of_complete_topics(results)})
+
+        return self._change(group_id, DELETE, begin, end)
+
+    def delete_group(self, group_id: str, *, remove_members: bool = False) -> Pending[ErrorCode]:
+        """Delete a group with its state. It must be empty, unless `remove_members`."""
+
+        def begin(draft: ShareGroup, image: MetadataImage) -> Requests | Refusal:
+            for member_id in list(draft.members) if remove_members else ():
+                draft.remove_member(member_id)
+            return _begin_deleting(draft, image, topic_state.known_topics(draft))
+
+        def end(draft: ShareGroup, _image: MetadataImage, results: Results) -> Refusal | None:
+            error = NOT_EMPTY if draft.members else first_error(results)
+            if error is None:
+                draft.delete()
+            return error
+
+        outcome = self._change(group_id, DELETE, begin, end)
+        return outcome.map(lambda results: results.code if isinstance(results, Refusal) else ErrorCode.NONE)
+
+    def _change(
+        self,
+        group_id: str,
+        operation: StateOperation,
+        begin: Callable[[ShareGroup, MetadataImage], Requests | Refusal],
+        end: Callable[[ShareGroup, MetadataImage, Results], Refusal | None],
+        *,
+        create: bool = False,
+    ) -> Pending[Results | Refusal]:
+        if group_id in self._busy:
+            return completed(_BUSY)
+        self._busy.add(group_id)
+        outcome: Pending[Results | Refusal] = Pending()
+        requests: Requests = {}
+        results: Results = {}
+
+        def plan(draft: ShareGroup, image: MetadataImage) -> Refusal | None:
+            planned = begin(draft, image)
+            if isinstance(planned, Refusal):
+                return planned
+            requests.update(planned)
+            return None
+
+        def send(group: ShareGroup | Refusal) -> None:
+            if isinstance(group, Refusal):
+                finish(group)
+                return
+            calls = [
+                self._persister.run(operation, SharePartitionKey(group_id, *place), request)
+                for place, request in requests.items()
+            ]
+            when_complete(gather_pending(calls), store)
+
+        def store(responses: list[Any]) -> None:
+            results.update(zip(requests, map(refusal_of, responses), strict=True))
+            stored = self._groups.change_share_group(
+                group_id, lambda draft, image: end(draft, image, results), create=create
+            )
+            when_complete(stored, finish)
+
+        def finish(group: ShareGroup | Refusal) -> None:
+            self._busy.discard(group_id)
+            outcome.complete(group if isinstance(group, Refusal) else results)
+
+        when_complete(self._groups.change_share_group(group_id, plan, create=create), send)
+        return outcome
+
+
+def first_error(results: Results) -> Refusal | None:
+    return next((result for result in results.values() if result.code), None)
+
+
+def by_topic(results: Results) -> dict[bytes, Refusal]:
+    """One result for each topic: an error if any of its partitions has one."""
+    ordered = sorted(results.items(), key=lambda item: bool(item[1].code))
+    return {topic_id: result for (topic_id, _), result in ordered}
+
+
+def _begin_initializing(draft: ShareGroup, image: MetadataImage, offsets: StartOffsets) -> Requests:
+    topic_state.mark_initializing(draft, image, offsets)
+    return {place: initialize.PartitionData(place[1], draft.metadata.epoch, start) for place, start in offsets.items()}
+
+
+def _end_initializing(draft: ShareGroup, image: MetadataImage, results: Results) -> None:
+    topic_state.mark_initialized(draft, image, _of_complete_topics(results))
+
+
+def _begin_deleting(draft: ShareGroup, image: MetadataImage, topics: set[bytes]) -> Requests | Refusal:
+    if draft.members:
+        return NOT_EMPTY
+    topic_state.mark_deleting(draft, image, topics)
+    existing = (image.topics_by_id[topic_id] for topic_id in sorted(topics) if topic_id in image.topics_by_id)
+    return {
+        (topic.id, index): delete.PartitionData(index) for topic in existing for index in range(len(topic.partitions))
+    }
+
+
+def _of_complete_topics(results: Results) -> list[TopicIdPartition]:
+    """The partitions of the topics without any error. A topic changes its state as a whole."""
+    failed = {topic_id for (topic_id, _), result in results.items() if result.code}
+    return [place for place in results if place[0] not in failed]

@@ -1,0 +1,107 @@
+"""Runs an operation at a share-partition's coordinator, here or on another broker, and retries while that moves."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from moldau.core.base.clock import Clock
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.pending import Pending
+from moldau.core.coordinators.pending_results import when_complete
+from moldau.core.coordinators.share.coordinator import ShareCoordinator
+from moldau.core.coordinators.share.operations import StateOperation
+from moldau.core.coordinators.share.state import SharePartitionKey
+from moldau.core.metadata.topics.topic_names import SHARE_STATE
+from moldau.core.net.node_client import RequestFailure
+
+if TYPE_CHECKING:
+    from moldau.core.metadata.controller.quorum_controller import QuorumController
+    from moldau.core.replication.replica_manager import ReplicaManager
+
+PURPOSE = "share-state"  # of the connections
+REQUEST_TIMEOUT_MS = 7000
+UNAVAILABLE = frozenset(
+    (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+)
+
+
+class _Call(NamedTuple):
+    operation: StateOperation
+    key: SharePartitionKey
+    request: Any
+    deadline_ms: int
+    result: Pending[Any]
+
+
+class StatePersister:
+    def __init__(
+        self,
+        own: ShareCoordinator,
+        controller: QuorumController,
+        replicas: ReplicaManager,
+        clock: Clock,
+        timeout_ms: int,
+    ) -> None:
+        self._own = own
+        self._controller = controller
+        self._replicas = replicas
+        self._clock = clock
+        self._timeout_ms = timeout_ms
+        self._retries: list[_Call] = []
+        self._is_creating_topic = False
+
+    def run(self, operation: StateOperation, key: SharePartitionKey, request: Any) -> Pending[Any]:
+        """Completes with the PartitionResult for a PartitionData. Abandoning it ends the retries."""
+        call = _Call(operation, key, request, self._clock.monotonic_ms() + self._timeout_ms, Pending())
+        self._attempt(call)
+        return call.result
+
+    def tick(self, _now_ms: int) -> None:
+        retries, self._retries = self._retries, []
+        for call in retries:
+            if not call.result.done:
+                self._attempt(call)
+
+    def _attempt(self, call: _Call) -> None:
+        operation, key, peers = call.operation, call.key, self._replicas.peers
+        partition = self._own.image.partition(SHARE_STATE, self._own.partition_for(key))
+        if partition is None:
+            self._create_topic()
+        if partition is None or peers is None or partition.leader == self._replicas.node_id:
+            when_complete(self._own.run(operation, key, call.request), partial(self._finish, call))
+        else:
+            request = operation.request(key.group_id, [operation.topic_data(key.topic_id, [call.request])])
+            peers.send(partition.leader, PURPOSE, request, partial(self._responded, call), REQUEST_TIMEOUT_MS)
+
+    def _responded(self, call: _Call, outcome: Any) -> None:
+        if isinstance(outcome, RequestFailure):
+            text = f"The share coordinator cannot be reached: {outcome.value}."
+            result = call.operation.failed(call.key, Refusal(ErrorCode.COORDINATOR_NOT_AVAILABLE, text))
+        elif outcome.results and outcome.results[0].partitions:
+            result = outcome.results[0].partitions[0]
+        else:
+            result = call.operation.failed(call.key, ErrorCode.INVALID_REQUEST)
+        self._finish(call, result)
+
+    def _finish(self, call: _Call, result: Any) -> None:
+        code = result.error_code
+        # The coordinator's metadata may lag behind this broker's.
+        is_early = code and code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and self._own.exists(call.key)
+        if (is_early or code in UNAVAILABLE) and self._clock.monotonic_ms() < call.deadline_ms:
+            self._retries.append(call)
+        else:
+            call.result.complete(result)
+
+    def _create_topic(self) -> None:
+        def created(_outcome: object) -> None:
+            self._is_creating_topic = False
+
+        if not self._is_creating_topic:
+            self._is_creating_topic = True
+            self._controller.ensure_topics([SHARE_STATE]).then(created)
+
+
+def refusal_of(result: Any) -> Refusal:
+    """The error of a PartitionResult."""
+    return Refusal(ErrorCode(result.error_code), result.error_message)

@@ -1,0 +1,62 @@
+"""Builds a broker's parts for share groups."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Protocol
+
+from moldau.core.base.clock import Clock
+from moldau.core.base.executors import Executor
+from moldau.core.coordinators.share.config import ShareConfig
+from moldau.core.coordinators.share.coordinator import ShareCoordinator
+from moldau.core.server.share.dead_letter_topics import DeadLetterTopics
+from moldau.core.server.share.group_state import ShareGroupStates
+from moldau.core.server.share.persister import StatePersister
+from moldau.core.server.share.sessions import ShareSessions
+from moldau.core.server.share.share_partition import ShareEnvironment
+
+if TYPE_CHECKING:
+    from moldau.core.coordinators.group.coordinator import GroupCoordinator
+    from moldau.core.metadata.configs.config_view import ConfigView
+    from moldau.core.metadata.controller.quorum_controller import QuorumController
+    from moldau.core.metadata.image.metadata_image import MetadataImage
+    from moldau.core.replication.replica_manager import ReplicaManager
+
+
+class ShareHost(Protocol):
+    """The part of a node's environment that share groups use."""
+
+    @property
+    def clock(self) -> Clock: ...
+
+    @property
+    def cold_reads(self) -> Executor: ...
+
+    def soon(self, call: Callable[[], None]) -> None: ...
+
+
+class ShareServices:
+    def __init__(
+        self,
+        env: ShareHost,
+        config: ShareConfig,
+        controller: QuorumController,
+        replicas: ReplicaManager,
+        groups: GroupCoordinator,
+        view: ConfigView,
+    ) -> None:
+        clock, call_soon = env.clock, env.soon
+        self.counters: Counter[str] = Counter()
+        self.coordinator = ShareCoordinator(config, clock, call_soon)
+        self.persister = StatePersister(self.coordinator, controller, replicas, clock, config.state_timeout_ms)
+        self.states = ShareGroupStates(groups, self.persister)
+        topics = DeadLetterTopics(controller, replicas, view, clock, self.counters)
+        self.sessions = ShareSessions(
+            config, ShareEnvironment(clock, call_soon, env.cold_reads, self.persister, topics, self.counters)
+        )
+        self.ticks = (self.coordinator.tick, self.persister.tick, self.sessions.tick)
+
+    def on_image(self, image: MetadataImage) -> None:
+        self.coordinator.image = image
+        self.sessions.on_image(image)

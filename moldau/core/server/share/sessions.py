@@ -1,0 +1,133 @@
+"""The share sessions of a broker, and the share-partitions that they use.
+
+A session belongs to a member and ends with its connection, which releases the member's records at once. A group's
+share-partitions are kept while it has a session here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterator
+from dataclasses import dataclass, field
+
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.base.executors import do_nothing
+from moldau.core.base.options import INT_MAX
+from moldau.core.coordinators.group.share.topic_state import TopicIdPartition
+from moldau.core.coordinators.share.config import ShareConfig
+from moldau.core.coordinators.share.state import SharePartitionKey
+from moldau.core.metadata.configs.resource_configs import GroupSettings
+from moldau.core.metadata.features import SHARE_VERSION
+from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
+from moldau.core.replication.partition import Partition
+from moldau.core.server.share.share_partition import NOT_LEADER, ShareEnvironment, SharePartition
+
+INITIAL_EPOCH, FINAL_EPOCH = 0, -1
+
+
+@dataclass(slots=True, eq=False)
+class ActiveGroup:
+    group_id: str
+    settings: GroupSettings
+    sessions: dict[str, ShareSession] = field(default_factory=dict)  # by member id
+    partitions: dict[TopicIdPartition, SharePartition] = field(default_factory=dict)
+
+
+@dataclass(slots=True, eq=False)
+class ShareSession:
+    """`partitions` says for each whether the next response must list it even without records."""
+
+    group: ActiveGroup
+    member_id: str
+    connection: Hashable
+    epoch: int = 1  # of the next request
+    partitions: dict[TopicIdPartition, bool] = field(default_factory=dict)
+    end_wait: Callable[[], None] = do_nothing  # ends its waiting fetch
+
+
+class ShareSessions:
+    def __init__(self, config: ShareConfig, env: ShareEnvironment) -> None:
+        self.config = config
+        self.env = env
+        self.groups: dict[str, ActiveGroup] = {}
+        self.count = 0
+        self._image = MetadataImage()
+        self._by_connection: dict[Hashable, list[ShareSession]] = {}
+
+    def open(self, group_id: str, member_id: str, connection: Hashable) -> ShareSession | None:
+        """Start a member's session; None at the broker's limit. It keeps the records of a session that it replaces."""
+        group = self.groups.get(group_id) or ActiveGroup(group_id, self.config.of_group(self._image, group_id))
+        if member_id in group.sessions:
+            self._remove(group.sessions[member_id])
+        if self.count >= self.config.sessions_max:
+            return None
+        self.groups[group_id] = group
+        session = group.sessions[member_id] = ShareSession(group, member_id, connection)
+        self._by_connection.setdefault(connection, []).append(session)
+        self.count += 1
+        return session
+
+    def resume(self, group_id: str, member_id: str, epoch: int) -> ShareSession:
+        """The session of a later request. Raises KafkaError."""
+        group = self.groups.get(group_id)
+        session = None if group is None else group.sessions.get(member_id)
+        if session is None:
+            raise KafkaError(ErrorCode.SHARE_SESSION_NOT_FOUND)
+        if epoch not in (session.epoch, FINAL_EPOCH):
+            raise KafkaError(ErrorCode.INVALID_SHARE_SESSION_EPOCH)
+        session.epoch = session.epoch % INT_MAX + 1
+        session.end_wait()
+        return session
+
+    def close(self, session: ShareSession) -> None:
+        """End a session, and release its member's records."""
+        if session.group.sessions.get(session.member_id) is session:
+            self._remove(session)
+            for share_partition in session.group.partitions.values():
+                share_partition.release_all(session.member_id)
+
+    def disconnected(self, connection: Hashable) -> None:
+        for session in list(self._by_connection.get(connection, ())):
+            self.close(session)
+
+    def share_partition(self, group: ActiveGroup, partition: Partition) -> SharePartition:
+        """Starts to load it if necessary."""
+        place = (partition.topic_id, partition.index)
+        found = group.partitions.get(place)
+        if found is None or found.error is not None:
+            key = SharePartitionKey(group.group_id, *place)
+            found = group.partitions[place] = SharePartition(key, partition, group.settings, self.env)
+        return found
+
+    def share_partitions(self) -> Iterator[SharePartition]:
+        for group in self.groups.values():
+            yield from group.partitions.values()
+
+    def on_image(self, image: MetadataImage) -> None:
+        before, self._image = self._image, image
+        for group_id, group in list(self.groups.items()):
+            if not image.features.get(SHARE_VERSION):
+                for session in list(group.sessions.values()):
+                    self.close(session)
+            if image.config(ResourceType.GROUP, group_id) != before.config(ResourceType.GROUP, group_id):
+                group.settings = self.config.of_group(image, group_id)
+                for share_partition in group.partitions.values():
+                    share_partition.records.settings = group.settings
+
+    def tick(self, now_ms: int) -> None:
+        for group in list(self.groups.values()):
+            for place, share_partition in list(group.partitions.items()):
+                if share_partition.error is not None or (not group.sessions and share_partition.is_idle):
+                    del group.partitions[place]
+                    share_partition.close(NOT_LEADER)
+                else:
+                    share_partition.tick(now_ms)
+            if not group.sessions and not group.partitions:
+                del self.groups[group.group_id]
+
+    def _remove(self, session: ShareSession) -> None:
+        del session.group.sessions[session.member_id]
+        self._by_connection[session.connection].remove(session)
+        if not self._by_connection[session.connection]:
+            del self._by_connection[session.connection]
+        self.count -= 1
+        session.end_wait()

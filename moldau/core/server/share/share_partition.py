@@ -1,0 +1,319 @@
+"""One group's view of a partition that this broker leads: connects its in-flight records to the log and coordinator.
+
+At most one request to the share coordinator is outstanding, and the next one carries all changes since. An
+acknowledgement is confirmed once it and all earlier changes are stored. If that fails, the share-partition is closed,
+and the next fetch loads it again.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Protocol
+
+from moldau.core.base.clock import Clock
+from moldau.core.base.durations import reset_duration_ms
+from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError, Refusal
+from moldau.core.base.executors import Executor
+from moldau.core.base.options import INT_MAX
+from moldau.core.base.pending import Pending, completed
+from moldau.core.coordinators.share.in_flight import Acknowledgement, Demand, InFlightRecords
+from moldau.core.coordinators.share.operations import INITIALIZE, READ, WRITE, StateOperation
+from moldau.core.coordinators.share.state import ACKNOWLEDGED, ARCHIVED, ARCHIVING, UNSET, SharePartitionKey, ranges_of
+from moldau.core.metadata.configs.resource_configs import GroupSettings
+from moldau.core.protocol.messages import initialize_share_group_state as initialize
+from moldau.core.protocol.messages import read_share_group_state as read
+from moldau.core.protocol.messages import write_share_group_state as write
+from moldau.core.protocol.messages.share_fetch import AcquiredRecords
+from moldau.core.replication.partition import Partition
+from moldau.core.server.share.batch_reader import BatchReader
+from moldau.core.server.share.dead_letter_topics import DeadLetterTopics
+from moldau.core.server.share.dead_letters import DeadLetterQueue
+from moldau.core.server.share.persister import UNAVAILABLE, StatePersister
+
+log = logging.getLogger("moldau.groups")
+
+CONFIRMED = Refusal(ErrorCode.NONE)
+NOT_LEADER = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+# The coordinator's errors as consumers see them. Others become UNKNOWN_SERVER_ERROR.
+_CLIENT_ERRORS = {
+    **dict.fromkeys(UNAVAILABLE, ErrorCode.COORDINATOR_NOT_AVAILABLE),
+    **dict.fromkeys((ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.FENCED_STATE_EPOCH), NOT_LEADER.code),
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+}
+
+
+class ShareFetchWaiter(Protocol):
+    def retry(self) -> None:
+        """Records may have become available, or a share-partition has failed."""
+
+
+@dataclass(frozen=True, slots=True)
+class ShareEnvironment:
+    """What all share-partitions of a broker use. `counters` counts records by event, for metrics."""
+
+    clock: Clock
+    call_soon: Callable[[Callable[[], None]], object]
+    cold_reads: Executor
+    persister: StatePersister
+    dead_letter_topics: DeadLetterTopics
+    counters: Counter[str]
+
+
+class SharePartition:
+    """`error` is set once it is closed. `waiters` are served in order."""
+
+    def __init__(
+        self, key: SharePartitionKey, partition: Partition, settings: GroupSettings, env: ShareEnvironment
+    ) -> None:
+        self.key = key
+        self.partition = partition
+        self.records = InFlightRecords(settings, UNSET)
+        self.error: Refusal | None = None
+        self.waiters: dict[ShareFetchWaiter, None] = {}
+        self.dead_letters = DeadLetterQueue(key, partition, env.dead_letter_topics, env.cold_reads, self._schedule)
+        self._env = env
+        self._reader = BatchReader(partition, env.cold_reads, self._schedule)
+        self._state_epoch: int | None = None  # None until it is loaded
+        self._stored_start = UNSET
+        self._is_current = False  # nothing is acquired until the stored state has been read
+        self._request: Pending[Any] | None = None
+        self._is_scheduled = False
+        self._has_warned_of_exhausted = False
+        # Acknowledgements that wait for their dead letters (with their offsets), the next write, and the current one.
+        self._archiving: list[tuple[int, int, Pending[Refusal]]] = []
+        self._unwritten: list[Pending[Refusal]] = []
+        self._writing: list[Pending[Refusal]] = []
+        partition.fetch_waiters[self] = None
+        self._schedule()
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether it can be dropped without losing a change."""
+        return not (self._is_scheduled or self._request or self.records.counts[ARCHIVING])
+
+    def revalidate(self) -> None:
+        """Read the stored state again: while the group was empty, its offsets may have been reset or deleted."""
+        self._is_current = False
+        self._schedule()
+
+    def close(self, error: Refusal) -> None:
+        if self.error is not None:
+            return
+        self.error = error
+        self.partition.fetch_waiters.pop(self, None)
+        if self._request is not None:
+            self._request.abandon()
+        for result in (*self._writing, *self._unwritten, *(result for _, _, result in self._archiving)):
+            result.complete(error)
+        self._schedule()
+
+    # Members
+
+    def next_offset(self) -> int | None:
+        """The first offset that a member could acquire now."""
+        offset = self.records.next_offset() if self._is_current and not self._reader.is_warming else None
+        return offset if offset is not None and offset < self._readable_end() else None
+
+    def available_bytes(self, max_bytes: int) -> int:
+        offset = self.next_offset()
+        return 0 if offset is None else self._reader.size_from(offset, max_bytes, self._readable_end())
+
+    def acquire(self, demand: Demand, max_bytes: int) -> tuple[bytes, list[AcquiredRecords]] | None:
+        """Lock records, and return their batches and offsets; None if there are none now. Raises KafkaError."""
+        offset, records, partition = self.next_offset(), self.records, self.partition
+        if offset is None:
+            return None
+        if partition.would_skip_damage(offset):
+            raise KafkaError(NOT_LEADER.code)
+        if offset < partition.log.start_offset:
+            self._skip_deleted()
+            return self.acquire(demand, max_bytes)
+        last = records.last_wanted(demand.max_records)
+        if partition.log.damage is not None:
+            last = offset  # batch by batch, so that missing records are not taken for a gap
+        found = self._reader.read(offset, last, max_bytes, committed=self._reads_committed)
+        if found is None:
+            return None
+        acquired = records.acquire(demand, found.batches, self._env.clock.monotonic_ms()) if found.batches else []
+        if not found.batches:
+            records.skip_to(self._readable_end(), unlock=False)
+        if records.changes:
+            self._schedule()
+        if not acquired:
+            return None
+        return found.covering(acquired[0].first_offset, acquired[-1].last_offset), acquired
+
+    def acknowledge(self, member_id: str, batches: Sequence[Acknowledgement]) -> Pending[Refusal]:
+        """Completes with CONFIRMED or the error."""
+        records = self.records
+        archiving = records.counts[ARCHIVING]
+        if refusal := self.error or records.acknowledge(member_id, batches, self._env.clock.monotonic_ms()):
+            return completed(refusal)
+        result: Pending[Refusal] = Pending()
+        if records.counts[ARCHIVING] > archiving:
+            self._archiving.append((batches[0].first_offset, batches[-1].last_offset, result))
+        else:
+            self._unwritten.append(result)
+        self._schedule()
+        return result
+
+    def release_all(self, member_id: str) -> None:
+        self.records.release_all(member_id)
+        self._schedule()
+
+    # Events
+
+    def tick(self, now_ms: int) -> None:
+        if now_ms >= self.records.next_expiry_ms:
+            self._env.counters["expired"] += self.records.expire(now_ms)
+        if self.records.changes or self.records.counts[ARCHIVING]:
+            self._schedule()
+
+    def advanced(self, partition: Partition) -> None:
+        """FetchWaiter: more can be read, or the partition has gone."""
+        if partition.log.offline:
+            self.close(Refusal(ErrorCode.KAFKA_STORAGE_ERROR))
+        elif partition.closed:
+            self.close(NOT_LEADER)
+        elif self.waiters:
+            self._schedule()
+
+    def committed(self) -> None:
+        """FetchWaiter: only for followers."""
+
+    def _schedule(self) -> None:
+        """Work is put off to the next loop iteration, so that it covers all requests of this one."""
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            self._env.call_soon(self._work)
+
+    def _work(self) -> None:
+        self._is_scheduled = False
+        if self.error is None:
+            if self._archiving or self.records.counts[ARCHIVING]:
+                self._write_dead_letters()
+            if self.records.exhausted:
+                self._report_exhausted()
+            if self._request is None:
+                self._contact_coordinator()
+        for waiter in list(self.waiters):
+            if self.error is None and self.next_offset() is None:
+                break
+            waiter.retry()
+
+    # The coordinator
+
+    def _contact_coordinator(self) -> None:
+        records, index, leader_epoch = self.records, self.key.partition, self.partition.leader_epoch
+        if self._state_epoch is None or not self._is_current:
+            self._send(READ, read.PartitionData(index, leader_epoch), self._load)
+            return
+        self._writing, self._unwritten = self._unwritten, []
+        if not records.changes and records.start_offset == self._stored_start:
+            self._confirm()
+            return
+        self._stored_start = records.start_offset
+        complete = min(records.counts[ACKNOWLEDGED] + records.counts[ARCHIVED], INT_MAX)
+        batches = [write.StateBatch(*offsets) for offsets in records.take_changes()]
+        request = write.PartitionData(index, self._state_epoch, leader_epoch, records.start_offset, complete, batches)
+        self._send(WRITE, request, self._confirm)
+
+    def _send(self, operation: StateOperation, request: object, then: Callable[[Any], None] | None) -> None:
+        self._request = self._env.persister.run(operation, self.key, request)
+        self._request.then(partial(self._responded, then))
+
+    def _responded(self, then: Callable[[Any], None] | None, result: Any) -> None:
+        self._request = None
+        if result.error_code:
+            code = ErrorCode(result.error_code)
+            if code is not ErrorCode.INVALID_REQUEST:  # any client can cause that one, by fetching without joining
+                self._warn(f"the share coordinator returned {code.name}: {result.error_message}")
+            self.close(Refusal(_CLIENT_ERRORS.get(code, ErrorCode.UNKNOWN_SERVER_ERROR), result.error_message))
+            return
+        if self._unwritten or self.records.changes or not self._is_current:
+            self._schedule()
+        if then is not None:
+            then(result)
+
+    def _confirm(self, _result: object = None) -> None:
+        stored, self._writing = self._writing, []
+        for result in stored:
+            result.complete(CONFIRMED)
+
+    def _load(self, state: read.PartitionResult) -> None:
+        if self._state_epoch is not None:
+            if (state.state_epoch, state.start_offset) != (self._state_epoch, self._stored_start):
+                self.close(NOT_LEADER)
+            self._is_current = True
+            return
+        try:
+            start_offset = self._initial_offset() if state.start_offset < 0 else state.start_offset
+        except (CorruptData, OSError) as error:
+            self._warn(f"the log cannot be searched by time: {error}")
+            self.close(Refusal(ErrorCode.KAFKA_STORAGE_ERROR))
+            return
+        records = InFlightRecords(self.records.settings, start_offset, ranges_of(state.state_batches))
+        log_end = self.partition.end_offset
+        if records.end_offset <= log_end:
+            self.records, self._is_current = records, True
+            self._state_epoch, self._stored_start = state.state_epoch, state.start_offset
+        elif self.partition.would_skip_damage(log_end):
+            self.close(NOT_LEADER)
+        else:  # new records will get offsets that count as finished
+            start_offset = min(records.start_offset, log_end)
+            self._warn(
+                f"it was at offset {records.end_offset}, but the log ends at {log_end}; continuing from {start_offset}"
+            )
+            self._send(INITIALIZE, initialize.PartitionData(self.key.partition, state.state_epoch, start_offset), None)
+
+    def _initial_offset(self) -> int:
+        strategy, partition = self.records.settings.share_auto_offset_reset, self.partition
+        if strategy == "latest":
+            return partition.high_watermark
+        duration_ms = reset_duration_ms(strategy)
+        if duration_ms is None:
+            return partition.log.start_offset
+        since_ms = max(0, self._env.clock.wall_ms() - duration_ms)
+        found = partition.log.offset_for_timestamp(since_ms, partition.high_watermark)
+        return partition.high_watermark if found is None else found[0]
+
+    # Records that are not delivered again
+
+    def _write_dead_letters(self) -> None:
+        self.dead_letters.write(self.records, self._env.clock.monotonic_ms())
+        failed, waiting, self._archiving = self.records.failed(), self._archiving, []
+        for first, last, result in waiting:
+            if not any(records.first <= last and records.last >= first for records in failed):
+                self._unwritten.append(result)
+            elif problem := self.dead_letters.lasting_problem:
+                result.complete(Refusal(ErrorCode.UNKNOWN_SERVER_ERROR, problem))
+            else:
+                self._archiving.append((first, last, result))
+
+    def _report_exhausted(self) -> None:
+        count, self.records.exhausted = self.records.exhausted, 0
+        self._env.counters["exhausted"] += count
+        if not self.records.settings.dead_letter_topic and not self._has_warned_of_exhausted:
+            self._has_warned_of_exhausted = True
+            self._warn("records that run out of deliveries are skipped; errors.deadletterqueue.topic.name keeps them")
+
+    def _skip_deleted(self) -> None:
+        start_offset = self.partition.log.start_offset
+        count = self.records.skip_to(start_offset, unlock=True)
+        self._env.counters["deleted"] += count
+        self._warn(f"up to {count} records below offset {start_offset} were deleted before they were acknowledged")
+        self._schedule()
+
+    @property
+    def _reads_committed(self) -> bool:
+        return self.records.settings.share_isolation_level == "read_committed"
+
+    def _readable_end(self) -> int:
+        return self.partition.last_stable_offset if self._reads_committed else self.partition.high_watermark
+
+    def _warn(self, text: str) -> None:
+        log.warning("share group %r, %s-%d: %s", self.key.group_id, self.partition.topic, self.key.partition, text)

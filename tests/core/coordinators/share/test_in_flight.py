@@ -1,0 +1,110 @@
+"""The runs of a share-partition against a model with one entry per offset."""
+
+import random
+
+import pytest
+
+from moldau.core.coordinators.share.in_flight import ACCEPT, REJECT, RELEASE, RENEW, Demand, InFlightRecords, LogBatch
+from moldau.core.coordinators.share.state import ACKNOWLEDGED, ACQUIRED, ARCHIVED, AVAILABLE, OffsetRange, merge
+from moldau.core.metadata.configs.resource_configs import GroupSettings
+from moldau.core.protocol.messages.share_fetch import AcknowledgementBatch
+
+
+def acquire(records, log, demand, now_ms=0):
+    """Delivery counts by offset."""
+    first = records.next_offset()
+    if first is None or first > log[-1].last:
+        return {}
+    last, batches = records.last_wanted(demand.max_records), []
+    for batch in log:
+        if batch.last >= first and (not batches or batches[-1].last < last):
+            batches.append(batch)
+    acquired = records.acquire(demand, batches, now_ms)
+    return {offset: got.delivery_count for got in acquired for offset in range(got.first_offset, got.last_offset + 1)}
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_every_record_is_accepted_or_fails_exactly_once(seed):
+    dice = random.Random(seed)
+    log = [LogBatch(0, 0)]
+    for _ in range(25):
+        first = log[-1].last + dice.choice([1, 1, 1, 5])
+        log.append(LogBatch(first, first + dice.randrange(8), is_aborted=dice.random() < 0.15))
+    wanted, aborted = (
+        {offset for batch in log if batch.is_aborted is kind for offset in range(batch.first, batch.last + 1)}
+        for kind in (False, True)
+    )
+    settings = GroupSettings(
+        share_partition_max_record_locks=20, share_record_lock_duration_ms=15, dead_letter_topic="d"
+    )
+    records, stored = InFlightRecords(settings, 0), []
+    locks, finished = {}, set()
+    for now_ms in range(5000):
+        member, step = dice.choice("abc"), dice.random()
+        if now_ms >= records.next_expiry_ms:
+            records.expire(now_ms)
+        locks = {offset: lock for offset, lock in locks.items() if lock[1] > now_ms}
+        held = sorted(offset for offset, lock in locks.items() if lock[0] == member)
+        if step < 0.4:
+            demand = Demand(member, dice.randint(1, 12), dice.randint(1, 12), dice.random() < 0.5)
+            got = acquire(records, log, demand, now_ms)
+            assert not got.keys() & (locks.keys() | finished | aborted)
+            assert max(got.values(), default=0) <= settings.share_delivery_count_limit
+            assert not demand.is_strict or len(got) <= demand.max_records
+            locks |= dict.fromkeys(got, (member, now_ms + 15))
+        elif step < 0.85 and held:
+            kinds = {
+                offset: dice.choice([ACCEPT, RELEASE, RELEASE, REJECT, RENEW]) for offset in held[:: dice.randint(1, 2)]
+            }
+            batches = [AcknowledgementBatch(offset, offset, [kind]) for offset, kind in kinds.items()]
+            assert records.acknowledge("stranger", batches, now_ms) is not None
+            assert records.acknowledge(member, batches, now_ms) is None
+            locks |= {offset: (member, now_ms + 15 * (kind == RENEW)) for offset, kind in kinds.items()}
+            finished |= {offset for offset, kind in kinds.items() if kind == ACCEPT}
+        elif step < 0.98:
+            failed = {offset for run in records.failed() for offset in range(run.first, run.last + 1)}
+            assert not failed & (finished | aborted)
+            finished |= failed
+            records.archive(records.failed())
+        merge(stored, records.take_changes(), records.start_offset)
+        if step >= 0.98:  # another leader takes over
+            records, locks = InFlightRecords(settings, records.start_offset, stored), {}
+        assert records.counts[ACQUIRED] == sum(lock[1] > now_ms for lock in locks.values())
+        assert sum(records.counts) == records.end_offset - records.start_offset
+        if records.start_offset > log[-1].last:
+            break
+    assert wanted <= finished
+    assert (records.start_offset, stored) == (log[-1].last + 1, [])
+
+
+def test_a_record_that_crashes_its_worker_fails_alone():
+    records, log, accepted = InFlightRecords(GroupSettings(dead_letter_topic="d"), 0), [LogBatch(0, 63)], []
+    while got := acquire(records, log, Demand("worker", 500, 500, False)):
+        if 21 in got:
+            records.release_all("worker")
+        else:
+            records.acknowledge("worker", [AcknowledgementBatch(offset, offset, [ACCEPT]) for offset in got], 0)
+            accepted += got
+    assert sorted(accepted) == [offset for offset in range(64) if offset != 21]
+    assert records.failed() == [(21, 21, 5, False)]
+
+
+def test_one_invalid_acknowledgement_rejects_all_of_the_partition():
+    records = InFlightRecords(GroupSettings(), 0)
+    acquire(records, [LogBatch(0, 3)], Demand("a", 2, 2, True))
+    assert records.acknowledge("a", [AcknowledgementBatch(0, 0, [ACCEPT]), AcknowledgementBatch(1, 2, [ACCEPT])], 0)
+    assert (records.counts[ACQUIRED], records.take_changes()) == (2, [])
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_stored_ranges_keep_the_furthest_state_of_each_offset(seed):
+    dice, ranges, model = random.Random(seed), [], {}
+    for start in range(30):
+        first = dice.randrange(60)
+        state, count = dice.choice([AVAILABLE, ACKNOWLEDGED, ARCHIVED]), dice.randint(1, 3)
+        change = OffsetRange(first, first + dice.randrange(12), state, count)
+        merge(ranges, [change], start)
+        for offset in range(first, change.last_offset + 1):
+            model[offset] = max(model.get(offset, ()), (state != AVAILABLE, count, state))
+        flat = [(offset, count, state) for low, high, state, count in ranges for offset in range(low, high + 1)]
+        assert flat == [(offset, *model[offset][1:]) for offset in sorted(model) if offset >= start]

@@ -1,0 +1,147 @@
+"""Acquiring and acknowledging over the wire."""
+
+import select
+
+import pytest
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.coordinators.share.in_flight import ACCEPT, REJECT, RELEASE
+from moldau.core.metadata.topics.topic_names import SHARE_STATE
+from moldau.core.protocol.messages import create_partitions, delete_records
+from moldau.core.protocol.messages.delete_groups import DeleteGroupsRequest
+from moldau.core.protocol.messages.share_acknowledge import ShareAcknowledgeResponse
+from moldau.core.protocol.messages.share_fetch import ShareFetchResponse
+from tests.support.brokers.in_process import HeldFiles
+from tests.support.clients.group_members import wait_until
+from tests.support.coordinators.share_queue import Queue, share_broker
+from tests.support.wire import batches
+from tests.support.wire.share_member import call, reset_offset
+
+
+def test_members_get_different_batches_of_one_partition(queue):
+    queue.produce(3, 3, 3)
+    one, other = queue.member(), queue.member()
+    assert one.fetch(2) == [(0, 2, 1)]
+    assert other.fetch(2, strict=True) == [(3, 4, 1)]
+    assert [record.offset for record in batches.read(bytes(other.result.records))] == [3, 4, 5]
+    assert other.acknowledge(0, 2, ACCEPT) == ErrorCode.INVALID_RECORD_STATE
+    assert one.acknowledge(0, 2, ACCEPT, RELEASE, REJECT) == 0
+    assert queue.progress() == (1, 7)
+    assert one.fetch() == [(1, 1, 2), (5, 5, 1), (6, 8, 1)]
+
+
+def test_a_closed_connection_releases_its_records_to_a_waiting_member(queue):
+    queue.produce(2)
+    one, other = queue.member(), queue.member()
+    assert one.fetch() == [(0, 1, 1)]
+    sent = other.wire.send(other.fetch_request(wait_ms=600_000), 2)
+    queue.broker.turns(10)
+    one.wire.close()
+    (acquired,) = other.wire.receive(sent, ShareFetchResponse, 2).responses[0].partitions[0].acquired_records
+    assert (acquired.first_offset, acquired.last_offset, acquired.delivery_count) == (0, 1, 2)
+
+
+def test_an_expired_lock_gives_the_record_to_another_member(queue):
+    queue.configure({"share.record.lock.duration.ms": 1000})
+    queue.produce(1)
+    one, other = queue.member(), queue.member()
+    assert one.fetch() == [(0, 0, 1)]
+    assert other.fetch(wait_ms=600_000) == [(0, 0, 2)]
+    assert one.acknowledge(0, 0, ACCEPT) == ErrorCode.INVALID_RECORD_STATE
+
+
+def test_latest_is_stored_before_any_acknowledgement(queue):
+    queue.configure({"share.auto.offset.reset": "latest"})
+    queue.produce(5)
+    assert queue.member().fetch(wait_ms=10) == []
+    wait_until("the start offset is stored", lambda: queue.progress() == (5, 0))
+
+
+def test_an_added_partition_is_read_from_its_start_despite_latest(queue):
+    queue.configure({"share.auto.offset.reset": "latest"})
+    queue.member().leave()
+    topics = [create_partitions.CreatePartitionsTopic(queue.topic.name, 2, None)]
+    assert call(queue.wire, create_partitions.CreatePartitionsRequest(topics, 5000)).results[0].error_code == 0
+    queue.produce(4, partition=1)
+    assert queue.member(1).fetch() == [(0, 3, 1)]
+
+
+def test_deleted_records_are_skipped_with_a_warning(queue, caplog):
+    queue.produce(2, 2, 2)
+    member = queue.member()
+    assert member.fetch(1) == [(0, 1, 1)]
+    topics = [delete_records.DeleteRecordsTopic(queue.topic.name, [delete_records.DeleteRecordsPartition(0, 5)])]
+    call(queue.wire, delete_records.DeleteRecordsRequest(topics, 5000))
+    assert member.fetch() == [(5, 5, 1)]
+    assert "up to 5 records below offset 5 were deleted" in caplog.text
+
+
+@pytest.mark.parametrize("change", ["reset", "delete"])
+def test_a_lingering_session_does_not_hide_a_change_of_the_offsets(queue, change):
+    def apply():
+        if change == "reset":
+            return reset_offset(queue.wire, queue.group, queue.topic, 0)
+        return call(queue.wire, DeleteGroupsRequest([queue.group])).results[0].error_code
+
+    queue.produce(3)
+    old = queue.member()
+    assert old.fetch() == [(0, 2, 1)]
+    assert old.acknowledge(0, 2, ACCEPT) == 0
+    assert apply() == ErrorCode.NON_EMPTY_GROUP
+    old.leave()
+    assert apply() == 0
+    new = queue.member()
+    assert (new.fetch(wait_ms=200) or new.fetch()) == [(0, 2, 1)]
+
+
+def test_a_start_offset_beyond_the_log_does_not_skip_new_records(queue, caplog):
+    queue.produce(2)
+    queue.member().leave()
+    assert reset_offset(queue.wire, queue.group, queue.topic, 100) == 0
+    member = queue.member()
+    assert member.fetch(wait_ms=10) == []
+    wait_until("it has moved back", lambda: queue.progress() == (2, 0))
+    queue.produce(1)
+    assert member.fetch() == [(2, 2, 1)]
+    assert "it was at offset 100, but the log ends at 2" in caplog.text
+
+
+def test_no_acknowledgement_is_confirmed_before_it_is_synced(tmp_path):
+    files = HeldFiles()
+    with share_broker(tmp_path, files=files) as broker, Queue(broker) as queue:
+        queue.produce(1)
+        one, late = queue.member(), queue.member()
+        assert late.fetch(0) == []
+        assert one.fetch() == [(0, 0, 1)]
+        files.hold()
+        sent = {}
+        for member in (one, late):  # the second finds the record already accepted, but only in memory
+            sent[member] = member.wire.send(member.acknowledge_request(0, 0, ACCEPT), 2)
+            broker.turns(10)
+        early = select.select([one.wire.socket, late.wire.socket], [], [], 0)[0]
+        files.release()
+        assert early == []
+        for member in (one, late):
+            assert (
+                member.wire.receive(sent[member], ShareAcknowledgeResponse, 2).responses[0].partitions[0].error_code
+                == 0
+            )
+
+
+@pytest.mark.parametrize("durability", ["synced", "page-cache"])
+def test_state_survives_pruning_and_a_restart(tmp_path, durability):
+    settings = {
+        "moldau.share.state.prune.records": "5",
+        "share.coordinator.snapshot.update.records.per.snapshot": "3",
+        "moldau.durability": durability,
+    }
+    with share_broker(tmp_path, settings) as broker, Queue(broker) as before:
+        before.produce(10)
+        member = before.member()
+        assert member.fetch() == [(0, 9, 1)]
+        for offset in range(10):
+            assert member.acknowledge(offset, offset, RELEASE if offset in (2, 7) else ACCEPT) == 0
+        wait_until("the log is pruned", lambda: broker.broker.replicas.get(SHARE_STATE, 0).log.start_offset > 0)
+    with share_broker(tmp_path, settings) as broker, Queue(broker, before) as queue:
+        assert queue.member().fetch() == [(2, 2, 2), (7, 7, 2)]
+        assert queue.progress() == (2, 2)
