@@ -32,7 +32,7 @@ COMMANDS = {
     "produce": ("moldau.cli.records.produce_consume", "produce", "Produce lines from standard input to a topic."),
     "consume": ("moldau.cli.records.produce_consume", "consume", "Consume and print records from topics."),
     "sql": ("moldau.cli.sql.command", "sql", "Query topics with SQL."),
-    "group": ("moldau.cli.admin.groups", "group", "List, describe, reset and delete consumer groups."),
+    "group": ("moldau.cli.admin.groups", "group", "Manage consumer groups and share groups."),
     "connect": ("moldau.cli.services.connect", "connect", "Run connectors that copy data into and out of topics."),
     "connector": ("moldau.cli.services.connector", "connector", "List, create, restart and delete connectors."),
     "console": ("moldau.cli.services.console", "console", "Run the web console."),

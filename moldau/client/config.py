@@ -24,7 +24,7 @@ from moldau.security.tenants.tenant import USER_SEPARATOR, tenant_name_problem
 from moldau.security.tls.x509 import pem_lines
 
 if TYPE_CHECKING:
-    from confluent_kafka import Consumer, KafkaException, Producer
+    from confluent_kafka import Consumer, KafkaException, Producer, ShareConsumer
     from confluent_kafka.admin import AdminClient
 
     from moldau.core.protocol.messages.metadata import MetadataResponse
@@ -239,6 +239,19 @@ class Connection:
         self.check()
         self._ask_for_brokers()
         return GroupConsumer({**_CONSUMER, **self._settings(extra)})
+
+    def share_consumer(self, extra: Mapping[str, Any]) -> ShareConsumer:
+        """As `consumer`, for a share group. Raises MoldauError if confluent-kafka is too old."""
+        import confluent_kafka
+
+        if not hasattr(confluent_kafka, "ShareConsumer"):
+            raise MoldauError(
+                f"confluent-kafka {confluent_kafka.__version__} has no share consumer: "
+                "pip install 'confluent-kafka>=2.16'"
+            )
+        self.check()
+        self._ask_for_brokers()
+        return confluent_kafka.ShareConsumer({**_CONSUMER, **self._settings(extra)})
 
     def _settings(self, extra: Mapping[str, Any]) -> dict[str, Any]:
         """Adds a callback for a given or file-based access token: librdkafka accepts one in no other way."""

@@ -77,7 +77,7 @@ class TopicDescription:
 
 @dataclass(frozen=True, slots=True)
 class ConfigDescription:
-    """One config of a topic or broker. `source` is Kafka's: DYNAMIC_TOPIC_CONFIG, DEFAULT_CONFIG and so on.
+    """One config of a topic, group or broker. `source` is Kafka's: DYNAMIC_TOPIC_CONFIG, DEFAULT_CONFIG and so on.
 
     `value` is None for secrets. `default` is the value without the topic's override, if it is known.
     """
@@ -92,8 +92,8 @@ class ConfigDescription:
 
     @property
     def own(self) -> bool:
-        """Whether it is set on the topic itself."""
-        return self.source == "DYNAMIC_TOPIC_CONFIG"
+        """Whether it is set on the topic or group itself."""
+        return self.source in ("DYNAMIC_TOPIC_CONFIG", "DYNAMIC_GROUP_CONFIG")
 
     @property
     def is_default(self) -> bool:
@@ -107,7 +107,7 @@ class ConfigDescription:
 
 @dataclass(frozen=True, slots=True)
 class MemberDescription:
-    """A group member. Only members of KIP-848 groups have a `target` assignment, an `epoch` and a `pattern`."""
+    """A group member. Those of classic groups have no `epoch`. Only KIP-848 has a `target` and a `pattern`."""
 
     id: str
     client_id: str
@@ -140,6 +140,10 @@ class GroupDescription:
     """A group. `state` is Kafka's, in lower case. `kind`: classic, consumer (KIP-848), share or streams.
 
     `operations`: the user's authorized operations. While the two epochs differ, members wait for a new assignment.
+
+    Of a share group, `committed` has the start offsets: all records before them are finished. `share_lag` has every
+    partition that the group has state for, with its unfinished offsets, or None if the broker does not know them.
+    `offsets_problem` says why some or all of its offsets could not be read.
     """
 
     name: str
@@ -152,10 +156,17 @@ class GroupDescription:
     operations: int = OPERATIONS_OMITTED
     epoch: int | None = None
     assignment_epoch: int | None = None
+    share_lag: Mapping[PartitionKey, int | None] = field(default_factory=dict)
+    offsets_problem: str = ""
+
+    @property
+    def partitions(self) -> list[PartitionKey]:
+        """The partitions that it is assigned or has offsets or state for, sorted."""
+        return sorted({*self.committed, *self.owners, *self.share_lag})
 
     @property
     def owners(self) -> dict[PartitionKey, MemberDescription]:
-        """The member that each partition is assigned to, itself or through an anchor."""
+        """The member that each partition is assigned to, itself or through an anchor. In a share group: one of them."""
         return self.owners_of(self.committed)
 
     def owners_of(self, known: Iterable[PartitionKey]) -> dict[PartitionKey, MemberDescription]:

@@ -16,11 +16,12 @@ from moldau.client.admin.tenants import visible_tenants
 from moldau.client.config import Connection
 from moldau.client.connect_rest import ConnectClient
 from moldau.client.declarative.applier import Applier
-from moldau.client.declarative.current_state import current_state, fill_in_secrets
+from moldau.client.declarative.current_state import current_state, fill_in_secrets, group_settings
 from moldau.client.declarative.export import FORMATS, render
 from moldau.client.declarative.items import (
     ACL,
     CONNECTOR,
+    GROUP_SETTING,
     QUOTA,
     SETTING,
     TENANT,
@@ -35,10 +36,13 @@ from moldau.client.declarative.ledger import Ledger
 from moldau.client.declarative.loader import read
 from moldau.client.declarative.planner import ApplyPlan, PlannedChange, plan
 from moldau.client.declarative.tenant_owners import TenantOwners
+from moldau.client.errors import DENIED_RESOURCES, UnsupportedApi
+from moldau.core.base.errors import KafkaError
 
 SECTIONS = {
     "tenants": TENANT_KINDS,
     "topics": (TOPIC, SETTING),
+    "groups": (GROUP_SETTING,),
     "users": (USER,),
     "acls": (ACL,),
     "quotas": (QUOTA,),
@@ -98,6 +102,8 @@ def apply(connection: Connection, *, dry_run: bool, yes: bool, **options: Any) -
     KafkaUser and KafkaConnector resources. Another replication factor is left to `moldau reassign`: the other changes
     are made, and the exit code is 6. A min.insync.replicas that needs the new replicas is not applied yet.
 
+    Files can also declare the configs of groups, such as the dead-letter topic of a share group.
+
     \b
     Examples:
       moldau apply -f cluster.toml --dry-run
@@ -148,8 +154,8 @@ def diff(connection: Connection, **options: Any) -> int:
 def export(connection: Connection, sections: tuple[str, ...], form: str, connect: str | None) -> None:
     """Print a cluster's configuration as input for `apply`, without passwords.
 
-    SECTION is tenants, topics, users, acls, quotas or connectors. The default is all of them, but connectors only
-    with --connect.
+    SECTION is tenants, topics, groups, users, acls, quotas or connectors. The default is all of them, but connectors
+    only with --connect.
 
     \b
     Example:
@@ -169,10 +175,25 @@ def export(connection: Connection, sections: tuple[str, ...], form: str, connect
     if not visible or (own is not None and "tenants" not in sections):
         kinds = [kind for kind in kinds if kind not in TENANT_KINDS]
     found, _ = current_state(connection, cluster, kinds, _connect_client(connect, connection))
+    if GROUP_SETTING in kinds:
+        found |= group_settings(connection) if sections else _readable_group_settings(connection)
     shared = own.shares if own else {}
     found = {key: value for key, value in found.items() if key.kind not in (TOPIC, SETTING) or key.name not in shared}
     click.echo(render(found, form), nl=False)
     message("passwords are not exported")
+
+
+def _readable_group_settings(connection: Connection) -> dict[ItemKey, ItemValue]:
+    """An old cluster or a missing right must not prevent the export of everything else."""
+    try:
+        return group_settings(connection)
+    except UnsupportedApi as error:
+        message(f"group configs are not exported: {error}")
+    except KafkaError as error:
+        if error.code not in DENIED_RESOURCES:
+            raise
+        message("group configs are not exported: that needs describe-configs on the cluster and on the groups")
+    return {}
 
 
 def _compare(
@@ -213,6 +234,7 @@ def _compare(
         kinds |= {key.kind for key in ledger.made} - ({CONNECTOR} if client is None else set())
     named = {key.name for key in (*wanted.items, *ledger.made) if key.kind in (TOPIC, SETTING)}
     current, topics = current_state(connection, cluster, kinds, client, named)
+    current |= group_settings(connection, [*wanted.items, *ledger.made])
     for warning in fill_in_secrets(current, wanted.items, client) if client else ():
         message(warning)
     ids = {name: topic.id for name, topic in topics.items()}

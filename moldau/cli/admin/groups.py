@@ -1,9 +1,10 @@
-"""`moldau group`: consumer groups, their members, lag and committed offsets."""
+"""`moldau group`: consumer groups and share groups, with their members, lag, offsets and configs."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
@@ -12,13 +13,14 @@ import click
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.offset_ranges import offset_ranges_of, warn_if_not_milliseconds
-from moldau.cli.common.options import connection_options, output_option
+from moldau.cli.common.options import KEY_VALUE, connection_options, connection_options_without_x, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound
-from moldau.client.groups.group_admin import CONSUMER
-from moldau.client.groups.lag import PartitionLag, unread_records
+from moldau.client.groups.group_admin import CONSUMER, SHARE
+from moldau.client.groups.group_configs import alter_group_configs, describe_group_configs
+from moldau.client.groups.lag import PartitionLag, unfinished_records, unread_records
 from moldau.client.groups.offset_reset import (
     OffsetBounds,
     OffsetChange,
@@ -30,15 +32,20 @@ from moldau.client.groups.offset_reset import (
     plan,
     read_plan,
 )
-from moldau.client.model import MemberDescription, PartitionKey
+from moldau.client.groups.share_offsets import delete_share_offsets, require_share_groups, reset_share_offsets
+from moldau.client.model import GroupDescription, MemberDescription, PartitionKey
+from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.text import decode_text
+
+_NO_SHARE_GROUPS = "share groups cannot be read with this login; use PEM files, PLAIN, SCRAM or OAUTHBEARER"
 
 
 @click.group()
 def group() -> None:
-    """List, describe, reset and delete consumer groups.
+    """Manage consumer groups and share groups.
 
-    All commands support the classic group protocol and KIP-848 (group.protocol=consumer).
+    All commands support the classic group protocol, KIP-848 (group.protocol=consumer) and share groups. A share
+    group has a start offset in place of a committed one: all records before it are finished.
     """
 
 
@@ -46,8 +53,8 @@ def group() -> None:
 @connection_options
 @output_option
 def list_groups(connection: Connection, output: str) -> None:
-    """List consumer groups."""
-    rows = [{"name": item.name, "state": item.state, "type": item.kind} for item in Admin(connection).groups()]
+    """List consumer groups and share groups."""
+    rows = [{"name": item.name, "state": item.state, "type": item.kind} for item in _all_groups(Admin(connection))]
     emit_rows(output, ("name", "state", "type"), rows)
 
 
@@ -64,6 +71,9 @@ def describe(connection: Connection, output: str, name: str) -> None:
 
     For a KIP-848 group, it also shows the epochs, and each member's protocol and target assignment.
 
+    A share group's lag counts the records that are waiting or in flight. While some records after the start offset are
+    finished, it can include markers and compacted offsets. In JSON, the start offset is named committed.
+
     \b
     Example:
       moldau group describe billing
@@ -71,7 +81,7 @@ def describe(connection: Connection, output: str, name: str) -> None:
     cluster = Admin(connection)
     item = group_details(connection, cluster, name)
     emit_object(output, item, lambda: _group_lines(item))
-    _warn_of_offsets_after_end(item)
+    _warn_of_unknown_lag(item)
 
 
 @group.command("lag")
@@ -82,10 +92,10 @@ def show_lag(connection: Connection, output: str, names: tuple[str, ...]) -> Non
     """Show the lag of each group, largest first."""
     cluster = Admin(connection)
     rows, incomplete = [], []
-    for name in names or [item.name for item in cluster.groups()]:
+    for name in names or [item.name for item in _all_groups(cluster)]:
         item = group_details(connection, cluster, name)
         behind = [row for row in item["offsets"] if row["lag"]]
-        _warn_of_offsets_after_end(item)
+        _warn_of_unknown_lag(item)
         if _has_offline(item):
             incomplete.append(name)
         rows.append(
@@ -123,6 +133,7 @@ def show_lag(connection: Connection, output: str, names: tuple[str, ...]) -> Non
     metavar="TOPIC[:P,...]",
     help="Only this topic or these partitions; may be repeated.  [default: all with a committed offset]",
 )
+@click.option("--share", is_flag=True, help="If the group does not exist, create it as a share group.")
 @click.option("--dry-run", is_flag=True, help="Show the plan and change nothing.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @connection_options
@@ -142,6 +153,8 @@ def reset(connection: Connection, output: str, name: str, **given: Any) -> None:
     The file of --from-file has lines of TOPIC,PARTITION,OFFSET, as Kafka's tool writes them. If a partition's leader is
     missing or does not respond, nothing is changed.
 
+    A share group also forgets its acknowledgements and delivery counts: it gets every record from the new offset on.
+
     \b
     Examples:
       moldau group reset billing --to @2026-11-24T08:00 --dry-run
@@ -150,9 +163,11 @@ def reset(connection: Connection, output: str, name: str, **given: Any) -> None:
     if (given["target"] is None) == (given["from_file"] is None):
         raise CliError("give --to or --from-file", code=Exit.USAGE)
     cluster = Admin(connection)
-    committed = cluster.committed(name)
+    committed, shared = _offsets(cluster, name)
+    if given["share"] and shared is None:
+        _check_new_share_group(connection, cluster, name)
     with usage_errors():
-        steps = _steps(cluster, committed, given)
+        steps = _steps(cluster, committed, shared.partitions if shared else sorted(committed), given)
     if not steps:
         raise CliError(f"group {name} has no committed offsets", code=Exit.NOT_FOUND, hint="select topics with --topic")
     rows = [{**asdict(step), "change": step.change} for step in steps]
@@ -160,7 +175,11 @@ def reset(connection: Connection, output: str, name: str, **given: Any) -> None:
         changes = {step.key: step.new for step in steps}
         _check_no_members(cluster, name)
         confirm(f"Set {len(changes)} offsets of group {name}?", yes=given["yes"])
-        cluster.commit(name, changes)
+        if shared or given["share"]:
+            with BrokerPool(connection) as brokers:
+                reset_share_offsets(brokers, name, changes)
+        else:
+            cluster.commit(name, changes)
     emit_rows(output, ("topic", "partition", "current", "new", "change"), rows)
     if given["dry_run"]:
         message("nothing was changed")
@@ -173,14 +192,14 @@ def reset(connection: Connection, output: str, name: str, **given: Any) -> None:
 @connection_options
 @output_option
 def delete(connection: Connection, output: str, names: tuple[str, ...], **flags: bool) -> None:
-    """Delete empty groups and their committed offsets.
+    """Delete empty groups and their committed offsets. Their configs stay.
 
     \b
     Example:
       moldau group delete billing
     """
     cluster = Admin(connection)
-    items = [cluster.group(name) for name in names]
+    items = [_group(cluster, name) for name in names]
     if flags["dry_run"]:
         message(f"would delete {', '.join(names)}")
     else:
@@ -208,6 +227,8 @@ def delete(connection: Connection, output: str, names: tuple[str, ...], **flags:
 def delete_offsets(connection: Connection, output: str, name: str, **given: Any) -> None:
     """Delete offsets of topics that a group no longer consumes.
 
+    A share group must have no members, and can only forget whole topics.
+
     \b
     Example:
       moldau group delete-offsets billing -t orders
@@ -215,10 +236,12 @@ def delete_offsets(connection: Connection, output: str, name: str, **given: Any)
     with usage_errors():
         wanted = parse_topics(given["topics"])
     cluster = Admin(connection)
-    committed = cluster.committed(name)
+    committed, shared = _offsets(cluster, name)
+    if shared and any(wanted.values()):
+        raise CliError("a share group can only forget whole topics", code=Exit.USAGE, hint="leave out the partitions")
     to_delete = {
-        key: offset
-        for key, offset in sorted(committed.items())
+        key: committed.get(key)
+        for key in (shared.partitions if shared else sorted(committed))
         if key[0] in wanted and (not wanted[key[0]] or key[1] in wanted[key[0]])
     }
     rows = [{"topic": key[0], "partition": key[1], "committed": offset} for key, offset in to_delete.items()]
@@ -226,19 +249,109 @@ def delete_offsets(connection: Connection, output: str, name: str, **given: Any)
         message(f"would delete {len(to_delete)} offsets")
     elif to_delete:
         confirm(f"Delete {len(to_delete)} committed offsets of group {name}?", yes=given["yes"])
-        cluster.delete_offsets(name, list(to_delete))
+        if shared:
+            with BrokerPool(connection) as brokers:
+                delete_share_offsets(brokers, name, sorted({topic for topic, _ in to_delete}))
+        else:
+            cluster.delete_offsets(name, list(to_delete))
     emit_rows(output, ("topic", "partition", "committed"), rows)
 
 
-def _steps(cluster: Admin, committed: Mapping[PartitionKey, int], given: Mapping[str, Any]) -> list[OffsetChange]:
-    """The offset changes that the options request. Raises ValueError."""
+@group.command()
+@click.argument("name")
+@click.option("--all", "with_defaults", is_flag=True, help="Include default values.")
+@connection_options
+@output_option
+def configs(connection: Connection, output: str, name: str, with_defaults: bool) -> None:
+    """Show the configs of a group, which need not exist yet.
+
+    \b
+    Example:
+      moldau group configs mailers --all
+    """
+    with BrokerPool(connection) as brokers:
+        entries = [entry for entry in describe_group_configs(brokers, name) if entry.own or with_defaults]
+    rows = [{"name": entry.name, "value": entry.value, "source": entry.source} for entry in entries]
+    emit_rows(output, ("name", "value", "source"), rows)
+
+
+@group.command()
+@click.argument("name")
+@click.option("-X", "--set", "setting", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="Set a config.")
+@click.option("--reset", "removing", multiple=True, metavar="KEY", help="Reset a config to its default.")
+@click.option("--dry-run", is_flag=True, help="Validate the request and change nothing.")
+@connection_options_without_x
+@output_option
+def alter(connection: Connection, output: str, name: str, **given: Any) -> None:
+    """Change the configs of a group, which need not exist yet.
+
+    \b
+    Example:
+      moldau group alter mailers --set share.auto.offset.reset=earliest
+    """
+    setting, removing = dict(given["setting"]), given["removing"]
+    if not setting and not removing:
+        raise CliError("give --set KEY=VALUE or --reset KEY", code=Exit.USAGE)
+    with BrokerPool(connection) as brokers:
+        alter_group_configs(brokers, name, setting, removing, validate_only=given["dry_run"])
+        if given["dry_run"]:
+            message(f"the broker would change {name}")
+            return
+        # The responding broker may not have seen the change yet.
+        own = {entry.name: entry.value for entry in describe_group_configs(brokers, name) if entry.own} | setting
+    emit_rows(
+        output, ("name", "value"), [{"name": key, "value": own[key]} for key in sorted(own) if key not in removing]
+    )
+
+
+def _all_groups(cluster: Admin) -> list[GroupDescription]:
+    groups, shared = cluster.groups(), cluster.share_groups()
+    if shared is None:
+        message(f"warning: {_NO_SHARE_GROUPS}")
+    return sorted([*groups, *(shared or ())], key=lambda item: item.name)
+
+
+def _group(cluster: Admin, name: str) -> GroupDescription:
+    """A consumer group or a share group. Raises NotFound."""
+    try:
+        return cluster.group(name)
+    except NotFound:
+        if shared := cluster.share_group(name):
+            return shared
+        raise
+
+
+def _offsets(cluster: Admin, name: str) -> tuple[Mapping[PartitionKey, int], GroupDescription | None]:
+    """The offsets that a change starts from, and the group if it is a share group."""
+    committed = cluster.committed(name)
+    shared = None if committed else cluster.share_group(name)
+    if shared and shared.offsets_problem:
+        raise CliError(
+            f"the offsets of share group {name} cannot be read: {shared.offsets_problem}",
+            hint="`moldau cluster health` shows partitions without a leader",
+        )
+    return shared.committed if shared else committed, shared
+
+
+def _check_new_share_group(connection: Connection, cluster: Admin, name: str) -> None:
+    with BrokerPool(connection) as brokers:
+        require_share_groups(brokers)
+    with suppress(NotFound):
+        cluster.group(name)
+        raise CliError(f"{name} is a consumer group", hint="leave out --share, or choose another name")
+
+
+def _steps(
+    cluster: Admin, committed: Mapping[PartitionKey, int], known: list[PartitionKey], given: Mapping[str, Any]
+) -> list[OffsetChange]:
+    """The offset changes that the options request, by default for the `known` partitions. Raises ValueError."""
     if given["from_file"] is not None:
         text = decode_text(Path(given["from_file"]).read_bytes(), given["from_file"])
         return _clamped(cluster, read_plan(text.splitlines(), committed))
     target = parse_target(given["target"], time.time_ns() // 1_000_000)
     warn_if_not_milliseconds(given["target"])
     wanted = parse_topics(given["topics"])
-    keys = partitions_of(cluster.topics(sorted(wanted)), wanted) if wanted else sorted(committed)
+    keys = partitions_of(cluster.topics(sorted(wanted)), wanted) if wanted else known
     starts, ends = offset_ranges_of(cluster, keys)
     at_time = cluster.offsets_at(dict.fromkeys(keys, target.number)) if target.kind is ResetStrategy.TIME else {}
     return plan(target, committed, {key: OffsetBounds(starts[key], ends[key], at_time.get(key, -1)) for key in keys})
@@ -255,7 +368,7 @@ def _clamped(cluster: Admin, steps: Sequence[OffsetChange]) -> list[OffsetChange
 
 def _check_no_members(cluster: Admin, name: str) -> None:
     try:
-        item = cluster.group(name)
+        item = _group(cluster, name)
     except NotFound:
         return  # the commit creates the group
     if item.members:
@@ -267,12 +380,15 @@ def _check_no_members(cluster: Admin, name: str) -> None:
 
 def group_details(connection: Connection, cluster: Admin, name: str) -> dict[str, Any]:
     """A group with its offsets, as `--output json` shows it. Raises NotFound."""
-    item = cluster.group(name)
-    committed = cluster.committed(item.name)
-    owners = item.owners
-    keys = sorted(set(committed) | set(owners))
+    item = _group(cluster, name)
+    is_shared = item.kind == SHARE
+    committed = item.committed if is_shared else cluster.committed(item.name)
+    owners = {} if is_shared else item.owners
+    keys = sorted({*committed, *item.partitions})
     ends = cluster.offsets(keys, latest=True)
     unread = unread_records(connection, committed, ends)
+    if is_shared:
+        unread = {key: unfinished_records(count, item.share_lag[key]) for key, count in unread.items()}
     offsets = [
         {
             "topic": key[0],
@@ -292,20 +408,23 @@ def group_details(connection: Connection, cluster: Admin, name: str) -> dict[str
         "coordinator": item.coordinator,
         "epoch": item.epoch,
         "assignment_epoch": item.assignment_epoch,
-        "members": [_member(member) for member in item.members],
+        "members": [_member(member, item.kind) for member in item.members],
         "offsets": offsets,
         "lag": sum(row["lag"] for row in offsets if isinstance(row["lag"], int)),
-        "lag_is_exact": all(count.is_exact for count in unread.values()) and ends.keys() >= set(keys),
+        "lag_is_exact": all(count.is_exact for count in unread.values())
+        and ends.keys() >= set(keys)
+        and not item.offsets_problem,
+        **({"offsets_problem": item.offsets_problem or None} if is_shared else {}),
     }
 
 
-def _member(member: MemberDescription) -> dict[str, Any]:
+def _member(member: MemberDescription, kind: str) -> dict[str, Any]:
     return {
         "member": member.id,
         "client_id": member.client_id,
         "host": member.host,
         "instance_id": member.instance_id,
-        "protocol": "classic" if member.classic else CONSUMER,
+        "protocol": "classic" if member.classic else kind,
         "epoch": member.epoch,
         "pattern": member.pattern,
         "assignment": [_text(key) for key in member.assignment],
@@ -318,10 +437,12 @@ def _text(key: PartitionKey) -> str:
 
 
 def _has_offline(item: dict[str, Any]) -> bool:
-    return any(row["end"] is None for row in item["offsets"])
+    return bool(item.get("offsets_problem")) or any(row["end"] is None for row in item["offsets"])
 
 
-def _warn_of_offsets_after_end(item: dict[str, Any]) -> None:
+def _warn_of_unknown_lag(item: dict[str, Any]) -> None:
+    if problem := item.get("offsets_problem"):
+        message(f"warning: not all offsets of share group {item['name']} could be read: {problem}")
     parts = (PartitionLag(row["topic"], row["partition"], row["committed"], row["end"]) for row in item["offsets"])
     if places := [f"{part.topic}-{part.partition}" for part in parts if part.is_after_end]:
         message(
@@ -342,7 +463,11 @@ def _group_lines(item: dict[str, Any]) -> Iterator[str]:
         f"coordinator {item['coordinator']}  {epochs}lag {lag}"
     )
     yield ""
-    if item["offsets"]:
+    if item["offsets"] and item["type"] == SHARE:
+        rows = [{**row, "start": row["committed"]} for row in item["offsets"]]
+        yield from table(("topic", "partition", "start", "end", "lag"), rows)
+        yield ""
+    elif item["offsets"]:
         yield from table(("topic", "partition", "committed", "end", "lag", "member"), item["offsets"])
         yield ""
     if item["members"]:

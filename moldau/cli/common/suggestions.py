@@ -21,6 +21,7 @@ _SYNONYMS = {
     "ps": ("status",),
     "help": ("--help",),
     "consumer-groups": ("group",),
+    "share-groups": ("group",),
 }
 # By the words after `moldau`.
 _ELSEWHERE = {

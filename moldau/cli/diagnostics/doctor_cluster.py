@@ -44,7 +44,7 @@ from moldau.worker.listener import is_loopback
 SKEW_WARN_MS, SKEW_FAIL_MS = 1_000, 60_000
 REPLICAS_WANTED = 3
 VOTER_SILENT_MS = 10_000  # a healthy voter fetches at least twice a second
-OFFSETS_TOPIC = "__consumer_offsets"
+GROUP_TOPICS = {"__consumer_offsets": "consumer groups", "__share_group_state": "share groups"}
 PREFIX = "moldau-doctor-"
 
 Dial = Callable[[str, int, float], str]
@@ -184,14 +184,15 @@ def partitions(topics: Any, brokers: int, running: Set[int] = frozenset()) -> It
         )
     if not leaderless and not behind:
         yield CheckResult("partitions", CheckStatus.OK, f"{len(every)}, all with a leader and in sync")
-    offsets = topics.get(OFFSETS_TOPIC)
-    if offsets is not None and brokers >= REPLICAS_WANTED:
-        fewest = min((len(part.replicas) for part in offsets.partitions.values()), default=REPLICAS_WANTED)
+    for name, groups in GROUP_TOPICS.items():
+        if name not in topics or brokers < REPLICAS_WANTED:
+            continue
+        fewest = min((len(part.replicas) for part in topics[name].partitions.values()), default=REPLICAS_WANTED)
         yield check_result(
             "replication",
-            f"{OFFSETS_TOPIC} has {fewest} replicas on {brokers} brokers",
+            f"{name} has {fewest} replicas on {brokers} brokers",
             None if fewest >= REPLICAS_WANTED else CheckStatus.WARN,
-            "one broker failure can stop consumer groups: raise the topic's replication factor",
+            f"one broker failure can stop {groups}: raise the topic's replication factor",
         )
 
 

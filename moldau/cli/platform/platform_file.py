@@ -12,7 +12,7 @@
 | `[subscriptions.NAME]` | `subscription` (or a process manager), `store`, `target` (other stores), `listener` |
 | `[console]` | `listener` |
 | `[services.NAME]` | `command`, `env` (a table of variables), `listener`, `once` (`true` or `"last"`) |
-| `tenants`, `topics`, `users`, `acls`, `roles`, `quotas` | as in the files of `moldau apply` |
+| `tenants`, `topics`, `groups`, `users`, `acls`, `roles`, `quotas` | as in the files of `moldau apply` |
 | `[up]` | time limits and delays |
 
 - Two keys go before the first section. `state` is the directory for the files of `up` (default `.moldau`).
@@ -57,7 +57,7 @@ from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import option, parse, table
 from moldau.core.base.properties import decode_properties, parse_properties
 
-_RESOURCES = ("tenants", "topics", "users", "acls", "roles", "quotas")
+_RESOURCES = ("tenants", "topics", "groups", "users", "acls", "roles", "quotas")
 _KEYS = ("bootstrap", "state", "up", "client", *PartKind, "connectors", *_RESOURCES)
 _NAMED = (PartKind.STREAMS, PartKind.PROJECTIONS, PartKind.SUBSCRIPTIONS, PartKind.SERVICES)
 _REQUIRED = {

@@ -1,4 +1,4 @@
-"""The tenants, topics, users, ACLs and quotas of the file are created or updated at each start, and never deleted.
+"""The file's tenants, topics, group configs, users, ACLs and quotas are applied at each start, and never deleted.
 
 - A topic that one part writes and another reads is created with the broker's defaults, unless the file declares it.
   A SQL program creates the topics of its views itself.
@@ -23,7 +23,7 @@ from moldau.client.admin.propagation import retry_while
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.declarative.applier import Applier
-from moldau.client.declarative.current_state import current_state
+from moldau.client.declarative.current_state import current_state, group_settings
 from moldau.client.declarative.items import SETTING, TOPIC, DeclaredState, PlanRejected
 from moldau.client.declarative.planner import plan
 from moldau.client.errors import NotListening
@@ -52,6 +52,7 @@ def apply_resources(connection: Connection, wanted: DeclaredState, links: Collec
     cluster = Admin(connection)
     named = {key.name for key in wanted.items if key.kind in (TOPIC, SETTING)}
     current, _ = current_state(connection, cluster, {key.kind for key in wanted.items}, None, named)
+    current |= group_settings(connection, wanted.items)
     found = plan(wanted.items, current, ())
     if found.problems:
         raise PlanRejected("\n  ".join(["no topic, user, ACL or quota was changed:", *found.problems]))

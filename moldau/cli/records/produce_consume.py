@@ -11,6 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
+from click.core import ParameterSource
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.options import KEY_VALUE, connection_options, output_option
@@ -41,6 +42,17 @@ key_format_option = click.option("--key-format", type=_FORMAT, metavar="NAME", h
 # How long to wait for in-flight records after Ctrl-C or an error.
 _ABORT_FLUSH_S = 0.4
 _CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
+_NO_FILTER = "it would take records from the other members without printing them"
+# The options of `consume` that share groups do not have, with the reason.
+_NOT_SHARED = {
+    "group": "a consumer is a member of one group",
+    "start": "the group decides where to start; `moldau group reset NAME --share` moves it",
+    "stop": "a queue has no end, because records can return to it; use -n or Ctrl-C",
+    "partitions": "the group assigns the partitions",
+    "keys": _NO_FILTER,
+    "values": _NO_FILTER,
+    "headers": _NO_FILTER,
+}
 
 
 @click.command()
@@ -148,6 +160,7 @@ def produce(
 @click.option(
     "-g", "--group", help="Join this consumer group and commit offsets. -o applies only without a committed offset."
 )
+@click.option("--share-group", metavar="NAME", help="Join this share group, and accept each record once it is printed.")
 @click.option(
     "-f", "--format", "form", metavar="FORMAT", help=r"How to print a record, such as '%t %p %o %k %v\n' (see below)."
 )
@@ -180,6 +193,7 @@ def consume(
     output: str,
     topics: tuple[str, ...],
     form: str | None,
+    share_group: str | None,
     decode: bool,
     key_format: str | None,
     value_format: str | None,
@@ -198,6 +212,10 @@ def consume(
     partition moves to another member just as a record is printed, that member prints the record again. The command
     needs READ on the topic, and with -g also on the group.
 
+    With --share-group, printed records are finished for the whole group: its workers do not get them. -n then also
+    prints the rest of the producer's last batch, because returning those records would count as a failed delivery.
+    -o, -p, --exit and filters do not apply.
+
     By default, only the value is printed. A null key or value prints as nothing, and its length is -1. Headers print as
     k=v,k=v. JSON output has the fields topic, partition, offset, timestamp, key, value and headers. Data that is not
     UTF-8 is in key_base64 and value_base64.
@@ -207,19 +225,28 @@ def consume(
       moldau consume events -o start --exit -f '%p %o %k %v\\n'
       moldau consume events -o -10 -n 10
       moldau consume events -g billing --output ndjson
+      moldau consume jobs --share-group workers
       moldau consume orders --decode --registry http://localhost:8081
       moldau consume counts --key-format text --value-format long -f '%k %v\\n'
       moldau consume events -o @2026-11-24T08:00 --filter-key 'user-*' --filter-value '*failed*'
     """
     from moldau.cli.records.record_filters import compile_filters
     from moldau.cli.records.record_reader import CliConsumer
+    from moldau.cli.records.share_reader import CliShareConsumer
 
     if form is not None and output != "table":
         raise CliError("give --format or --output, not both", code=Exit.USAGE)
     sink = _sink(output, form)
-    keep = compile_filters(given.pop("keys"), given.pop("values"), given.pop("headers"))
-    reader = CliConsumer(connection, topics, **given)
-    reader.keep = keep
+    reader: CliConsumer | CliShareConsumer
+    if share_group is None:
+        keep = compile_filters(given.pop("keys"), given.pop("values"), given.pop("headers"))
+        reader = CliConsumer(connection, topics, **given)
+        reader.keep = keep
+        finish_batch = reader.store_offsets
+    else:
+        _check_share_options(click.get_current_context())
+        reader = CliShareConsumer(connection, topics, share_group, given["count"])
+        finish_batch = reader.accept
     ending = ShutdownGuard()
     decoding: Any = nullcontext()
     if decode or key_format or value_format:
@@ -244,8 +271,7 @@ def consume(
         try:
             for batch in reader.batches(between):
                 sink.write(batch)
-                # Write before storing the offsets: a record is committed only after it was printed.
-                reader.store_offsets()
+                finish_batch()  # a record is committed or accepted only after it was printed
         except BrokenPipeError:
             ending.begin()  # `| head` is done: do not let a slow broker delay the exit
             raise
@@ -253,6 +279,13 @@ def consume(
             sink.close()  # the usual way to stop: leave complete output, such as a closed JSON array
             raise
         sink.close()
+
+
+def _check_share_options(context: click.Context) -> None:
+    for option in context.command.params:
+        name = option.name or ""
+        if name in _NOT_SHARED and context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
+            raise CliError(f"{option.opts[-1]} does not apply to --share-group: {_NOT_SHARED[name]}", code=Exit.USAGE)
 
 
 def _write(connection: Connection, topic: str, shape: ProduceOptions, ending: ShutdownGuard) -> CliProducer:

@@ -287,7 +287,7 @@ class Admin:
         return retry_while(OffsetsUnknown, look_up, self._timeout_s)
 
     def groups(self) -> list[GroupDescription]:
-        """Every group, sorted by name, without members. Raises the first error of any broker."""
+        """Every consumer group, sorted by name, without members. Raises the first error of any broker."""
         listing = self._with_retries(lambda: self._admin.list_consumer_groups(request_timeout=self._timeout_s))
         if listing.errors:
             raise KafkaException(listing.errors[0])
@@ -301,7 +301,7 @@ class Admin:
         ]
 
     def group(self, name: str) -> GroupDescription:
-        """Raises NotFound. Older brokers report an unknown group as dead."""
+        """A consumer group. Raises NotFound. Older brokers report an unknown group as dead."""
         try:
             with explain_authorization("describe", GROUP, name):
                 answer = self._with_retries(
@@ -317,6 +317,20 @@ class Admin:
         if group.kind == group_admin.CONSUMER and can_log_in(self._connection.settings):
             return group_admin.describe_group(self._connection, name, group.kind)  # librdkafka omits the epochs
         return group
+
+    def share_groups(self) -> list[GroupDescription] | None:
+        """Every share group, without members. None with a login that only librdkafka supports."""
+        if not can_log_in(self._connection.settings):
+            return None
+        with BrokerPool(self._connection) as brokers:
+            return group_admin.share_groups(brokers)
+
+    def share_group(self, name: str) -> GroupDescription | None:
+        """A share group with its offsets. None if there is none, or with a login that only librdkafka supports."""
+        if not can_log_in(self._connection.settings):
+            return None
+        with BrokerPool(self._connection) as brokers:
+            return group_admin.find_share_group(brokers, name)
 
     def committed(self, group: str) -> dict[PartitionKey, int]:
         """Every offset the group has committed."""

@@ -22,9 +22,9 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
     IncrementalAlterConfigsResponse,
 )
 
-TOPIC_RESOURCE, BROKER_RESOURCE = 2, 4
+TOPIC_RESOURCE, BROKER_RESOURCE, GROUP_RESOURCE = 2, 4, 32
 _SET, _DELETE = 0, 1
-TOPIC_SOURCE = 1
+TOPIC_SOURCE, GROUP_SOURCE = 1, 8
 _SOURCES = {
     TOPIC_SOURCE: "DYNAMIC_TOPIC_CONFIG",
     2: "DYNAMIC_BROKER_CONFIG",
@@ -33,7 +33,7 @@ _SOURCES = {
     5: "DEFAULT_CONFIG",
     6: "DYNAMIC_BROKER_LOGGER_CONFIG",
     7: "DYNAMIC_CLIENT_METRICS_CONFIG",
-    8: "DYNAMIC_GROUP_CONFIG",
+    GROUP_SOURCE: "DYNAMIC_GROUP_CONFIG",
 }
 
 
@@ -63,7 +63,7 @@ def describe_topic_configs(brokers: BrokerPool, name: str) -> list[ConfigDescrip
     (result,) = describe_configs(brokers.any, TOPIC_RESOURCE, [name], details=True)
     if result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
         raise NotFound(f"topic {name} does not exist")
-    return _configs(result)
+    return config_descriptions(result)
 
 
 def describe_broker_configs(
@@ -72,7 +72,7 @@ def describe_broker_configs(
     """The configs of one broker, or with None the cluster-wide defaults, sorted by name: all, or only `names`."""
     link, resource = _broker_resource(brokers, node_id)
     (result,) = describe_configs(link, BROKER_RESOURCE, [resource], names, details=True)
-    return _configs(result)
+    return config_descriptions(result)
 
 
 def alter_configs(
@@ -110,14 +110,15 @@ def _broker_resource(brokers: BrokerPool, node_id: int | None) -> tuple[BrokerCo
     return (brokers.any, "") if node_id is None else (brokers.node(node_id), str(node_id))
 
 
-def _configs(result: DescribeConfigsResult) -> list[ConfigDescription]:
+def config_descriptions(result: DescribeConfigsResult) -> list[ConfigDescription]:
+    """The configs of one resource, sorted by name. Raises the result's error."""
     raise_for_error(result.error_code, result.error_message)
     found = []
     for each in sorted(result.configs, key=lambda config: config.name):
         inherited = (one for one in each.synonyms if one.source != TOPIC_SOURCE)
         # A synonym in hours or minutes is not the default of a config in milliseconds.
         default = next((one.value for one in inherited if not one.name.endswith((".hours", ".minutes"))), None)
-        if default is None and each.config_source != TOPIC_SOURCE:
+        if default is None and each.config_source not in (TOPIC_SOURCE, GROUP_SOURCE):
             default = each.value
         source = _SOURCES.get(each.config_source, "")
         found.append(

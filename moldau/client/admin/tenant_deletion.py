@@ -25,7 +25,7 @@ import time
 from dataclasses import dataclass, fields
 
 from moldau.client.admin import acls, quotas, tenants, users
-from moldau.client.admin.configs import alter_configs
+from moldau.client.admin.configs import GROUP_RESOURCE, TOPIC_RESOURCE, alter_configs
 from moldau.client.admin.propagation import POLL_S
 from moldau.client.config import Connection
 from moldau.client.errors import raise_for_error
@@ -38,7 +38,6 @@ from moldau.security.tenants.ownership import is_tenants_acl
 from moldau.security.tenants.settings import DELETING, ID, KEEP_DATA, SUSPENDED, TENANT_RESOURCE
 from moldau.security.tenants.tenant import Tenant
 
-TOPIC_RESOURCE, GROUP_RESOURCE = 2, 32
 TOPICS_AT_ONCE = 100
 PURGE_PAUSE_S = 3.0  # the longest pause of a broker between its searches
 _GONE = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)

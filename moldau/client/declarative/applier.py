@@ -17,9 +17,11 @@ from moldau.client.admin.tenants import describe_tenant
 from moldau.client.admin.users import delete_user, set_password
 from moldau.client.config import Connection
 from moldau.client.connect_rest import ConnectClient
+from moldau.client.declarative.group_changes import change_group, group_problems
 from moldau.client.declarative.items import (
     ACL,
     CONNECTOR,
+    GROUP_SETTING,
     QUOTA,
     SETTING,
     SHARE,
@@ -82,7 +84,7 @@ class Applier:
         self._connect = connect
 
     def check(self, changes: Sequence[PlannedChange]) -> None:
-        """Validate changes to tenants and topics on the broker; check the authorizer and passwords. Changes nothing.
+        """Validate tenants, topics and groups on the broker; check the authorizer and passwords. Changes nothing.
 
         Raises PlanRejected with all problems that were found.
         """
@@ -99,6 +101,7 @@ class Applier:
                 problems.append(f"topic {part[0].key.name}: {error.args[0].str()}")
                 if error.args[0].code() == ErrorCode.INVALID_REPLICATION_FACTOR:
                     problems[-1] += " For a smaller cluster, --replicas-max gives topics fewer replicas"
+        problems += group_problems(self._connection, changes)
         if any(change.key.kind == ACL and change.sign == CREATE for change in changes) and not self._has_authorizer():
             problems.append(
                 "acls: the cluster has no authorizer, so nothing would be denied. Set authorizer.class.name on every "
@@ -120,6 +123,7 @@ class Applier:
             ([each for each in shares if each.sign == DELETE], partial(change_shares, self._connection)),
             ([each for each in changes if each.key.kind in (TOPIC, SETTING)], self._topics),
             ([each for each in shares if each.sign != DELETE], partial(change_shares, self._connection)),
+            ([each for each in changes if each.key.kind == GROUP_SETTING], partial(change_group, self._connection)),
             ([each for each in changes if each.key.kind == USER], self._users),
             ([each for each in changes if each.key.kind == ACL], self._acls),
             ([each for each in changes if each.key.kind == QUOTA], self._quotas),
@@ -226,10 +230,10 @@ def _bindings(key: ItemKey) -> list[AclBinding]:
 
 
 def _steps(changes: Sequence[PlannedChange]) -> list[list[PlannedChange]]:
-    """Group the changes into steps: a topic or tenant with its settings, a share, or up to a hundred other items."""
+    """Split the changes into steps: a topic, group or tenant with its settings, a share, or up to 100 other items."""
     if changes and changes[0].key.kind == SHARE:
         return [[change] for change in changes]
-    if changes and changes[0].key.kind not in (TOPIC, SETTING, TENANT, TENANT_SETTING):
+    if changes and changes[0].key.kind not in (TOPIC, SETTING, GROUP_SETTING, TENANT, TENANT_SETTING):
         return [list(changes[at : at + 100]) for at in range(0, len(changes), 100)]
     by_name: defaultdict[str, list[PlannedChange]] = defaultdict(list)
     for change in changes:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 
 from moldau.client.admin.acls import acls
@@ -15,6 +15,7 @@ from moldau.client.connect_rest import ConnectClient, ConnectRejected
 from moldau.client.declarative.items import (
     ACL,
     CONNECTOR,
+    GROUP_SETTING,
     HIDDEN,
     QUOTA,
     SETTING,
@@ -30,7 +31,9 @@ from moldau.client.declarative.items import (
 from moldau.client.declarative.ledger import NAME
 from moldau.client.declarative.native_format import DEFAULT_ENTITY, ENTITIES, entity_text
 from moldau.client.declarative.tenant_section import tenant_items
+from moldau.client.groups.group_configs import configured_groups, describe_group_configs
 from moldau.client.model import TopicDescription
+from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.security import acl_text
 
@@ -45,7 +48,7 @@ def current_state(
     connect: ConnectClient | None,
     names: Collection[str] | None = None,
 ) -> tuple[dict[ItemKey, ItemValue], dict[str, TopicDescription]]:
-    """All items of these kinds, and the topics by name.
+    """All items of these kinds except for `group_settings`, and the topics by name.
 
     `names`: the topics whose configs are needed (one request each); by default all. Internal topics are skipped unless
     they are named.
@@ -77,6 +80,22 @@ def current_state(
         for connector in connect.connectors():
             found[ItemKey(CONNECTOR, connector.name)] = {"name": connector.name, **connector.config}
     return found, topics
+
+
+def group_settings(connection: Connection, keys: Iterable[ItemKey] | None = None) -> dict[ItemKey, ItemValue]:
+    """The configs of the groups that `keys` name. Listing all groups instead needs DESCRIBE_CONFIGS on the cluster."""
+    with BrokerPool(connection) as brokers:
+        names = (
+            configured_groups(brokers)
+            if keys is None
+            else sorted({key.name for key in keys if key.kind == GROUP_SETTING})
+        )
+        return {
+            ItemKey(GROUP_SETTING, name, config.name): config.value
+            for name in names
+            for config in describe_group_configs(brokers, name)
+            if config.own and config.value is not None
+        }
 
 
 def fill_in_secrets(

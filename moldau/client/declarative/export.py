@@ -16,6 +16,7 @@ from moldau.client.connector_secrets import hide_value
 from moldau.client.declarative.items import (
     ACL,
     CONNECTOR,
+    GROUP_SETTING,
     KINDS,
     QUOTA,
     SETTING,
@@ -41,13 +42,21 @@ def document(items: Mapping[ItemKey, ItemValue]) -> dict[str, Any]:
     """The items in the native format, in a stable order."""
     acls: list[str] = []
     quotas: dict[str, dict[str, Any]] = {}
-    tables: dict[str, dict[str, Any]] = {"tenants": tenant_tables(items), "topics": {}, "users": {}, "connectors": {}}
+    tables: dict[str, dict[str, Any]] = {
+        "tenants": tenant_tables(items),
+        "topics": {},
+        "groups": {},
+        "users": {},
+        "connectors": {},
+    }
     for key, value in sorted(items.items(), key=lambda item: (KINDS.index(item[0].kind), item[0])):
         if key.kind == TOPIC and isinstance(value, TopicSize):
             topic = tables["topics"].setdefault(key.name, {})
             topic |= {"partitions": value.partitions, "replicas": value.replicas}
         elif key.kind == SETTING:
             tables["topics"].setdefault(key.name, {}).setdefault("config", {})[key.part] = value
+        elif key.kind == GROUP_SETTING:
+            tables["groups"].setdefault(key.name, {"config": {}})["config"][key.part] = value
         elif key.kind == USER:
             source = {"generate": f"{key.name.replace('/', '%2F')}.password"}
             tables["users"].setdefault(key.name, {"password": source, "mechanisms": []})["mechanisms"].append(key.part)
@@ -79,7 +88,7 @@ def _toml(content: Mapping[str, Any]) -> Iterator[str]:
         yield "]"
     for quota in content.get("quotas", ()):
         yield from ("", "[[quotas]]", *_pairs(quota))
-    for section in ("tenants", "topics", "users", "connectors"):
+    for section in ("tenants", "topics", "groups", "users", "connectors"):
         for name, table in content.get(section, {}).items():
             yield from ("", f"[{section}.{_name(name)}]")
             for key, value in table.items():

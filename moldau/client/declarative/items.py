@@ -6,6 +6,7 @@ tenant-setting red max.partitions       its text
 share blue red-orders                   the stored name of the topic that blue reads as red-orders
 topic orders                            TopicSize(partitions, replicas)
 setting orders retention.ms             its text
+group-setting a share.isolation.level   its text
 user alice SCRAM-SHA-512                where the password comes from
 acl allow User:alice read on topic ...  nothing
 quota user=alice producer_byte_rate     a number
@@ -22,8 +23,9 @@ from moldau.core.base.errors import ConfigError, MoldauError
 
 TOPIC, SETTING, USER, ACL, QUOTA, CONNECTOR = "topic", "setting", "user", "acl", "quota", "connector"
 TENANT, TENANT_SETTING, SHARE = "tenant", "tenant-setting", "share"
+GROUP_SETTING = "group-setting"
 TENANT_KINDS = (TENANT, TENANT_SETTING, SHARE)
-KINDS = (TENANT, TENANT_SETTING, TOPIC, SETTING, SHARE, USER, ACL, QUOTA, CONNECTOR)
+KINDS = (TENANT, TENANT_SETTING, TOPIC, SETTING, SHARE, GROUP_SETTING, USER, ACL, QUOTA, CONNECTOR)
 
 MIN_IN_SYNC = "min.insync.replicas"
 

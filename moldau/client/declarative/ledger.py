@@ -1,7 +1,7 @@
 """`apply` records what it creates, so that `--prune` deletes nothing else.
 
-`--prune` deletes topics, topic settings, users, ACLs, quotas, connectors, shares, tenants and their limits. It rejects
-an empty file, which is often the output of a failed command.
+`--prune` deletes topics, topic and group settings, users, ACLs, quotas, connectors, shares, tenants and their limits.
+It rejects an empty file, which is often the output of a failed command.
 
 The records are in the topic `_moldau-applied`, or in `_moldau-applied-NAME` with `--set NAME`. `apply` needs the rights
 `read,write,create` on that topic. Anyone who can write to it decides what `--prune` deletes, so give each team access

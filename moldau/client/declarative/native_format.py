@@ -3,6 +3,7 @@
 | Section | Content |
 |---|---|
 | `topics` | By name: `partitions`, `replicas`, and `config` with the topic's settings |
+| `groups` | By name: `config` with the group's settings, which are applied after the topics |
 | `users` | By name: `password`, and `mechanisms` (default `SCRAM-SHA-512`) |
 | `acls` | A list of rules, such as `allow User:alice read,describe on topic prefixed team-a.` |
 | `roles` | A list, such as `[{principal = "User:app", role = "reader", topics = ["orders"]}]` |
@@ -38,6 +39,7 @@ from moldau.client.declarative.documents import DocumentTable, text_of, texts
 from moldau.client.declarative.items import (
     ACL,
     CONNECTOR,
+    GROUP_SETTING,
     QUOTA,
     SETTING,
     TOPIC,
@@ -55,7 +57,7 @@ from moldau.security.roles import role_acls
 from moldau.security.sasl.scram import ScramMechanism
 from moldau.security.tenants.tenant import Tenant, tenant_name_problem
 
-SECTIONS = ("tenants", "topics", "users", "acls", "roles", "quotas", "connectors")
+SECTIONS = ("tenants", "topics", "groups", "users", "acls", "roles", "quotas", "connectors")
 ENTITIES = ("user", "client-id", "ip")
 DEFAULT_ENTITY = "<default>"  # the default entity
 MECHANISMS = {each.sasl_name: each for each in ScramMechanism}
@@ -71,6 +73,11 @@ def declare(document: dict[str, Any], source: str, wanted: DeclaredState) -> Non
     for name, topic in whole.tables("topics"):
         declare_topic(name, topic, source, wanted)
         topic.end("partitions, replicas, config")
+    for name, group in whole.tables("groups"):
+        config = group.table("config")
+        for setting, text in texts(config.left, config.where).items():
+            wanted.add(ItemKey(GROUP_SETTING, name, setting), text, source)
+        group.end("config")
     for name, user in whole.tables("users"):
         password = _password(user, source)
         for mechanism in user.rows("mechanisms") or [ScramMechanism.SCRAM_SHA_512.sasl_name]:

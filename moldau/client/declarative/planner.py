@@ -10,6 +10,7 @@ from moldau.client.admin.tenant_limits import UNLIMITED
 from moldau.client.connector_secrets import hide_value, restore_secrets
 from moldau.client.declarative.items import (
     CONNECTOR,
+    GROUP_SETTING,
     HIDDEN,
     KINDS,
     SETTING,
@@ -25,6 +26,7 @@ from moldau.client.declarative.items import (
     TopicSize,
 )
 from moldau.client.declarative.tenant_plan_limits import limit_problems
+from moldau.client.groups.group_configs import DEAD_LETTER_TOPIC
 from moldau.security.tenants.tenant import NAME_SEPARATOR, USER_SEPARATOR
 
 CREATE, CHANGE, DELETE = "+", "~", "-"
@@ -85,9 +87,23 @@ def plan(
             changes.append(PlannedChange(DELETE, key, None, f"{key}{_EVERYTHING if key.kind == TENANT else ''}"))
     pruned = {each.key for each in changes if each.sign == DELETE}
     problems += _tenant_problems(wanted, current, pruned)
+    problems += [
+        f"{key} names the topic {topic}, which would be pruned: remove both or neither"
+        for key, value in wanted.items()
+        for topic in dead_letter_topics(key, value)
+        if ItemKey(TOPIC, topic) in pruned
+    ]
     problems += limit_problems({each.key: each.value for each in changes if each.sign != DELETE}, current, pruned)
     changes.sort(key=lambda change: (change.sign == DELETE, KINDS.index(change.key.kind), change.key))
     return ApplyPlan(changes, problems, list(skipped.values()))
+
+
+def dead_letter_topics(key: ItemKey, value: ItemValue) -> list[str]:
+    """The topics that an item may name for dead letters. A tenant's group names its topic without the prefix."""
+    if key.kind != GROUP_SETTING or key.part != DEAD_LETTER_TOPIC or not value:
+        return []
+    owner, separator, _ = key.name.partition(NAME_SEPARATOR)
+    return [str(value), f"{owner}{separator}{value}"] if separator else [str(value)]
 
 
 def _replica_changes(wanted: Mapping[ItemKey, ItemValue], current: Mapping[ItemKey, ItemValue]) -> dict[ItemKey, str]:
@@ -125,7 +141,7 @@ def _tenant_problems(
             if needed not in wanted and (needed not in current or needed in pruned)
         ]
         owner, separator, _ = key.name.partition(USER_SEPARATOR if key.kind == USER else NAME_SEPARATOR)
-        if key.kind in (TOPIC, USER) and separator and owner in doomed:
+        if key.kind in (TOPIC, GROUP_SETTING, USER) and separator and owner in doomed:
             problems.append(f"{key} is declared, but its tenant {owner} would be pruned: remove both or neither")
     return problems
 
@@ -169,13 +185,13 @@ def _changed(
         return (PlannedChange(CHANGE, key, value, f"{key}: the password") if new_passwords and known else None), ""
     if key.kind == CONNECTOR and isinstance(value, Mapping) and isinstance(there, Mapping):
         return _reconfigured(key, value, there)
-    if value == there or (key.kind == SETTING and _normalized(str(value)) == _normalized(str(there))):
+    if value == there or (key.kind in (SETTING, GROUP_SETTING) and _normalized(str(value)) == _normalized(str(there))):
         return None, ""
     return PlannedChange(CHANGE, key, value, f"{key} = {_shown(value)} (was {_shown(there)})"), ""
 
 
 def _normalized(text: str) -> list[str | Decimal]:
-    """Normalize a topic config, as brokers do: `compact, delete` and `compact,delete`, `0.50` and `0.5` are equal."""
+    """Normalize a config, as brokers do: `compact, delete` and `compact,delete`, `0.50` and `0.5` are equal."""
     found: list[str | Decimal] = []
     for part in text.split(","):
         word = part.strip()

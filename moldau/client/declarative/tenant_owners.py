@@ -1,4 +1,4 @@
-"""Ties users, ACLs and quotas, which have no ids, to the tenants that they name and are deleted with."""
+"""Ties users, ACLs, quotas and group configs, which have no ids, to the tenants that they name and are deleted with."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from functools import cached_property
 
 from moldau.client.admin.tenants import visible_tenants
 from moldau.client.config import Connection
-from moldau.client.declarative.items import ACL, QUOTA, USER, ItemKey
+from moldau.client.declarative.items import ACL, GROUP_SETTING, QUOTA, USER, ItemKey
 from moldau.client.declarative.native_format import entity_of
 from moldau.security import acl_text
 from moldau.security.tenants.tenant import NAME_SEPARATOR, USER_SEPARATOR
@@ -37,6 +37,8 @@ def _tenant_names(key: ItemKey) -> list[str]:
         users = [key.name]
     elif key.kind == QUOTA:
         users = [entity_of(key.name).get("user", "")]
+    elif key.kind == GROUP_SETTING:
+        resources = [key.name]
     elif key.kind == ACL:
         bindings = acl_text.parse(key.name)
         resources = [binding.name for binding in bindings]

@@ -1,1 +1,1 @@
-"""Consumer groups as an operator sees them: descriptions, lag and offset resets."""
+"""Consumer groups and share groups as an operator sees them: descriptions, lag and offset resets."""

@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from moldau.client.config import Connection
-from moldau.client.errors import NotFound, Unreachable, UnsupportedApi, raise_for_error
+from moldau.client.errors import COORDINATOR_NOT_READY, NotFound, Unreachable, UnsupportedApi, raise_for_error
 from moldau.client.model import GroupDescription, MemberDescription, PartitionKey
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import GROUP_KEY, BrokerPool, find_coordinator
@@ -29,6 +29,11 @@ from moldau.core.protocol.messages.describe_groups import (
     DescribedGroupMember,
     DescribeGroupsRequest,
     DescribeGroupsResponse,
+)
+from moldau.core.protocol.messages.describe_share_group_offsets import (
+    DescribeShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsRequestGroup,
+    DescribeShareGroupOffsetsResponse,
 )
 from moldau.core.protocol.messages.list_groups import ListedGroup, ListGroupsRequest, ListGroupsResponse
 from moldau.core.protocol.messages.offset_commit import (
@@ -48,10 +53,12 @@ from moldau.core.protocol.messages.offset_fetch import (
     OffsetFetchRequestGroup,
     OffsetFetchResponse,
 )
+from moldau.core.protocol.messages.share_group_describe import Assignment as ShareAssignment
+from moldau.core.protocol.messages.share_group_describe import ShareGroupDescribeRequest, ShareGroupDescribeResponse
 
 _Results = Iterator[tuple[GroupDescription, int, str | None]]  # with the error code and message
 
-CLASSIC, CONSUMER, STREAMS = "classic", "consumer", "streams"
+CLASSIC, CONSUMER, SHARE, STREAMS = "classic", "consumer", "share", "streams"
 # The protocol type of consumers. Other classic groups, such as Connect's workers, have other assignment formats.
 CONSUMER_PROTOCOL_TYPE = "consumer"
 # Request versions that name topics instead of using their ids. OffsetFetch 8 also takes several groups.
@@ -78,14 +85,14 @@ def all_groups(brokers: BrokerPool) -> GroupsResult:
     silent: dict[int, str] = {}
     for node_id in sorted(brokers.nodes()):
         try:
-            link = brokers.node(node_id)
-            response = link.ask(ListGroupsRequest(), ListGroupsResponse)
+            response = brokers.node(node_id).ask(ListGroupsRequest(), ListGroupsResponse)
             if response.error_code == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
                 silent[node_id] = "it is still loading its groups"
                 continue
             raise_for_error(response.error_code)
             for start in range(0, len(response.groups), GROUPS_MAX):
-                groups.update(_describe_listed(link, node_id, response.groups[start : start + GROUPS_MAX]))
+                listed = response.groups[start : start + GROUPS_MAX]
+                groups.update(_describe_listed(brokers.node(node_id), node_id, listed))
         except Unreachable as error:
             silent[node_id] = str(error)
     return GroupsResult(dict(sorted(groups.items())), silent)
@@ -120,6 +127,37 @@ def group_states(connection: Connection) -> dict[str, str]:
     return states
 
 
+def share_groups(brokers: BrokerPool) -> list[GroupDescription]:
+    """The share groups, which librdkafka does not list, without members. Raises the first error of any broker."""
+    groups = []
+    for node_id in sorted(brokers.nodes()):
+        response = brokers.node(node_id).ask(ListGroupsRequest(), ListGroupsResponse)
+        raise_for_error(response.error_code)
+        groups += [
+            GroupDescription(group.group_id, group.group_state.lower(), SHARE, node_id)
+            for group in response.groups
+            if group.group_type.lower() == SHARE
+        ]
+    return groups
+
+
+def find_share_group(brokers: BrokerPool, name: str) -> GroupDescription | None:
+    """A share group with its members and offsets. None if it has another type or does not exist."""
+    for _ in range(COORDINATOR_TRIES):
+        try:
+            link, node_id = coordinator_of(brokers, name)
+            ((group, code, message),) = _describe_share(link, node_id, [name], True)
+        except UnsupportedApi:
+            return None
+        if code not in COORDINATOR_NOT_READY:
+            break
+        time.sleep(COORDINATOR_WAIT_S)
+    if code in (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.UNSUPPORTED_VERSION, ErrorCode.INVALID_GROUP_ID):
+        return None
+    raise_for_error(code, message, resource=f"group {name}")
+    return next(_with_share_offsets(link, {name: group}))
+
+
 def coordinator_of(brokers: BrokerPool, group: str) -> tuple[BrokerConnection, int]:
     """The connection to a group's coordinator, and its node id."""
     for _ in range(COORDINATOR_TRIES):
@@ -148,6 +186,8 @@ def _describe_listed(
     wanted = [name for name in groups if kinds[name] in (CLASSIC, CONSUMER, STREAMS)]
     for name, committed in _committed(link, wanted).items():
         groups[name] = replace(groups[name], committed=committed)
+    if shared := {name: group for name, group in groups.items() if group.kind == SHARE}:
+        groups.update((group.name, group) for group in _with_share_offsets(link, shared))
     return groups
 
 
@@ -195,7 +235,30 @@ def _describe_consumer(link: BrokerConnection, node_id: int, names: list[str], o
         yield state, group.error_code, group.error_message
 
 
-_DESCRIBE = {CLASSIC: _describe_classic, CONSUMER: _describe_consumer}
+def _describe_share(link: BrokerConnection, node_id: int, names: list[str], operations: bool) -> _Results:
+    for group in link.ask(ShareGroupDescribeRequest(names, operations), ShareGroupDescribeResponse).groups:
+        members = tuple(
+            MemberDescription(
+                member.member_id,
+                member.client_id,
+                member.client_host,
+                instance_id=None,
+                assignment=_consumer_assignment(member.assignment),
+                epoch=member.member_epoch,
+                classic=False,
+            )
+            for member in sorted(group.members, key=lambda member: member.member_id)
+        )
+        state = GroupDescription(
+            *(group.group_id, group.group_state.lower(), SHARE, node_id, group.assignor_name, members),
+            operations=group.authorized_operations,
+            epoch=group.group_epoch,
+            assignment_epoch=group.assignment_epoch,
+        )
+        yield state, group.error_code, group.error_message
+
+
+_DESCRIBE = {CLASSIC: _describe_classic, CONSUMER: _describe_consumer, SHARE: _describe_share}
 
 
 def _classic_assignment(member: DescribedGroupMember) -> tuple[PartitionKey, ...]:
@@ -207,7 +270,7 @@ def _classic_assignment(member: DescribedGroupMember) -> tuple[PartitionKey, ...
     return tuple(sorted((each.topic, part) for each in assignment.assigned_partitions for part in each.partitions))
 
 
-def _consumer_assignment(assignment: Assignment) -> tuple[PartitionKey, ...]:
+def _consumer_assignment(assignment: Assignment | ShareAssignment) -> tuple[PartitionKey, ...]:
     return tuple(sorted((topic.topic_name, part) for topic in assignment.topic_partitions for part in topic.partitions))
 
 
@@ -227,6 +290,24 @@ def _committed(link: BrokerConnection, names: list[str]) -> dict[str, dict[Parti
         for group in response.groups
         if group.error_code == ErrorCode.NONE
     }
+
+
+def _with_share_offsets(link: BrokerConnection, groups: Mapping[str, GroupDescription]) -> Iterator[GroupDescription]:
+    request = DescribeShareGroupOffsetsRequest([DescribeShareGroupOffsetsRequestGroup(name, None) for name in groups])
+    try:
+        response = link.ask(request, DescribeShareGroupOffsetsResponse)
+    except (Unreachable, UnsupportedApi) as error:  # it also waits for other brokers: the share coordinators
+        yield from (replace(group, offsets_problem=str(error)) for group in groups.values())
+        return
+    for group in response.groups:
+        parts = {(topic.topic_name, part.partition_index): part for topic in group.topics for part in topic.partitions}
+        starts = {
+            key: part.start_offset for key, part in parts.items() if not part.error_code and part.start_offset >= 0
+        }
+        lags = {key: part.lag if key in starts and part.lag >= 0 else None for key, part in parts.items()}
+        code = group.error_code or next((part.error_code for part in parts.values() if part.error_code), 0)
+        problem = ErrorCode(code).name if code else ""
+        yield replace(groups[group.group_id], committed=starts, share_lag=lags, offsets_problem=problem)
 
 
 def commit(brokers: BrokerPool, group: str, offsets: Mapping[PartitionKey, int]) -> None:

@@ -42,13 +42,16 @@ class PartitionLag:
     from_start: bool = False  # without a committed offset, the group reads from `start`
     scan: RangeScan | None = None  # of the offsets from the next one that it reads
     no_record_before: int = 0  # the offsets from `committed` to this one are known to have had no records
+    is_shared: bool = False  # of a share group, so that records after `committed` may be finished
+    share_lag: int | None = None
 
     @property
     def count(self) -> RecordCount | None:
         if self.end is None or (self.committed is None and (self.start is None or not self.from_start)):
             return None
         offset = max(self.committed or 0, self.start or 0)
-        return (self.scan or RangeScan((self.topic, self.partition), offset, offset)).count(self.end)
+        unread = (self.scan or RangeScan((self.topic, self.partition), offset, offset)).count(self.end)
+        return unfinished_records(unread, self.share_lag) if self.is_shared else unread
 
     @property
     def records(self) -> int | None:
@@ -66,7 +69,7 @@ class PartitionLag:
 
     @property
     def lost(self) -> int:
-        if self.committed is None or self.start is None:
+        if self.committed is None or self.start is None or self.share_lag == 0:
             return 0
         return max(0, self.start - max(self.committed, self.no_record_before))
 
@@ -130,7 +133,7 @@ class LagReader:
         topics: Iterable[TopicDescription] = (),
     ) -> dict[str, GroupLag]:
         """The lag of each group, by name. Records are counted in those of `topics` that the user may read."""
-        keys = {key for group in groups.values() for key in (*group.committed, *group.owners)}
+        keys = {key for group in groups.values() for key in group.partitions}
         ends = partition_offsets(brokers, leaders, keys, LATEST)
         behind = sorted(
             (
@@ -154,7 +157,7 @@ class LagReader:
         return {
             name: GroupLag(
                 group,
-                tuple(self._partition(group, key, starts, ends) for key in sorted({*group.committed, *group.owners})),
+                tuple(self._partition(group, key, starts, ends) for key in group.partitions),
             )
             for name, group in groups.items()
         }
@@ -193,9 +196,21 @@ class LagReader:
             start = 0
         is_known = committed is not None or from_start
         scan = self._scans.get((key, max(committed or 0, start or 0))) if is_known else None
-        since_ms = None if scan is None else self._times.get((key, _next_record(scan)))
+        share_lag = group.share_lag.get(key)
+        since_ms = None if scan is None or share_lag == 0 else self._times.get((key, _next_record(scan)))
         no_record_before = self._no_record_before.get((key, committed or 0), 0)
-        return PartitionLag(*key, committed, ends.get(key), since_ms, start, from_start, scan, no_record_before)
+        return PartitionLag(
+            *key,
+            committed,
+            ends.get(key),
+            since_ms,
+            start,
+            from_start,
+            scan,
+            no_record_before,
+            key in group.share_lag,
+            share_lag,
+        )
 
 
 def unread_records(
@@ -217,6 +232,16 @@ def unread_records(
         waiting = [(key, max(offset, starts.get(key, 0))) for key, offset in behind.items()]
         scans = RecordCounter(waits=False).scan(brokers, topics, waiting, ends)
     return counts | {key: scan.count(ends[key]) for (key, _), scan in scans.items()}
+
+
+def unfinished_records(after_start: RecordCount, share_lag: int | None) -> RecordCount:
+    """A share group's lag in a partition, from the records after its start offset and the lag that the broker reports.
+
+    The first includes finished records. The second includes offsets without a record that the group has not reached.
+    """
+    if share_lag is None:
+        return RecordCount(after_start.records, is_exact=not after_start.records)
+    return RecordCount(share_lag) if share_lag <= after_start.records else after_start
 
 
 def _next_record(scan: RangeScan) -> int:

@@ -10,7 +10,8 @@ from typing import TypeVar
 from moldau.client.admin.metadata import ClusterState
 from moldau.client.connect_rest import ConnectorStatus, connector_topics, sink_group
 from moldau.client.consumer.record_counts import MeterKey, ReadOffset, RecordCount, total_count
-from moldau.client.groups.lag import SINK_GROUP_PREFIX
+from moldau.client.groups.group_admin import SHARE
+from moldau.client.groups.lag import SINK_GROUP_PREFIX, unfinished_records
 from moldau.client.model import GroupDescription, PartitionKey
 from moldau.client.pipeline.discovery import (
     MOLDAU_STREAMS,
@@ -212,6 +213,8 @@ class _GraphBuilder:
                 node = replace(node, kind=NodeKind.PROGRAM, detail=library, internal_topics=internal)
             elif not topics_of(group):
                 continue  # such as the group of Kafka Connect's workers
+            elif group.kind == SHARE:
+                node = replace(node, detail=f"share group, {members}")
             elif not group.committed and all(topic.startswith("_") for topic in topics_of(group)):
                 continue  # the group in which schema registries elect their leader
             elif self._sample.connect is None and name.startswith(SINK_GROUP_PREFIX):
@@ -266,7 +269,7 @@ class _GraphBuilder:
         lags: list[RecordCount | None] = []
         shown_rates = []
         for topic in topics:
-            unread = None if topic in lookups else self._lag(topic, offsets, from_start)
+            unread = None if topic in lookups else self._lag(node, topic, offsets, from_start)
             lag = None if unread is None else unread.records
             if topic not in lookups:  # they are replayed at each start, and their offsets may never be committed
                 lags.append(unread)
@@ -290,13 +293,21 @@ class _GraphBuilder:
         self.metered.update(((owner, key), offset) for key, offset in offsets.items())
         return sum(self._sample.passed.get((owner, key), offset) for key, offset in offsets.items())
 
-    def _lag(self, topic: str, offsets: Mapping[PartitionKey, int], from_start: bool) -> RecordCount | None:
+    def _lag(
+        self, node: PipelineNode, topic: str, offsets: Mapping[PartitionKey, int], from_start: bool
+    ) -> RecordCount | None:
         """`from_start`: a partition without an offset is read from its beginning. Otherwise it is left out."""
         if topic not in self._topics:
             return RecordCount(0) if self._sample.shows_missing and self._sample.extents.is_read else None
         wanted = [(key, offsets.get(key, 0)) for key in self._topics[topic].keys if from_start or key in offsets]
         self.offsets.update(wanted)
-        return _total_count([self._sample.extents.unread(*place) for place in wanted]) if wanted else None
+        return _total_count([self._unread(node, *place) for place in wanted]) if wanted else None
+
+    def _unread(self, node: PipelineNode, key: PartitionKey, offset: int) -> RecordCount | None:
+        unread, group = self._sample.extents.unread(key, offset), self._sample.groups.get(node.group or "")
+        if unread is None or group is None or group.kind != SHARE:
+            return unread
+        return unfinished_records(unread, group.share_lag.get(key))
 
     def _writes(self, node: PipelineNode, topic: str, rate: float | None, *, dead_letter: bool = False) -> None:
         if self._link(topic):

@@ -6,7 +6,7 @@ import re
 from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
-from moldau.client.groups.group_admin import STREAMS
+from moldau.client.groups.group_admin import SHARE, STREAMS
 from moldau.client.model import CONNECT_WORKER, GroupDescription, TopicDescription
 
 KAFKA_STREAMS, MOLDAU_STREAMS = "Kafka Streams", "Moldau Streams"
@@ -28,6 +28,7 @@ class DiscoveredProgram(NamedTuple):
 
 def discover_programs(groups: Mapping[str, GroupDescription], topics: Iterable[str]) -> dict[str, DiscoveredProgram]:
     """The groups that are stream programs. A group without members is one if it has internal topics."""
+    groups = {name: group for name, group in groups.items() if group.kind != SHARE}
     libraries = {name: library for name, group in groups.items() if (library := _library(group)) or not group.members}
     internal: dict[str, list[str]] = {}
     for topic in topics:
@@ -61,7 +62,7 @@ def internal_topics(topics: Collection[TopicDescription], groups: Mapping[str, G
 
 def topics_of(group: GroupDescription) -> list[str]:
     """The topics that a group is assigned or has offsets for."""
-    return sorted({topic for topic, _ in (*group.committed, *group.owners)})
+    return sorted({topic for topic, _ in group.partitions})
 
 
 def _library(group: GroupDescription) -> str:

@@ -70,6 +70,11 @@ class PipelineSampler:
         brokers.refresh()
         found = all_groups(brokers)
         problems = [f"the groups of broker {node} are missing: {why}" for node, why in found.silent.items()]
+        problems += [
+            f"the offsets of share group {name} are missing: {group.offsets_problem}"
+            for name, group in found.groups.items()
+            if group.offsets_problem
+        ]
         sample = replace(sample, cluster=cluster_state(brokers), groups=found.groups, problems=problems)
         sample = replace(sample, extents=self._extents.read(brokers, sample.cluster, read_offsets(sample)))
         return replace(sample, passed=self._meter.advance(brokers, sample.cluster.topics, metered_offsets(sample)))

@@ -33,6 +33,7 @@ from moldau.core.protocol.messages.list_partition_reassignments import (
 Targets = Mapping[PartitionKey, Sequence[int] | None]  # None: cancel the reassignment
 
 MOLDAU_CONFIG_PREFIX = "moldau."  # configs that only Moldau's brokers support
+MOLDAU_TOPIC_PREFIXES = (MOLDAU_CONFIG_PREFIX, "errors.deadletterqueue.")  # Kafka 4.3 has no dead letters
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,7 +160,7 @@ def _settings(broker: BrokerConnection, kind: int, names: Sequence[str]) -> list
         result.resource_name
         for result in describe_configs(broker, kind, names)
         if any(
-            config.name.startswith(MOLDAU_CONFIG_PREFIX)
+            config.name.startswith(MOLDAU_CONFIG_PREFIX if kind == BROKER_RESOURCE else MOLDAU_TOPIC_PREFIXES)
             and (kind == BROKER_RESOURCE or config.config_source == TOPIC_SOURCE)
             for config in result.configs
         )

@@ -18,7 +18,7 @@ def test_mistakes_change_nothing(tmp_path: Path, capsys: pytest.CaptureFixture[s
         assert "cluster downgrade" in moldau("cluster upgrade --feature group.version=0", Exit.USAGE)
         assert "cluster upgrade" in moldau("cluster downgrade --feature group.version=2", Exit.USAGE)
         assert "does not know" in moldau("cluster upgrade --feature grup.version=1", Exit.NOT_FOUND)
-        assert "does not know" in moldau("cluster downgrade --feature share.version=0")
+        assert "does not know" in moldau("cluster downgrade --feature streams.version=0")
         assert "twice" in moldau("cluster upgrade --feature a=1 --feature a=2", Exit.USAGE)
         for level in ("", "-1", "32768", "new"):
             assert "a level is a number" in moldau(f"cluster upgrade --feature group.version={level}", Exit.USAGE)

@@ -44,7 +44,7 @@ def test_every_kind_of_declaration_becomes_an_item() -> None:
 @pytest.mark.parametrize(
     ("document", "problem"),
     [
-        ({"topic": {}}, "topic is unknown; valid keys are tenants, topics, users"),
+        ({"topic": {}}, "topic is unknown; valid keys are tenants, topics, groups, users"),
         ({"topics": {"a": {"partition": 1}}}, "topics: a: partition is unknown"),
         ({"users": {"a": {"password": "secret"}}}, "a mapping"),
         ({"users": {"a": {"password": {"file": "a", "env": "b"}}}}, "one of file, env, generate"),

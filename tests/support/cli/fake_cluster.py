@@ -95,6 +95,12 @@ class FakeCluster:
             raise NotFound(f"group {name} does not exist")
         return GroupDescription("billing", "stable", "classic", 1, "range", (member,))
 
+    def share_groups(self) -> list[GroupDescription]:
+        return []
+
+    def share_group(self, name: str) -> None:
+        return None
+
     def committed(self, group: str) -> dict[PartitionKey, int]:
         return {("a", 0): 7, ("b", 0): 3}
 

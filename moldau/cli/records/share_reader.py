@@ -1,0 +1,159 @@
+"""The consumer of `moldau consume --share-group`. It prints no records.
+
+A record is accepted only after it was printed. Every record that was acquired is printed, also beyond -n: a release
+counts as a delivery, so a few runs would exhaust records that nobody has seen. librdkafka cannot acquire less than a
+producer's batch.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, Self
+
+from confluent_kafka import KafkaError, KafkaException, Message
+
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.output import ClientErrorPrinter, message
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.client.consumer.topic_ids import TopicIdWatch
+from moldau.client.diagnostics.connectivity import FailureWatch
+from moldau.client.errors import COORDINATOR_NOT_READY, LogDirUnwritable, NotFound, error_text
+from moldau.client.groups.group_configs import OFFSET_RESET
+from moldau.client.groups.share_offsets import require_share_groups
+from moldau.client.net.authentication import can_log_in
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.net.tls_renewal import TlsWatch
+from moldau.core.base.errors import MoldauError
+
+if TYPE_CHECKING:
+    from confluent_kafka import ShareConsumer
+
+_POLL_S = 0.2  # also delays Ctrl-C
+_FETCH_WAIT_MS = 100  # closing waits for the fetch in flight
+_RECOVERABLE = COORDINATOR_NOT_READY | {KafkaError._MAX_POLL_EXCEEDED}
+
+
+class CliShareConsumer:
+    """Yields batches of records. Use it as a context manager: exiting releases what was not accepted."""
+
+    def __init__(self, connection: Connection, topics: Sequence[str], group: str, count: int | None) -> None:
+        if not group:
+            raise CliError("--share-group is empty", code=Exit.USAGE)
+        self.prepare: Callable[[Message], None] | None = None  # called with each record before it is yielded
+        self.on_replaced: Callable[[str], None] = lambda _: None  # called with a topic that was recreated
+        self._connection = connection
+        self._topics = list(dict.fromkeys(topics))
+        self._group = group
+        self._count = count
+        self._held: Sequence[Message] = ()
+        self._warnings = ClientErrorPrinter()
+        self._trouble = FailureWatch(connection)
+
+    def __enter__(self) -> Self:
+        cluster = Admin(self._connection)
+        cluster.topics(self._topics)
+        self._check_group(cluster)
+        self._topic_ids = TopicIdWatch(cluster, interval_s=_POLL_S)
+        self._topic_ids.assign(self._topics)
+        self._certificates = TlsWatch(self._connection.settings)
+        self._consumer = self._subscribed_consumer()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._held:
+            message(f"warning: {len(self._held)} records were not accepted; this counts as one of their deliveries")
+        self._consumer.close()
+
+    def batches(self, between: Callable[[], None]) -> Iterator[list[Message]]:
+        """Yield batches until `count` is reached. Call `accept` after each. `between` may raise to stop the loop."""
+        printed = 0
+        while self._count is None or printed < self._count:
+            between()
+            polled = self._poll()
+            batch = self._held = [record for record in polled if record.error() is None]
+            if batch:
+                self._prepare(batch)
+                yield batch
+                printed += len(batch)
+            for record in polled:
+                if record.error() is not None:
+                    raise KafkaException(record.error())
+        if printed > self._count:
+            message(f"note: {printed} records were printed and accepted, because the broker delivers whole batches")
+
+    def accept(self) -> None:
+        """Accept the last batch, and wait for the broker's confirmation."""
+        for record in self._held:
+            self._consumer.acknowledge(record)
+        results = self._consumer.commit_sync(self._connection.timeout_s)
+        self._held = ()
+        for place, error in results.items():
+            if error is not None:
+                message(
+                    f"warning: printed records of {place.topic}-{place.partition} may be delivered again, because "
+                    f"their acceptance was not confirmed: {error_text(error)}"
+                )
+
+    def _check_group(self, cluster: Admin) -> None:
+        """Report what would leave the consumer waiting without an explanation."""
+        with suppress(NotFound):
+            cluster.group(self._group)
+            raise CliError(f"{self._group} is a consumer group", hint="use --group, or choose another name")
+        if not can_log_in(self._connection.settings):
+            return
+        with BrokerPool(self._connection) as brokers:
+            require_share_groups(brokers)
+        group = cluster.share_group(self._group)
+        started = {topic for topic, _ in group.committed} if group else set()
+        if new := [topic for topic in self._topics if topic not in started]:
+            message(
+                f"note: {self._group} has not read {', '.join(new)} before. It starts at the end, unless its config "
+                f"{OFFSET_RESET} says otherwise; `moldau group reset` moves it"
+            )
+
+    def _subscribed_consumer(self) -> ShareConsumer:
+        # The user must not override these: implicit acknowledgements accept records that were not printed.
+        fixed = {"group.id": self._group, "share.acknowledgement.mode": "explicit"}
+        settings: dict[str, object] = {"error_cb": self._on_error, "fetch.wait.max.ms": _FETCH_WAIT_MS}
+        if self._count is not None:
+            settings["max.poll.records"] = 1
+        consumer = self._connection.with_settings(fixed).share_consumer(settings)
+        consumer.subscribe(self._topics)
+        return consumer
+
+    def _poll(self) -> list[Message]:
+        if self._certificates.is_outdated():
+            self._renew_certificates()
+        with suppress(LogDirUnwritable):  # the acknowledgements report it
+            self._trouble.check()
+        try:
+            return list(self._consumer.poll(_POLL_S))
+        except KafkaException as error:
+            if error.args[0].code() not in _RECOVERABLE:
+                raise
+            self._warnings(error.args[0])
+            return []
+
+    def _prepare(self, batch: Sequence[Message]) -> None:
+        if self.prepare is None:
+            return
+        for topic in self._topic_ids.replaced():
+            self.on_replaced(topic)
+            self._topic_ids.assign(self._topics)
+        for record in batch:
+            self.prepare(record)
+
+    def _renew_certificates(self) -> None:
+        certificates = TlsWatch(self._connection.settings)
+        try:
+            consumer = self._subscribed_consumer()
+        except (MoldauError, KafkaException):
+            return  # an outage, which the present consumer reports; the next poll tries again
+        self._consumer.close()
+        self._consumer, self._certificates = consumer, certificates
+
+    def _on_error(self, error: KafkaError) -> None:
+        self._warnings(error)
+        self._trouble(error)

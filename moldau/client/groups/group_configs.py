@@ -1,0 +1,50 @@
+"""The configs of groups, in our own codec. They can be set before a group exists, and they outlive it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from moldau.client.admin.configs import GROUP_RESOURCE, alter_configs, config_descriptions, describe_configs
+from moldau.client.errors import UnsupportedApi, raise_for_error
+from moldau.client.model import ConfigDescription
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import KafkaError
+from moldau.core.protocol.messages.list_config_resources import ListConfigResourcesRequest, ListConfigResourcesResponse
+from moldau.core.protocol.schema import schema_of
+
+OFFSET_RESET = "share.auto.offset.reset"
+DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name"
+DEAD_LETTER_COPY = "errors.deadletterqueue.copy.record.enable"
+ACCEPTS_DEAD_LETTERS = "errors.deadletterqueue.group.enable"  # a config of the topic
+SHARE_PREFIXES = ("share.", "errors.deadletterqueue.")  # of the configs that apply to share groups
+
+
+def configured_groups(brokers: BrokerPool) -> list[str]:
+    """The groups that have configs of their own. Raises KafkaError, and UnsupportedApi before Kafka 4.1."""
+    if brokers.any.versions().get(schema_of(ListConfigResourcesRequest).key, (0, 0))[1] < 1:
+        raise UnsupportedApi("this cluster cannot list the groups that have configs")
+    response = brokers.any.ask(ListConfigResourcesRequest([GROUP_RESOURCE]), ListConfigResourcesResponse)
+    raise_for_error(response.error_code)
+    return sorted(resource.resource_name for resource in response.config_resources)
+
+
+def describe_group_configs(brokers: BrokerPool, group: str) -> list[ConfigDescription]:
+    """Every config of a group, sorted by name, also those for other types of groups. Raises KafkaError."""
+    (result,) = describe_configs(brokers.any, GROUP_RESOURCE, [group], details=True)
+    raise_for_error(result.error_code, result.error_message, resource=f"group {group}")
+    return config_descriptions(result)
+
+
+def alter_group_configs(
+    brokers: BrokerPool,
+    group: str,
+    setting: Mapping[str, str],
+    removing: Iterable[str] = (),
+    *,
+    validate_only: bool = False,
+) -> None:
+    """Set some configs of a group and reset others to their defaults. Raises KafkaError."""
+    try:
+        alter_configs(brokers.any, GROUP_RESOURCE, group, setting, removing, validate_only=validate_only)
+    except KafkaError as error:
+        raise_for_error(error.code, error.message, resource=f"group {group}")

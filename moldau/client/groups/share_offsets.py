@@ -1,0 +1,81 @@
+"""Resets and deletes the start offsets of share groups, in our own codec. Rejections are raised as KafkaError."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Mapping
+from typing import TypeVar
+
+from moldau.client.admin.features import describe_features
+from moldau.client.errors import COORDINATOR_NOT_READY, NotFound, raise_for_error
+from moldau.client.groups.group_admin import COORDINATOR_TRIES, COORDINATOR_WAIT_S, coordinator_of
+from moldau.client.model import PartitionKey
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import ErrorCode, MoldauError
+from moldau.core.protocol.messages.alter_share_group_offsets import (
+    AlterShareGroupOffsetsRequest,
+    AlterShareGroupOffsetsRequestPartition,
+    AlterShareGroupOffsetsRequestTopic,
+    AlterShareGroupOffsetsResponse,
+)
+from moldau.core.protocol.messages.delete_share_group_offsets import (
+    DeleteShareGroupOffsetsRequest,
+    DeleteShareGroupOffsetsRequestTopic,
+    DeleteShareGroupOffsetsResponse,
+)
+
+Response = TypeVar("Response", AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsResponse)
+
+FEATURE = "share.version"
+
+
+def require_share_groups(brokers: BrokerPool) -> None:
+    """Raise MoldauError, with the next step, unless the cluster has share groups."""
+    feature = next((feature for feature in describe_features(brokers) if feature.name == FEATURE), None)
+    if feature is None:
+        raise MoldauError("this cluster does not support share groups: upgrade its brokers (Apache Kafka: to 4.2)")
+    if not feature.level:
+        raise MoldauError(
+            f"share groups are disabled in this cluster: `moldau cluster upgrade --feature {FEATURE}=1` enables them"
+        )
+
+
+def reset_share_offsets(brokers: BrokerPool, group: str, offsets: Mapping[PartitionKey, int]) -> None:
+    """Set start offsets of an empty share group, or create it with them.
+
+    The group forgets its acknowledgements and delivery counts in these partitions. Raises the first partition's error;
+    the other offsets are set.
+    """
+    topics: dict[str, list[AlterShareGroupOffsetsRequestPartition]] = {}
+    for (name, partition), offset in offsets.items():
+        topics.setdefault(name, []).append(AlterShareGroupOffsetsRequestPartition(partition, offset))
+    request = AlterShareGroupOffsetsRequest(
+        group, [AlterShareGroupOffsetsRequestTopic(name, parts) for name, parts in topics.items()]
+    )
+    for topic in _change(brokers, request, AlterShareGroupOffsetsResponse).responses:
+        for part in topic.partitions:
+            raise_for_error(part.error_code, part.error_message, resource=f"{topic.topic_name}-{part.partition_index}")
+
+
+def delete_share_offsets(brokers: BrokerPool, group: str, topics: Iterable[str]) -> None:
+    """Make an empty share group forget whole topics. Raises NotFound, or the first topic's error."""
+    request = DeleteShareGroupOffsetsRequest(group, [DeleteShareGroupOffsetsRequestTopic(name) for name in topics])
+    for topic in _change(brokers, request, DeleteShareGroupOffsetsResponse).responses:
+        raise_for_error(topic.error_code, topic.error_message, resource=f"topic {topic.topic_name}")
+
+
+def _change(
+    brokers: BrokerPool, request: AlterShareGroupOffsetsRequest | DeleteShareGroupOffsetsRequest, kind: type[Response]
+) -> Response:
+    group = request.group_id
+    for _ in range(COORDINATOR_TRIES):
+        response = coordinator_of(brokers, group)[0].ask(request, kind)
+        if response.error_code not in COORDINATOR_NOT_READY:
+            break
+        time.sleep(COORDINATOR_WAIT_S)
+    if response.error_code == ErrorCode.GROUP_ID_NOT_FOUND:
+        raise NotFound(f"there is no share group {group}")
+    if response.error_code == ErrorCode.NON_EMPTY_GROUP:
+        raise_for_error(response.error_code, f"group {group} has members: stop them first")
+    raise_for_error(response.error_code, response.error_message, resource=f"group {group}")
+    return response

@@ -1,0 +1,197 @@
+"""`moldau group`, `consume`, `apply` and the pipeline map with share groups."""
+
+from contextlib import closing
+
+import confluent_kafka
+import pytest
+
+from moldau.cli.common.errors import Exit
+from moldau.cli.records.formatters import FormatSink
+from moldau.client.admin import admin_client
+from moldau.client.config import Connection
+from moldau.client.pipeline.monitor import PipelineMonitor
+from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
+from moldau.testing.threaded import ThreadedBroker
+from tests.support.cli.commands import Commands
+from tests.support.coordinators.share_queue import Queue, share_broker
+from tests.support.wire.simple_requests import new_topic
+
+ACCEPT = 1
+QUICK = {"group.share.heartbeat.interval.ms": "100", "group.share.min.heartbeat.interval.ms": "100"}
+TOPIC = '[topics."dlq.mail".config]\n"errors.deadletterqueue.group.enable" = true\n'
+GROUP = """[groups.mailers.config]
+"errors.deadletterqueue.topic.name" = "dlq.mail"
+"errors.deadletterqueue.copy.record.enable" = true
+"""
+
+
+@pytest.fixture(scope="module")
+def broker(tmp_path_factory):
+    with share_broker(tmp_path_factory.mktemp("broker"), QUICK) as running:
+        yield running
+
+
+@pytest.fixture
+def queue(broker):
+    with Queue(broker) as made:
+        yield made
+
+
+@pytest.fixture
+def moldau(broker, capsys):
+    return Commands(f"127.0.0.1:{broker.port}", capsys)
+
+
+def consume(queue):
+    return f"consume {queue.topic.name} --share-group {queue.group} -f '%o '"
+
+
+def test_lag_leaves_out_records_that_were_finished_out_of_order(moldau, queue):
+    queue.produce(5)
+    member = queue.member()
+    member.fetch()
+    assert member.acknowledge(2, 4, ACCEPT) == 0
+    moldau(f"group describe {queue.group}")
+    assert [line.split()[2:] for line in moldau.out.splitlines()[2:4]] == [["START", "END", "LAG"], ["0", "5", "2"]]
+    assert member.id in moldau.out
+    assert [row["lag"] for row in moldau.json("group lag") if row["name"] == queue.group] == [2]
+    with closing(PipelineMonitor(Connection.build(moldau.bootstrap, ""), timeout_s=30)) as monitor:
+        (node,) = (node for node in monitor.sample().nodes if node.group == queue.group)
+    assert (node.lag, node.detail) == (2, "share group, 1 member")
+
+
+def test_a_group_is_changed_only_without_members(moldau, queue):
+    queue.produce(5)
+    member = queue.member()
+    forget = f"group delete-offsets {queue.group} --yes -t {queue.topic.name}"
+    for command in (f"group reset {queue.group} --to 2 --yes", forget, f"group delete {queue.group} --yes"):
+        assert "stop" in moldau(command, Exit.ERROR)
+    member.leave()
+    moldau(f"group reset {queue.group} --to 2 --yes")
+    moldau(f"group reset {queue.group} --to +1 --dry-run")
+    assert queue.progress() == (2, 3)
+    assert "whole topics" in moldau(f"{forget}:0", Exit.USAGE)
+
+
+def test_a_consumer_group_is_not_used_as_a_share_group(moldau, queue):
+    reset = f"group reset {queue.group} -t {queue.topic.name} --to 0 --yes"
+    moldau(reset)
+    for command in (f"{reset} --share", consume(queue)):
+        assert "is a consumer group" in moldau(command, Exit.ERROR)
+
+
+def test_a_login_that_cannot_list_share_groups_gets_a_warning(moldau, monkeypatch):
+    monkeypatch.setattr(admin_client, "can_log_in", lambda _: False)
+    assert "share groups cannot be read" in moldau("group list")
+
+
+def test_unreadable_offsets_are_reported_and_prevent_a_reset(capsys):
+    with ThreadedBroker() as broker:
+        moldau = Commands(broker.bootstrap_servers, capsys)
+        moldau(f"group reset g --share -t {broker.create_topic('t')} --to 0 --yes")
+        broker.faults.disconnect("DescribeShareGroupOffsets", times=None)
+        assert not moldau.json("group lag")[0]["lag_is_exact"]
+        assert "not all offsets of share group g" in moldau.err
+        assert "cannot be read" in moldau("group reset g -t t --to current --yes", Exit.ERROR)
+
+
+def test_configs_are_validated_set_and_reset(moldau):
+    limit = "share.delivery.count.limit"
+    assert "group tuned" in moldau(f"group alter tuned --set {limit}=99", Exit.ERROR)
+    moldau(f"group alter tuned --set {limit}=3 --dry-run")
+    assert moldau.json("group configs tuned") == []
+    assert moldau.json(f"group alter tuned --set {limit}=3") == [{"name": limit, "value": "3"}]
+    assert moldau.json(f"group alter tuned --reset {limit}") == []
+    assert [row["value"] for row in moldau.json("group configs tuned --all") if row["name"] == limit] == ["5"]
+
+
+def test_a_count_uses_no_delivery_of_unprinted_records(moldau, queue):
+    queue.produce(1, 3, 2)
+    assert "4 records were printed" in moldau(f"{consume(queue)} -n 2 --value-format text")
+    assert moldau.out == "0 1 2 3 "
+    assert queue.member().fetch() == [(4, 5, 1)]
+
+
+def test_a_count_uses_no_deliveries_in_other_partitions(moldau, queue):
+    queue.topic = new_topic(queue.wire, 3)
+    for partition in range(3):
+        queue.produce(1, 1, partition=partition)
+    moldau(f"{consume(queue)} -n 1")
+    left = []
+    for partition in range(3):
+        member = queue.member(partition)
+        left += [deliveries for first, last, deliveries in member.fetch() for _ in range(first, last + 1)]
+        member.leave()
+    assert left == [1] * (6 - len(moldau.out.split()))
+
+
+def test_records_that_cannot_be_printed_are_not_accepted(moldau, queue, monkeypatch):
+    def fail(*_):
+        raise OSError("the output is full")
+
+    queue.produce(2)
+    monkeypatch.setattr(FormatSink, "write", fail)
+    assert "2 records were not accepted" in moldau(
+        f"{consume(queue)} -X share.acknowledgement.mode=implicit", Exit.ERROR
+    )
+    assert queue.member().fetch() == [(0, 1, 2)]
+
+
+@pytest.mark.parametrize("option", ["--group g", "--offset start", "--exit", "--partition 0", "--filter-key k"])
+def test_options_that_do_not_apply_are_rejected(moldau, option):
+    assert f"{option.split()[0]} does not apply" in moldau(f"consume t --share-group g {option}", Exit.USAGE)
+
+
+def test_an_old_client_library_is_named(moldau, queue, monkeypatch):
+    monkeypatch.delattr(confluent_kafka, "ShareConsumer")
+    assert "pip install" in moldau(consume(queue), Exit.ERROR)
+
+
+def test_a_cluster_without_the_feature_names_the_upgrade(capsys):
+    with ThreadedBroker() as broker:
+        moldau = Commands(broker.bootstrap_servers, capsys)
+        broker.create_topic("t")
+        moldau("cluster downgrade --feature share.version=0 --yes")
+        for command in ("consume t --share-group g", "group reset g --share -t t --to 0 --yes"):
+            assert "upgrade --feature share.version=1" in moldau(command, Exit.ERROR)
+        moldau("group describe g", Exit.NOT_FOUND)
+
+
+def test_a_group_is_applied_exported_and_pruned_with_its_dead_letter_topic(moldau, tmp_path):
+    file = tmp_path / "queue.toml"
+
+    def apply(text, expected=Exit.OK):
+        file.write_text(text)
+        return moldau(f"apply -f {file} --prune --yes", expected)
+
+    assert "dlq.mail does not exist" in apply(GROUP, Exit.ERROR)
+    assert "nothing was changed" in apply(f"{TOPIC}{GROUP}unknown = 1", Exit.ERROR)
+    assert "4 of 4 changes" in apply(GROUP + TOPIC)
+    moldau("export")
+    assert "[groups.mailers.config]" in moldau.out
+    assert "nothing to change" in apply(moldau.out)
+    assert "would be pruned" in apply(GROUP, Exit.ERROR)
+    assert "3 of 3 changes" in apply("topics = {}")
+    assert moldau.json("group configs mailers") == []
+
+
+def test_the_operator_declares_a_tenants_queue(capsys, tmp_path):
+    file = tmp_path / "queue.toml"
+    file.write_text("[tenants.red]\n" + TOPIC.replace("dlq.", "red.dlq.") + GROUP.replace("mailers", '"red.mailers"'))
+    with ThreadedBroker(
+        config={"authorizer.class.name": STANDARD_AUTHORIZER, "super.users": "User:ANONYMOUS"}
+    ) as broker:
+        moldau = Commands(broker.bootstrap_servers, capsys)
+        moldau(f"apply -f {file} --yes")
+        moldau(f"diff -f {file}")
+        moldau("group reset red.mailers --share -t red.dlq.mail --to 0 --yes")
+        moldau("tenant delete red --yes")
+        assert moldau.json("group list") == moldau.json("group configs red.mailers") == []
+
+
+def test_an_export_without_the_right_to_list_group_configs_says_so(capsys):
+    with ThreadedBroker() as broker:
+        moldau = Commands(broker.bootstrap_servers, capsys)
+        broker.faults.fail("ListConfigResources", "CLUSTER_AUTHORIZATION_FAILED", times=None)
+        assert "group configs are not exported" in moldau("export")
+        moldau("export groups", Exit.DENIED)
