@@ -17,6 +17,7 @@ import pytest
 if TYPE_CHECKING:
     from moldau.testing.clients import AdminFactory, ConsumerFactory, ProducerFactory
     from moldau.testing.faults import Faults
+    from moldau.testing.share_group import ShareGroup
     from moldau.testing.threaded import ThreadedBroker
 
 MARKER = "moldau"
@@ -106,6 +107,15 @@ def moldau_consumer(request: pytest.FixtureRequest, moldau_broker: ThreadedBroke
     from moldau.testing.clients import ConsumerFactory
 
     return ConsumerFactory(moldau_broker.bootstrap_servers, _keeper(request, moldau_broker))
+
+
+@pytest.fixture
+def moldau_share_group(request: pytest.FixtureRequest, moldau_broker: ThreadedBroker) -> Iterator[ShareGroup]:
+    """Provide a new `ShareGroup`, which is deleted with its configs and dead letters when the test ends."""
+    from moldau.testing.share_group import temporary_share_group
+
+    with temporary_share_group(moldau_broker, _keeper(request, moldau_broker)) as group:
+        yield group
 
 
 @pytest.fixture

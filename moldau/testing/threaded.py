@@ -29,8 +29,13 @@ START_S = 60.0
 STOP_S = 30.0
 CALL_S = 30.0
 
-# A jump of the clock must not close every connection as idle.
-DEFAULTS: dict[str, Value] = {"connections.max.idle.ms": -1}
+DEFAULTS: dict[str, Value] = {
+    "connections.max.idle.ms": -1,  # a jump of the clock must not close every connection as idle
+    # The intervals default to these minimums: a share consumer gets its partitions only with a later heartbeat.
+    "group.share.min.heartbeat.interval.ms": 100,
+    "group.share.min.assignment.interval.ms": 0,
+    "group.share.min.record.lock.duration.ms": 1000,
+}
 
 _numbers = itertools.count(1)
 
@@ -67,6 +72,8 @@ class ThreadedBroker:
         loop: str = "auto",
     ) -> None:
         settings = {**DEFAULTS, **(config or {})}
+        for interval in ("heartbeat.interval.ms", "assignment.interval.ms"):
+            settings.setdefault(f"group.share.{interval}", settings[f"group.share.min.{interval}"])
         disk = FullDisk() if data_dir is not None else UnsyncedFullDisk()
         self._embedded = Broker(data_dir, port=port, config=settings, clock=MovedClock(), files=disk)
         self._loop_kind = loop

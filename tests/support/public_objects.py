@@ -20,8 +20,10 @@ MODULES = (
 UNANNOTATED = {
     "moldau.streams.runtime.queries.table_views": ["TableView"],
     "moldau.testing.clients": ["ProducerFactory", "ConsumerFactory", "AdminFactory"],
+    "moldau.testing.share_group": ["ShareGroup"],
     "moldau.testing.plugin": [
-        f"moldau_{name}" for name in ("config", "broker", "topic", "faults", "producer", "consumer", "admin")
+        f"moldau_{name}"
+        for name in ("config", "broker", "topic", "faults", "producer", "consumer", "share_group", "admin")
     ],
 }
 INTERNAL = "For internal use."  # what such a member returns is not public
