@@ -63,6 +63,7 @@ nav:
       - develop/no-output.md
       - develop/changing.md
       - develop/testing.md
+      - develop/queues.md
       - Schemas:
           - schemas/index.md
           - schemas/evolution.md
