@@ -153,7 +153,11 @@ groups:
       # A group's coordinator exports its lag. Without `instance` a group keeps its history when it moves. Groups of
       # Kafka's console consumer are abandoned after use, so they are ignored.
       - record: moldau:consumergroup_lag:sum
-        expr: max by (job, consumergroup, topic) (kafka_consumergroup_lag_sum{consumergroup!~"console-consumer-.*"})
+        expr: >-
+          max by (job, consumergroup, topic) (kafka_consumergroup_lag_sum{consumergroup!~"console-consumer-.*"})
+          or sum by (job, consumergroup, topic) (label_replace(
+          max by (job, group, topic, partition) (moldau_sharegroup_lag{group!="console-share-consumer"}),
+          "consumergroup", "$1", "group", "(.*)"))
       - alert: MoldauConsumerLagGrows
         # Sustained growth: the minimum lag over five minutes exceeds the maximum 15 minutes earlier, twice in a row.
         # Bursts, periodic jobs and a large but steady lag do not trigger it.
@@ -167,6 +171,25 @@ groups:
         annotations:
           summary: "{{ $labels.consumergroup }} falls behind on {{ $labels.topic }}: {{ $value }} records, and growing for half an hour"
           action: "Its members are missing, fail or are too few: `moldau group describe {{ $labels.consumergroup }}`."
+      - alert: MoldauDeadLettersBlocked
+        expr: moldau_sharegroup_blocked_dead_letters > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write the dead letters of {{ $value }} records, so their share group will stall"
+          action: "The broker's log names the group and the reason."
+      - alert: MoldauShareGroupDropsRecords
+        expr: increase(moldau_sharegroup_dropped_records_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "a share group on {{ $labels.instance }} skips records that ran out of deliveries"
+          action: "The broker's log names the group. Set its errors.deadletterqueue.topic.name to keep such records."
+      - alert: MoldauShareGroupLosesRecords
+        expr: increase(moldau_sharegroup_deleted_records_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "records on {{ $labels.instance }} were deleted before a share group had finished them"
+          action: "The broker's log names the group and the topic. Increase the topic's retention, or add members."
 
   - name: moldau-tenants
     rules:

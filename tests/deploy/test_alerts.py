@@ -142,6 +142,21 @@ CASES: dict[str, Case] = {
             },
         },
     ),
+    "MoldauDeadLettersBlocked": Case(
+        *(5, {"moldau_sharegroup_blocked_dead_letters": "0 3x5"}),
+        {"a slow election": {"moldau_sharegroup_blocked_dead_letters": "0x4 3"}},
+    ),
+    "MoldauShareGroupDropsRecords": Case(
+        *(20, {"moldau_sharegroup_dropped_records_total": "0x15 1x5"}),
+        {
+            "long ago": {"moldau_sharegroup_dropped_records_total": "0 1x20"},
+            "it has dead letters": {"moldau_sharegroup_exhausted_records_total": "0+1x20"},
+        },
+    ),
+    "MoldauShareGroupLosesRecords": Case(
+        *(20, {"moldau_sharegroup_deleted_records_total": "0x15 1x5"}),
+        {"long ago": {"moldau_sharegroup_deleted_records_total": "0 1x20"}},
+    ),
     "MoldauTenantNearLimit": Case(
         *(20, tenant(usage="170x20", limit="200x20", rejections_total="0x20")),
         {
@@ -225,6 +240,14 @@ def test_brokers_that_nobody_scrapes_are_noticed(tmp_path: Path) -> None:
     questions = [{**firing, "eval_time": "9m"}, {**firing, "eval_time": "20m", "exp_samples": [fired]}]
     series = [{"series": 'up{job="moldau",instance="broker:9644"}', "values": "1x9 _x20"}]
     check(requirements.need("promtool"), tmp_path, series, questions)
+
+
+def test_the_growing_lag_of_a_share_group_is_noticed(tmp_path: Path) -> None:
+    names = [f'moldau_sharegroup_lag{{group="workers",topic="jobs",partition="{index}"}}' for index in range(2)]
+    series = [{"series": labelled(name, "moldau"), "values": "0+1000x60"} for name in names]
+    firing = 'count(ALERTS{alertname="MoldauConsumerLagGrows",alertstate="firing",consumergroup="workers"})'
+    question = {"expr": firing, "eval_time": "60m", "exp_samples": [{"labels": "{}", "value": 1}]}
+    check(requirements.need("promtool"), tmp_path, series, [question])
 
 
 def check(promtool: str, folder: Path, series: list[dict[str, str]], questions: list[dict[str, Any]]) -> None:

@@ -17,7 +17,7 @@ from moldau.core.protocol.api_keys import APIS, ApiSpec, ListenerKind
 from moldau.core.protocol.decoder_generator import Decoder
 from moldau.core.protocol.schema import schema_of
 from moldau.core.server import handlers
-from moldau.core.server.metrics.counters import FetchCounters, ResponseCounters, timing
+from moldau.core.server.metrics.counters import FetchCounters, ResponseCounters, ShareFetchCounters, timing
 
 Handler = Callable[[Any, Any, int], Any]
 HandlerWrapper = Callable[[Handler], Handler]
@@ -25,6 +25,7 @@ DecoderFactory = Callable[[type[Any], int], Decoder]
 
 PRODUCE = 0
 FETCH = 1
+SHARE_FETCH = 78
 FETCH_BY_ID_SINCE = 13
 
 _HANDLERS: dict[ListenerKind, dict[int, Handler]] = {kind: {} for kind in ListenerKind}
@@ -162,7 +163,9 @@ class DispatchTable:
         self._handlers = dict(_HANDLERS[kind])
         self.ready: dict[int, ApiEndpoint] = {}
         self.on_handler_replaced: Callable[[], None] | None = None  # for tables that copy these endpoints
-        self.counts = {key: FetchCounters() if key == FETCH else ResponseCounters() for key in self.apis}
+        fetches = FetchCounters()
+        by_topic = {FETCH: fetches, SHARE_FETCH: ShareFetchCounters(fetches)}
+        self.counts = {key: by_topic.get(key) or ResponseCounters() for key in self.apis}
 
     def resolve(self, key: int, version: int) -> ApiEndpoint | None:
         """The endpoint, or None for an unsupported API or version."""

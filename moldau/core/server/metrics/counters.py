@@ -180,6 +180,36 @@ class FetchCounters(ResponseCounters):
             self.gone.add(counts)
 
 
+class ShareFetchCounters(ResponseCounters):
+    """Adds the records of ShareFetch responses to the topics' bytes out."""
+
+    __slots__ = ("_fetches",)
+
+    def __init__(self, fetches: FetchCounters) -> None:
+        super().__init__()
+        self._fetches = fetches
+
+    def counting(self, encode: Callable[[Any], bytes], _message: type[Any]) -> Callable[[Any], bytes]:
+        topics = self._fetches.topics
+
+        def encode_and_count(response: Any) -> bytes:
+            if response.error_code:
+                self.error(response.error_code)
+            for topic in response.responses:
+                for part in topic.partitions:
+                    if part.error_code:
+                        self.error(part.error_code)
+                    if part.acknowledge_error_code:
+                        self.error(part.acknowledge_error_code)
+                    if part.records:
+                        if topic.topic_id not in topics:
+                            topics[topic.topic_id] = TopicFetchCounters()
+                        topics[topic.topic_id].sent += len(part.records)
+            return encode(response)
+
+        return encode_and_count
+
+
 class EventLoopMeter:
     """Measures the event loop's timer lag and idle ratio."""
 

@@ -10,6 +10,9 @@
 - **Counters** begin at zero after a restart. Deleted topics stay in the totals.
 - **Number of series.** `moldau.metrics.partitions.max` limits the series of partitions. The totals of each topic are
   always exported.
+- **Share groups.** The group's coordinator exports its members, the share coordinators its lag, and the partitions'
+  leaders its records in flight, so scrape all brokers. A partition has a lag from the group's first fetch or reset on,
+  also while no member runs. The counters cover all groups; the broker's log names those that lose records.
 - **Quotas** have series for clients that were active in the quota's windows, or throttled in the last minute.
   `controller_mutation_rate` and connection quotas have none.
 - **Cost.** Nothing is measured per record: most values are read during the scrape. Requests and the garbage collector
@@ -26,6 +29,7 @@ _TP = ("topic", "partition")
 _G = ("consumergroup",)
 _GT = ("consumergroup", "topic")
 _GTP = ("consumergroup", "topic", "partition")
+_SHARE = ("group", "topic", "partition")
 _RUC = ("resource", "user", "clientId")  # a label is empty if the quota does not depend on it
 
 # -- the cluster and this broker in it
@@ -203,7 +207,7 @@ APPEND_KEYS = gauge(
 )
 SERIES_LEFT_OUT = gauge(
     "moldau_metrics_left_out",
-    "Partitions, committed offsets, quotas and tenants that are not exported because of moldau.metrics.*.max.",
+    "Partitions, offsets of groups, quotas and tenants that are not exported because of moldau.metrics.*.max.",
 )
 
 # -- groups
@@ -231,6 +235,45 @@ GROUP_LAG_SECONDS = gauge(
 )
 GROUP_OFFSET_SUM = gauge("kafka_consumergroup_current_offset_sum", "Sum of the committed offsets in a topic.", _GT)
 GROUP_LAG_SUM = gauge("kafka_consumergroup_lag_sum", "Sum of the lag in a topic.", _GT)
+
+# -- share groups
+
+SHARE_GROUPS = gauge(
+    "kafka_server_group_coordinator_metrics_share_group_count", "Share groups, by their state.", ("state",)
+)
+SHARE_MEMBERS = gauge("moldau_sharegroup_members", "Members of the share group.", ("group",))
+SHARE_LAG = gauge("moldau_sharegroup_lag", "Offsets below the high watermark that the group has not finished.", _SHARE)
+SHARE_SESSIONS = gauge("kafka_server_sharesessioncache_sharesessionscount", "Open share sessions.")
+SHARE_SESSION_PARTITIONS = gauge("kafka_server_sharesessioncache_sharepartitionscount", "Partitions in share sessions.")
+SHARE_ACKNOWLEDGEMENTS = counter(
+    "kafka_server_sharegroupmetrics_recordacknowledgements_total",
+    "Acknowledged records, by type: Accept, Release, Reject or Renew.",
+    ("ackType",),
+)
+SHARE_IN_FLIGHT = gauge(
+    "kafka_server_sharepartitionmetrics_inflightmessagecount",
+    "Offsets from the group's first unfinished record to its last fetched one. At share.partition.max.record.locks, "
+    "no new records are delivered.",
+    _SHARE,
+)
+SHARE_LOCKED = gauge("moldau_sharegroup_locked_records", "Records that members hold now.", _SHARE)
+SHARE_EXPIRED = counter(
+    "kafka_server_sharepartitionmetrics_acquisitionlocktimeout_total", "Records whose lock expired, in all groups."
+)
+SHARE_EXHAUSTED = counter(
+    "moldau_sharegroup_exhausted_records_total", "Records that reached share.delivery.count.limit."
+)
+SHARE_DROPPED = counter(
+    "moldau_sharegroup_dropped_records_total", "Exhausted records of groups that have no dead-letter topic."
+)
+SHARE_DELETED = counter(
+    "moldau_sharegroup_deleted_records_total",
+    "Offsets that were deleted before a group had finished them; counted at its next fetch.",
+)
+SHARE_DEAD_LETTERS = counter("moldau_sharegroup_dead_letters_total", "Dead letters written.")
+SHARE_BLOCKED = gauge(
+    "moldau_sharegroup_blocked_dead_letters", "Records whose dead letters cannot be written, in all groups."
+)
 
 # -- quotas
 

@@ -24,6 +24,7 @@ from moldau.core.server.metrics import disk_metrics, group_metrics, process_metr
 from moldau.core.server.metrics.counters import EventLoopMeter, FetchCounters, TopicFetchCounters, quantiles
 from moldau.core.server.metrics.lag_seconds import LagSecondsMetrics
 from moldau.core.server.metrics.leader_offsets import LeaderOffsets
+from moldau.core.server.metrics.share_metrics import ShareMetrics
 from moldau.core.server.monitoring.http_server import BodyPiece
 from moldau.security.acl import CLUSTER_NAME, AclResourceType
 from moldau.security.tenants.tenant import tenant_of_principal
@@ -77,6 +78,7 @@ class MetricsExporter:
         self._gone = DeletedTopicCounts()
         services = sources.services
         self._leaders = LeaderOffsets(services.replicas, services.clock, lambda: services.controller.image)
+        self._share_leaders = LeaderOffsets(services.replicas, services.clock, lambda: services.controller.image)
         self._ages = LagSecondsMetrics(self._leaders)
         self.more: Callable[[], Iterator[str]] = lambda: iter(())  # additional metrics
         self._messages_before = sum(part.log.end_offset for part in sources.services.replicas.all())
@@ -119,6 +121,9 @@ class MetricsExporter:
         )
         yield from groups.pieces()
         yield from self._ages.pieces(groups.positions, services.clock.wall_ms())
+        shares = ShareMetrics(services, self._share_leaders, self._partitions_max, self._sees)
+        yield from shares.pieces()
+        left_out += shares.left_out
         # A tenant's right on the cluster is one on its virtual cluster.
         own = tenant_of_principal(services.controller.image.tenants, services.config.metrics_principal)
         sees_cluster = self._sees(AclResourceType.CLUSTER, CLUSTER_NAME)

@@ -1,0 +1,124 @@
+"""Share group metrics. They are read from the current state, which may be slightly ahead of what is committed."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from typing import TYPE_CHECKING, TypeVar
+
+from moldau.core.base.batching import batched
+from moldau.core.base.prometheus import Metric
+from moldau.core.coordinators.group.states import ConsumerGroupState
+from moldau.core.coordinators.share.in_flight import ACCEPT, TYPE_NAMES, InFlightRecords
+from moldau.core.coordinators.share.shard import ShareState
+from moldau.core.coordinators.share.state import ACQUIRED, UNSET, SharePartitionKey
+from moldau.core.server.metrics import definitions as names
+from moldau.core.server.metrics.group_metrics import LINES_PER_PIECE
+from moldau.core.server.metrics.leader_offsets import LeaderOffsets, MetricsPartition
+from moldau.core.server.monitoring.http_server import BodyPiece
+from moldau.security.acl import AclResourceType
+
+if TYPE_CHECKING:
+    from moldau.core.server.dispatch.services import BrokerServices
+
+T = TypeVar("T")
+_Series = tuple[str, MetricsPartition]  # a group and a partition
+
+_COUNTERS = {
+    "expired": names.SHARE_EXPIRED,
+    "exhausted": names.SHARE_EXHAUSTED,
+    "dropped": names.SHARE_DROPPED,
+    "deleted": names.SHARE_DELETED,
+    "dead_letters": names.SHARE_DEAD_LETTERS,
+}
+
+
+class ShareMetrics:
+    """One scrape. `left_out` counts the share-partitions beyond `partitions_max`."""
+
+    def __init__(
+        self,
+        services: BrokerServices,
+        leaders: LeaderOffsets,
+        partitions_max: int,
+        sees: Callable[[AclResourceType, str], bool],
+    ) -> None:
+        self._services = services
+        self._leaders = leaders
+        self._partitions_max = partitions_max
+        self._sees = sees
+        self.left_out = 0
+
+    def pieces(self) -> Iterator[BodyPiece]:
+        yield from self._groups()
+        yield from self._totals()
+        yield from self._in_flight()
+        yield from self._lag()
+
+    def _groups(self) -> Iterator[str]:
+        groups = [group for shard in self._services.groups.shards() for group in shard.shares.by_id.values()]
+        states = Counter(group.state for group in groups)
+        yield names.SHARE_GROUPS.head()
+        for state in (ConsumerGroupState.EMPTY, ConsumerGroupState.STABLE):
+            yield names.SHARE_GROUPS.line(states[state], state.value.lower())
+        yield names.SHARE_MEMBERS.head()
+        for some in batched(groups, LINES_PER_PIECE):
+            visible = (group for group in some if self._sees(AclResourceType.GROUP, group.group_id))
+            yield "".join(names.SHARE_MEMBERS.line(len(group.members), group.group_id) for group in visible)
+
+    def _totals(self) -> Iterator[str]:
+        share = self._services.share
+        sessions = [session for group in share.sessions.groups.values() for session in group.sessions.values()]
+        yield names.SHARE_SESSIONS.alone(len(sessions))
+        yield names.SHARE_SESSION_PARTITIONS.alone(sum(len(session.partitions) for session in sessions))
+        yield names.SHARE_ACKNOWLEDGEMENTS.head()
+        yield "".join(names.SHARE_ACKNOWLEDGEMENTS.line(share.counters[kind], kind) for kind in TYPE_NAMES[ACCEPT:])
+        yield "".join(metric.alone(share.counters[event]) for event, metric in _COUNTERS.items())
+
+    def _in_flight(self) -> Iterator[str]:
+        active = [part for part in self._services.share.sessions.share_partitions() if part.error is None]
+        yield names.SHARE_BLOCKED.alone(sum(part.blocked_dead_letters for part in active))
+        selected: dict[_Series, InFlightRecords] = {}
+        yield from self._select(((part.key, part.records) for part in active), selected)
+        spans = ((series, records.end_offset - records.start_offset) for series, records in selected.items())
+        yield from _lines(names.SHARE_IN_FLIGHT, spans)
+        locked = ((series, records.counts[ACQUIRED]) for series, records in selected.items())
+        yield from _lines(names.SHARE_LOCKED, locked)
+
+    def _lag(self) -> Iterator[BodyPiece]:
+        selected: dict[_Series, ShareState] = {}
+        for shard in self._services.share.coordinator.shards():
+            started = [(key, state) for key, state in shard.states.items() if state.start_offset != UNSET]
+            yield from self._select(started, selected)
+        places = {place for _, place in selected}
+        led = ((place, self._services.replicas.get(place.topic, place.partition)) for place in places)
+        ends = {place: partition.high_watermark for place, partition in led if partition is not None}
+        if remote := places - ends.keys():
+            response = self._leaders.ends(remote)
+            yield response
+            ends |= response.value or {}
+        lags = (
+            ((group_id, place), max(0, ends[place] - state.start_offset - max(0, state.complete_count)))
+            for (group_id, place), state in selected.items()
+            if place in ends
+        )
+        yield from _lines(names.SHARE_LAG, lags)
+
+    def _select(self, values: Iterable[tuple[SharePartitionKey, T]], selected: dict[_Series, T]) -> Iterator[str]:
+        """Collect those that may be exported."""
+        topics, sees = self._services.controller.image.topics_by_id, self._sees
+        for some in batched(values, LINES_PER_PIECE):
+            for (group_id, topic_id, index), value in some:
+                topic = topics.get(topic_id)
+                if topic and sees(AclResourceType.GROUP, group_id) and sees(AclResourceType.TOPIC, topic.name):
+                    if len(selected) < self._partitions_max:
+                        selected[group_id, MetricsPartition(topic.name, topic_id, index)] = value
+                    else:
+                        self.left_out += 1
+            yield ""
+
+
+def _lines(metric: Metric, values: Iterable[tuple[_Series, int]]) -> Iterator[str]:
+    yield metric.head()
+    for some in batched(values, LINES_PER_PIECE):
+        yield "".join(metric.line(value, group_id, place.topic, place.partition) for (group_id, place), value in some)
