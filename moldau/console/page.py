@@ -16,11 +16,13 @@ from urllib.parse import urlencode
 
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
+from moldau.client.admin.tenancy import visible_tenants
 from moldau.client.model import is_authorized
 from moldau.console.auth.sessions import BrowserSession, ClusterLogin
 from moldau.console.monitoring.cluster_monitor import is_allowed_on_cluster, latest_snapshot
 from moldau.console.site import ConsoleOptions, Site
 from moldau.security.acl import AclOperation
+from moldau.security.tenants.tenant import NAME_SEPARATOR
 
 PageHandler = Callable[["PageContext"], Response]
 
@@ -99,6 +101,14 @@ class PageContext:
     def may_change_cluster(self, operations: int, operation: AclOperation) -> bool:
         """For brokers and replicas, which a right on a tenant's virtual cluster does not cover."""
         return not self.login.tenant and is_authorized(operations, operation)
+
+    def tenant_prefix(self, name: str) -> str:
+        """The `red.` of a tenant's topic or group as an operator sees it; otherwise empty."""
+        tenant, separator, _ = name.partition(NAME_SEPARATOR)
+        if self.login.tenant or not separator:
+            return ""
+        tenants = self.login.cached_with_brokers("tenant names", lambda brokers: visible_tenants(brokers) or []).value
+        return tenant + separator if tenant in tenants else ""
 
     @property
     def registry(self) -> str:

@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from moldau.client.admin.metadata import cluster_state
 from moldau.client.admin.offsets import partition_offsets
 from moldau.client.errors import NotFound, require_offsets
-from moldau.client.groups.group_admin import commit, one_group
+from moldau.client.groups.group_admin import commit, find_share_group, one_group
 from moldau.client.groups.offset_reset import (
     OffsetBounds,
     OffsetChange,
@@ -24,6 +24,7 @@ from moldau.client.groups.offset_reset import (
     plan,
     read_plan,
 )
+from moldau.client.groups.share_offsets import reset_share_offsets
 from moldau.client.model import EARLIEST, LATEST
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.console.errors import PageError, input_errors
@@ -157,5 +158,6 @@ def apply(brokers: BrokerPool, group: str, text: str) -> int:
         steps = read_plan(text.splitlines(), {})
     if not steps:
         raise PageError("The plan is empty: nothing was changed.")
-    commit(brokers, group, {step.key: step.new for step in steps})
+    store = commit if find_share_group(brokers, group) is None else reset_share_offsets
+    store(brokers, group, {step.key: step.new for step in steps})
     return len(steps)

@@ -9,7 +9,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from moldau.client.admin.log_dirs import LogDirDescription, broker_directories
@@ -24,6 +24,7 @@ from moldau.client.model import LATEST, is_authorized
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.console.auth.cache import CachedValue
 from moldau.console.auth.sessions import ClusterLogin
+from moldau.console.monitoring.in_flight import InFlight, records_in_flight
 from moldau.console.monitoring.internal_topics import all_internal_topics
 from moldau.console.monitoring.trends import TimeSeries, Trends
 from moldau.core.base.errors import KafkaError
@@ -61,6 +62,7 @@ class ClusterSnapshot:
     quorum: QuorumInfo | None
     rates: tuple[TopicRate, ...]
     internal: frozenset[str] = frozenset()
+    in_flight: Mapping[str, InFlight] = field(default_factory=dict)  # of each share group
 
     @property
     def records_per_s(self) -> float:
@@ -107,7 +109,15 @@ class ClusterMonitor:
                 self._directories = _directories(brokers)
                 self._quorum = None if self._in_tenant else _quorum(brokers)  # always denied, and audited
             seen = ClusterSnapshot(
-                int(began_s * 1000), state, lag, groups.silent, self._directories, self._quorum, tuple(rates), internal
+                int(began_s * 1000),
+                state,
+                lag,
+                groups.silent,
+                self._directories,
+                self._quorum,
+                tuple(rates),
+                internal,
+                records_in_flight(brokers, state.leaders, groups.groups.values()),
             )
             self._remember(seen, began_s)
             self._looked_at = self._now()

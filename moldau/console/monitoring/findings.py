@@ -17,6 +17,7 @@ from moldau.client.connect_rest import ConnectorStatus
 from moldau.client.diagnostics.connectivity import FULL_BYTES
 from moldau.client.groups.lag import GroupLag
 from moldau.console.monitoring.cluster_monitor import ClusterSnapshot, disk_name
+from moldau.console.monitoring.in_flight import InFlight
 from moldau.console.monitoring.trends import TrendDirection, Trends
 from moldau.core.base.errors import ErrorCode, some_of
 
@@ -50,6 +51,7 @@ def findings(seen: ClusterSnapshot, lags: Trends, disks: Trends) -> list[HealthF
         *quorum_findings(seen.quorum),
         *disk_findings(seen.directories or (), disks),
         *group_findings(seen.groups.values(), lags, seen.at_ms),
+        *dead_letter_findings(seen.in_flight),
         *(
             HealthFinding(
                 Severity.WARNING, f"Groups of broker {broker} are not shown: {why}", "Check its log.", ("brokers",)
@@ -180,6 +182,15 @@ def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int) -> I
         )
 
 
+def dead_letter_findings(share_groups: Mapping[str, InFlight]) -> Iterator[HealthFinding]:
+    """Share groups whose dead letters are blocked."""
+    for name, in_flight in share_groups.items():
+        if in_flight.blocked:
+            text = f"Group {name} cannot write its dead letters, so {_count(in_flight.blocked, 'partition')} will stall"
+            step = "Check its dead-letter topic. The log of the partition's leader has the reason."
+            yield HealthFinding(Severity.PROBLEM, text, step, ("groups", "show"), {"group": name})
+
+
 def service_findings(away: Mapping[str, str]) -> Iterator[HealthFinding]:
     """Services that do not respond. `away` maps a page to its error."""
     for page, problem in away.items():
@@ -204,7 +215,7 @@ def connector_findings(connectors: Iterable[ConnectorStatus]) -> Iterator[Health
             yield HealthFinding(Severity.WARNING, text, step, *page)
 
 
-def _count(items: Collection[str], what: str) -> str:
+def _count(items: Collection[object], what: str) -> str:
     return f"{len(items)} {what}{'' if len(items) == 1 else 's'}"
 
 

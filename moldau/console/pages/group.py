@@ -1,16 +1,21 @@
-"""The page of one consumer group: lag history, partitions, members, offset reset and deletion."""
+"""The page of one consumer group or share group: lag history, partitions, members, offset reset and deletion."""
 
 from __future__ import annotations
 
 import math
 import time
+from collections import Counter
 from contextlib import suppress
+from typing import NamedTuple
 
 from starlette.responses import JSONResponse, Response
 
+from moldau.client.consumer.record_counts import RecordCount
 from moldau.client.errors import NotFound
-from moldau.client.groups.group_admin import delete_group, delete_offsets, one_group
+from moldau.client.groups.group_admin import SHARE, delete_group, delete_offsets, one_group
+from moldau.client.groups.group_configs import DEAD_LETTER_TOPIC, describe_group_configs
 from moldau.client.groups.lag import GroupLag
+from moldau.client.groups.share_offsets import delete_share_offsets
 from moldau.client.model import GroupDescription, is_authorized
 from moldau.client.pipeline.discovery import discover_programs
 from moldau.console.errors import PageError
@@ -18,11 +23,20 @@ from moldau.console.forms.offset_reset import EACH, KINDS, apply, plan_reset, pl
 from moldau.console.monitoring.cluster_monitor import ClusterSnapshot, latest_snapshot, monitor_of
 from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.groups import group_row
+from moldau.console.pages.topics.listing import counted_records, load_topics
 from moldau.console.rendering.tables import paginate
+from moldau.core.base.errors import MoldauError
 from moldau.security.acl import AclOperation
 
 PAGE = ConsolePage("/groups")
-COLUMNS = ("topic", "partition", "committed", "end", "records", "seconds", "member")
+COLUMNS = ("topic", "partition", "committed", "end", "records", "seconds", "member", "members", "in_flight")
+
+
+class DeadLetters(NamedTuple):
+    """`topic` is empty if the group has none. `records` is None if the user sees no such topic, or it is offline."""
+
+    topic: str
+    records: RecordCount | None = None
 
 
 def _find(context: PageContext) -> tuple[GroupLag, ClusterSnapshot, float, str]:
@@ -41,7 +55,8 @@ def _find(context: PageContext) -> tuple[GroupLag, ClusterSnapshot, float, str]:
 def show(context: PageContext) -> Response:
     """Everything about one group."""
     lag, found, age_s, problem = _find(context)
-    owners = lag.group.owners
+    owners, in_flight = lag.group.owners, found.in_flight.get(lag.group.name)
+    members = Counter(key for member in lag.group.members for key in member.assignment)
     rows = [
         {
             "topic": part.topic,
@@ -54,6 +69,8 @@ def show(context: PageContext) -> Response:
             "lost": part.lost,
             "is_after_end": part.is_after_end,
             "member": owner.client_id if (owner := owners.get((part.topic, part.partition))) else None,
+            "members": members[part.topic, part.partition],
+            "in_flight": in_flight.locked.get((part.topic, part.partition)) if in_flight else None,
         }
         for part in lag.partitions
     ]
@@ -65,11 +82,28 @@ def show(context: PageContext) -> Response:
         lag=lag,
         row=group_row(monitor_of(context.login), found, lag),
         page=paginate(rows, context.query, "-records", COLUMNS),
-        topics=sorted({topic for topic, _ in lag.group.committed}),
+        topics=sorted({topic for topic, _ in (*lag.group.committed, *lag.group.share_lag)}),
+        dead_letters=_dead_letters(context, lag.group) if lag.group.kind == SHARE and not problem else None,
         is_program=lag.group.name in _program_groups(context, found),
         may_reset=is_authorized(lag.group.operations, AclOperation.READ),
         may_delete=is_authorized(lag.group.operations, AclOperation.DELETE),
     )
+
+
+def _dead_letters(context: PageContext, group: GroupDescription) -> DeadLetters | None:
+    """None if the group's configs cannot be read."""
+    if not is_authorized(group.operations, AclOperation.DESCRIBE_CONFIGS):
+        return None
+    try:
+        with context.login.brokers() as brokers:
+            configs = {config.name: config.value for config in describe_group_configs(brokers, group.name)}
+        if not (topic := configs.get(DEAD_LETTER_TOPIC)):
+            return DeadLetters("")
+        topic = context.tenant_prefix(group.name) + topic
+        listing = context.login.cached_with_brokers("topics", load_topics).value
+    except MoldauError:
+        return None
+    return DeadLetters(topic, counted_records(context, f"topic:{topic}", listing, [topic]).get(topic))
 
 
 def _program_groups(context: PageContext, found: ClusterSnapshot) -> set[str]:
@@ -122,6 +156,7 @@ def show_reset(context: PageContext) -> Response:
         steps=steps,
         plan=plan_text(steps),
         members=len(group.members) if group else 0,
+        is_share=group is not None and group.kind == SHARE,
         wrong=wrong,
         forward=sum(max(0, step.change or 0) for step in steps),
         back=sum(max(0, -(step.change or 0)) for step in steps),
@@ -153,10 +188,14 @@ def delete(context: PageContext) -> Response:
 def delete_topic_offsets(context: PageContext) -> Response:
     """Delete the committed offsets of a topic that the group no longer consumes."""
     name, topic = context.form.get("group", ""), context.form.get("topic", "")
+    where = context.url("groups", "show", group=name)
     with context.login.brokers() as brokers:
-        keys = [key for key in one_group(brokers, name).committed if key[0] == topic]
+        group = one_group(brokers, name)
+        if group.kind == SHARE:
+            delete_share_offsets(brokers, name, [topic])
+            return context.done(f"The offsets of group {name} in {topic} were deleted.", where)
+        keys = [key for key in group.committed if key[0] == topic]
         if not keys:
             raise PageError(f"Group {name} has no committed offsets in {topic or 'that topic'}.", 404)
         delete_offsets(brokers, name, keys)
-    text = f"{len(keys)} committed offsets of group {name} in {topic} were deleted."
-    return context.done(text, context.url("groups", "show", group=name))
+    return context.done(f"{len(keys)} committed offsets of group {name} in {topic} were deleted.", where)

@@ -2,6 +2,10 @@
 
 A committed offset after the end of the log counts as no lag. The console warns of it, because the group may skip
 records. The lag of a sink connector without committed offsets is counted from the oldest record.
+
+A share group's lag is the number of records that it has not finished. Its records in flight are those that members hold
+now. Apache Kafka does not report them, so they are shown as unknown there. Its dead letters are counted as all records
+of its dead-letter topic, which other groups may use too. That needs DESCRIBE_CONFIGS on the group.
 """
 
 from __future__ import annotations
@@ -28,6 +32,7 @@ def group_row(watch: ClusterMonitor, found: ClusterSnapshot, lag: GroupLag) -> d
     points = [(time, value) for time, value, _ in series.points(now_s - TREND_S)]
     return _sortable_row(found, lag) | {
         "kind": lag.group.kind,
+        "in_flight": found.in_flight.get(lag.group.name),
         "is_exact": lag.is_exact,
         "offline": lag.offline,
         "lost": lag.lost,
@@ -70,5 +75,6 @@ def show(context: PageContext) -> Response:
         q=q,
         state=state,
         states=sorted({lag.group.state for lag in found.groups.values()}),
+        has_share_groups=bool(found.in_flight),
         silent=found.silent,
     )

@@ -1,4 +1,4 @@
-"""Finds where a dead letter came from, in the headers that Kafka Connect and Kafka Streams give it."""
+"""Finds where a dead letter came from, in the headers that Kafka Connect, Kafka Streams and share groups give it."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import NamedTuple
 from moldau.console.records.display import DisplayRecord
 
 # The prefix of each kind's headers, and the header that has the error's message.
-_KINDS = {"__connect.errors.": "exception.message", "__streams.errors.": "message"}
+_KINDS = {"__connect.errors.": "exception.message", "__streams.errors.": "message", "__dlq.errors.": "message"}
 _TOPIC = re.compile(r"(?!\.\.?$)[A-Za-z0-9._-]{1,249}")
 _NUMBER = re.compile(r"[0-9]{1,18}")
 
@@ -21,6 +21,7 @@ class DeadLetterOrigin(NamedTuple):
     offset: str
     connector: str
     error: str
+    group: str
 
 
 def origin_of(record: DisplayRecord) -> DeadLetterOrigin | None:
@@ -34,5 +35,7 @@ def origin_of(record: DisplayRecord) -> DeadLetterOrigin | None:
             )
             if not (_NUMBER.fullmatch(partition) and _NUMBER.fullmatch(offset)):
                 partition = offset = ""
-            return DeadLetterOrigin(headers[name], partition, offset, connector, error)
+            return DeadLetterOrigin(
+                headers[name], partition, offset, connector, error, headers.get(prefix + "group", "")
+            )
     return None

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from starlette.responses import Response
 
+from moldau.client.groups.group_admin import SHARE
 from moldau.console.monitoring.cluster_monitor import latest_snapshot
 from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.topics.topic import find, topic_page
@@ -25,9 +26,12 @@ def show(context: PageContext) -> Response:
         here = replace(lag, partitions=tuple(part for part in lag.partitions if part.topic == topic.name))
         if here.partitions:
             readers = {member.id for (of, _), member in lag.group.owners.items() if of == topic.name}
+            if lag.group.kind == SHARE:  # its members share partitions
+                readers = {member.id for member in lag.group.members for of, _ in member.assignment if of == topic.name}
             rows.append(
                 {
                     "name": name,
+                    "kind": lag.group.kind,
                     "state": lag.group.state,
                     "members": len(readers),
                     "records": here.records,

@@ -20,7 +20,7 @@ from starlette.responses import Response
 from moldau.console.errors import PageError
 from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.topics.topic import find, topic_page
-from moldau.console.records.dead_letters import origin_of
+from moldau.console.records.dead_letters import DeadLetterOrigin, origin_of
 from moldau.console.records.display import DisplayContent, DisplayRecord, pretty
 from moldau.console.records.field_paths import RecordPath, literal_of
 from moldau.console.records.record_lookup import MissingRecord, read_record, requested_place
@@ -51,7 +51,7 @@ def show(context: PageContext) -> Response:
         record=record,
         offsets=offsets,
         notice=notice,
-        origin=origin_of(record),
+        origin=_origin(context, record),
         versions=versions_of(context, topic.name, (record.key, record.value)),
         parts=[_part("key", record.key, most), _part("value", record.value, most)],
         headers=_headers(record),
@@ -112,3 +112,12 @@ def download(context: PageContext) -> Response:
         media_type="application/octet-stream",
         headers={"content-disposition": f'attachment; filename="{topic}-{partition}-{offset}.{part}"'},
     )
+
+
+def _origin(context: PageContext, record: DisplayRecord) -> DeadLetterOrigin | None:
+    """A share group's headers have the names that its tenant uses."""
+    origin = origin_of(record)
+    if origin is None or not origin.group:
+        return origin
+    prefix = context.tenant_prefix(context.params["topic"])
+    return origin._replace(topic=prefix + origin.topic, group=prefix + origin.group)

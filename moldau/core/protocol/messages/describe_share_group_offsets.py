@@ -2,7 +2,18 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import array, int16, int32, int64, message, string, struct, uuid
+from moldau.core.protocol.schema import (
+    EXTENSION_TAGS_FROM,
+    array,
+    boolean,
+    int16,
+    int32,
+    int64,
+    message,
+    string,
+    struct,
+    uuid,
+)
 
 
 @struct
@@ -22,6 +33,7 @@ class DescribeShareGroupOffsetsRequestGroup:
 @message("request", 90, "0-1", flexible="0+")
 class DescribeShareGroupOffsetsRequest:
     groups: list[DescribeShareGroupOffsetsRequestGroup] = array(DescribeShareGroupOffsetsRequestGroup)
+    in_flight_only: bool = boolean(tag=EXTENSION_TAGS_FROM)  # Apache Kafka skips the field
 
 
 @struct
@@ -32,6 +44,9 @@ class DescribeShareGroupOffsetsResponsePartition:
     lag: int = int64("1+", default=-1, ignorable=True)
     error_code: int = int16()
     error_message: str | None = string(nullable="0+", default=None)
+    # Only for `in_flight_only`, and only from the partition's leader.
+    locked_records: int = int64(default=-1, tag=EXTENSION_TAGS_FROM)
+    blocked_dead_letters: int = int64(tag=EXTENSION_TAGS_FROM + 1)
 
 
 @struct

@@ -2,6 +2,7 @@
 
 Deviations: the start offset includes the latest acknowledgement, where Kafka's is one write behind. An unavailable
 share coordinator is an error of the partition, where Kafka returns -1.
+Extension: with the tagged field 10000, a leader returns the records in flight of the named partitions, and no offsets.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from moldau.core.base.pending import Pending
 from moldau.core.coordinators.group.share.group import ShareGroup
 from moldau.core.coordinators.pending_results import gather_pending, map_pending, when_complete, with_weight
 from moldau.core.coordinators.share.operations import SUMMARIZE
-from moldau.core.coordinators.share.state import UNSET, SharePartitionKey
+from moldau.core.coordinators.share.state import ACQUIRED, UNSET, SharePartitionKey
 from moldau.core.protocol.messages import describe_share_group_offsets as messages
 from moldau.core.protocol.messages import read_share_group_state_summary as summary
 from moldau.core.protocol.messages.describe_share_group_offsets import (
@@ -41,8 +42,30 @@ def describe_share_group_offsets(
     def respond(groups: list[Group]) -> DescribeShareGroupOffsetsResponse:
         return DescribeShareGroupOffsetsResponse(groups=groups)
 
+    if request.in_flight_only:
+        return respond([_in_flight(ctx, group) for group in request.groups])
     entries = sum(1 + sum(1 + len(topic.partitions) for topic in group.topics or ()) for group in request.groups)
     return with_weight(map_pending(gather_pending([_group(ctx, group) for group in request.groups]), respond), entries)
+
+
+def _in_flight(ctx: RequestContext, asked: messages.DescribeShareGroupOffsetsRequestGroup) -> Group:
+    active = ctx.services.share.sessions.groups.get(asked.group_id)
+
+    def describe(topic: str, index: int) -> Part:
+        partition = ctx.replicas.get(topic, index)
+        if partition is None:
+            return Part(index, UNSET)
+        loaded = None if active is None else active.partitions.get((partition.topic_id, index))
+        if loaded is None or loaded.error is not None:
+            return Part(index, UNSET, locked_records=0)
+        locked = loaded.records.counts[ACQUIRED]
+        return Part(index, UNSET, locked_records=locked, blocked_dead_letters=loaded.blocked_dead_letters)
+
+    topics = [
+        Topic(topic.topic_name, partitions=[describe(topic.topic_name, index) for index in topic.partitions])
+        for topic in asked.topics or ()
+    ]
+    return Group(asked.group_id, topics)
 
 
 def _group(ctx: RequestContext, asked: messages.DescribeShareGroupOffsetsRequestGroup) -> Pending[Group]:
