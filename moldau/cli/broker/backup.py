@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 import time
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -30,14 +31,23 @@ STREAM = "-"
     metavar="N",
     help="Create a timestamped directory in TARGET, and keep only the last N backups there.",
 )
+@click.option(
+    "--max-skew",
+    type=click.FloatRange(0, 300),
+    default=10,
+    show_default=True,
+    metavar="SECONDS",
+    help="In a cluster with share groups: how far apart the nodes' backups may start. The groups' state is taken this "
+    "much earlier than the topics.",
+)
 @settings_options
 @output_option
-def backup(output: str, target: str, previous: str | None, keep: int | None, **given: Any) -> None:
+def backup(output: str, target: str, previous: str | None, keep: int | None, max_skew: float, **given: Any) -> None:
     """Write a point-in-time backup of this node to TARGET. The broker may be running.
 
     TARGET is a directory, an archive (FILE.tar), or - for a tar stream on standard output. A restore is like a restart
-    after a crash: it has all records, committed offsets, transactions, users and ACLs that were acknowledged before the
-    backup began.
+    after a crash: it has all records, committed offsets, share groups, transactions, users and ACLs that were
+    acknowledged before the backup began.
 
     Run it on the node, as the broker's user or as root. It covers log.dirs and metadata.log.dir, also those of a
     stopped Apache Kafka. Backups share closed segments as hard links, but each is complete, so you can delete any of
@@ -55,6 +65,10 @@ def backup(output: str, target: str, previous: str | None, keep: int | None, **g
     from moldau.core.offline.backup.series import BackupSeries
     from moldau.core.offline.storage_tool import directories_of
 
+    def wait() -> None:
+        message(f"the cluster has share groups: the backups of all its nodes must start within {max_skew:g} s")
+        time.sleep(max_skew)
+
     paths = directories_of(running_settings_of(**given))
     _check_outside(target, paths)
     if target == STREAM or target.endswith(".tar"):
@@ -62,28 +76,30 @@ def backup(output: str, target: str, previous: str | None, keep: int | None, **g
             raise CliError("--previous and --keep need a directory as TARGET, not an archive", code=Exit.USAGE)
         if target == STREAM and sys.stdout.isatty():
             raise CliError("standard output is a terminal: redirect the archive to a file or a pipe", code=Exit.USAGE)
-        manifest = _to_archive(paths, target)
+        manifest = _to_archive(paths, target, wait)
         message(f"{manifest.partitions} partitions, {manifest.bytes} bytes, as of {manifest.taken}")
         return
     if keep is None:
-        shown, text = _to_folder(paths, target, previous)
+        shown, text = _to_folder(paths, target, previous, wait)
         emit_object(output, shown, lambda: [text])
         return
     with BackupSeries(target) as series:
         series.remove_unfinished()
-        shown, text = _to_folder(paths, series.next(time.time()), previous or series.newest())
+        shown, text = _to_folder(paths, series.next(time.time()), previous or series.newest(), wait)
         series.keep(keep)
     emit_object(output, shown, lambda: [f"{shown['path']}: {text}"])
 
 
-def _to_folder(paths: list[str], target: str, previous: str | None) -> tuple[dict[str, Any], str]:
+def _to_folder(
+    paths: list[str], target: str, previous: str | None, wait: Callable[[], None]
+) -> tuple[dict[str, Any], str]:
     """Back up to a directory. Returns the result as a JSON object and as a line of text."""
     from moldau.core.offline.backup.creation import back_up
     from moldau.core.offline.backup.targets import FolderTarget
 
     place = FolderTarget(target, previous)
     try:
-        manifest = back_up(paths, place)
+        manifest = back_up(paths, place, wait)
     except OSError as error:
         place.discard()
         raise _failure(error, target) from error
@@ -96,13 +112,13 @@ def _to_folder(paths: list[str], target: str, previous: str | None) -> tuple[dic
     return shown, text
 
 
-def _to_archive(paths: list[str], target: str) -> BackupManifest:
+def _to_archive(paths: list[str], target: str, wait: Callable[[], None]) -> BackupManifest:
     from moldau.core.offline.backup.creation import back_up
     from moldau.core.offline.backup.targets import TarTarget
 
     if target == STREAM:
         try:
-            return back_up(paths, TarTarget(sys.stdout.buffer))
+            return back_up(paths, TarTarget(sys.stdout.buffer), wait)
         except BrokenPipeError:
             raise
         except OSError as error:
@@ -115,7 +131,7 @@ def _to_archive(paths: list[str], target: str) -> BackupManifest:
         raise StorageError(f"{target}: {error.strerror}") from error
     try:
         with stream:
-            return back_up(paths, TarTarget(stream))
+            return back_up(paths, TarTarget(stream), wait)
     except OSError as error:
         os.unlink(target)
         raise _failure(error, target) from error

@@ -222,7 +222,7 @@ class BrokerServer:
 
     def state(self) -> dict[str, object]:
         """Diagnostics for a bug report that the Kafka protocol does not expose."""
-        return process_diagnostics(self.configs, self.directories, self.env.loop)
+        return process_diagnostics(self.configs, self.directories, self.controller, self.env.loop)
 
     def _status(self) -> BrokerStatus:
         partitions = sum(1 for _ in self.directories.logs())

@@ -9,15 +9,19 @@ backup without it is incomplete. With several log directories, each gets a numbe
 A running broker describes the instant (`BackupSnapshot`) and a `StagingArea` links its files. A stopped broker's files
 are taken as they are. Closed segments never change, so they are hard-linked from the log directory or from an earlier
 backup where possible. All other files are copied.
+
+Each node of a cluster has its own instant. A share group whose state is newer than its topics or dead letters would
+skip records, so there `__share_group_state` is taken first, and all else once the other nodes have taken theirs too.
 """
 
 from __future__ import annotations
 
 import os
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from itertools import pairwise
+from typing import NamedTuple
 
 import msgspec
 
@@ -41,6 +45,7 @@ from moldau.core.log.log_dirs.backup_snapshot import DirectorySnapshot
 from moldau.core.log.log_dirs.startup import lock_directory, read_offsets
 from moldau.core.log.recovery.checkpoint_files import decode_meta_properties, encode_offsets
 from moldau.core.metadata.formatter import METADATA_DIRECTORY
+from moldau.core.metadata.topics.topic_names import SHARE_STATE
 from moldau.core.offline.backup.control_client import BrokerControlClient, connect_to_broker
 from moldau.core.offline.backup.staging_area import BackupFile, StagingArea
 from moldau.core.offline.backup.targets import MANIFEST, BackupTarget
@@ -74,10 +79,18 @@ class BackupManifest(msgspec.Struct, frozen=True):
     directories: list[BackupFolder]
 
 
-def back_up(paths: Sequence[str], target: BackupTarget) -> BackupManifest:
+class _LinkedDirectory(NamedTuple):
+    snapshot: DirectorySnapshot
+    files: list[BackupFile]
+
+
+def back_up(
+    paths: Sequence[str], target: BackupTarget, wait_for_others: Callable[[], None] | None = None
+) -> BackupManifest:
     """Back up one node. Raises StorageError, OSError.
 
     For a stopped broker `paths` must name all log directories. A running broker reports its own, so one is enough.
+    In a cluster with share groups, `wait_for_others` must return only after the backups of all nodes have begun.
     """
     known = [os.path.abspath(path) for path in paths]
     for path in known:
@@ -87,15 +100,34 @@ def back_up(paths: Sequence[str], target: BackupTarget) -> BackupManifest:
     if broker is None:
         return _back_up_stopped(known, target)
     with broker, ExitStack() as stack:
-        taken, cut, stagings = _snapshot_and_link(broker, known, stack)
-        broker.ask("release")
-        parts = [(each.path, stagings[each.path].pieces, _checkpoints(each)) for each in cut]
+        taken, linked = _snapshot_and_link(broker, known, stack)
+        if wait_for_others is not None and _is_cluster_with_share_groups(broker):
+            wait_for_others()
+            taken, later = _snapshot_and_link(broker, known, stack)
+            linked = {path: _with_share_state(directory, linked[path]) for path, directory in later.items()}
+        parts = [(path, files, _checkpoints(snapshot)) for path, (snapshot, files) in linked.items()]
         return _write(parts, target, taken, running=True)
+
+
+def _is_cluster_with_share_groups(broker: BrokerControlClient) -> bool:
+    state = broker.ask("state")
+    return bool(state.get("has_share_state") and state["nodes"] > 1)  # earlier releases report neither
+
+
+def _with_share_state(directory: _LinkedDirectory, earlier: _LinkedDirectory) -> _LinkedDirectory:
+    """Replace the logs of `__share_group_state` with those of an earlier snapshot. Raises StorageError."""
+    logs = {log.name: log for log in earlier.snapshot.partitions if log.topic == SHARE_STATE}
+    if logs.keys() != {log.name for log in directory.snapshot.partitions if log.topic == SHARE_STATE}:
+        raise StorageError(f"Partitions of {SHARE_STATE} were created or moved meanwhile. Back up all nodes again")
+    files = [file for file in directory.files if os.path.dirname(file.name) not in logs]
+    files += [file for file in earlier.files if os.path.dirname(file.name) in logs]
+    partitions = [logs.get(log.name, log) for log in directory.snapshot.partitions]
+    return _LinkedDirectory(directory.snapshot._replace(partitions=partitions), files)
 
 
 def _snapshot_and_link(
     broker: BrokerControlClient, known: Sequence[str], stack: ExitStack
-) -> tuple[float, list[DirectorySnapshot], dict[str, StagingArea]]:
+) -> tuple[float, dict[str, _LinkedDirectory]]:
     """Take a snapshot and link its files. Retries if partitions were deleted or moved meanwhile."""
     problem = ""
     for _ in range(ATTEMPTS):
@@ -111,11 +143,11 @@ def _snapshot_and_link(
                     stagings[each.path] = _staged(each.path, attempt)
                 missing += stagings[each.path].take(each)
             changed = broker.ask("changed", list[str])
+            broker.ask("release")
             if not missing and not changed:
                 stack.push(attempt.pop_all())
-                return taken, cut, stagings
+                return taken, {each.path: _LinkedDirectory(each, stagings[each.path].pieces) for each in cut}
             problem = ", ".join([*changed, *missing][:3])
-            broker.ask("release")
         time.sleep(PAUSE_S)
     raise StorageError(
         f"Partitions were deleted or moved during each of {ATTEMPTS} backup attempts ({problem}). "

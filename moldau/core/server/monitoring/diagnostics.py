@@ -14,11 +14,13 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from moldau.core.base.options import HIDDEN
+from moldau.core.metadata.topics.topic_names import SHARE_STATE
 from moldau.core.server.config.node_config import options
 from moldau.core.server.config.sasl_config import is_secret, listener_options
 
 if TYPE_CHECKING:
     from moldau.core.log.log_dirs.log_manager import LogManager
+    from moldau.core.metadata.controller.quorum_controller import QuorumController
     from moldau.core.server.config.node_config import NodeConfig
 
 FRAMES_MAX = 40
@@ -26,13 +28,16 @@ TASKS_MAX = 1000
 
 
 def process_diagnostics(
-    configs: NodeConfig, directories: LogManager, loop: asyncio.AbstractEventLoop
+    configs: NodeConfig, directories: LogManager, controller: QuorumController, loop: asyncio.AbstractEventLoop
 ) -> dict[str, object]:
     return {
         "settings": redacted_settings(configs.given),
         "threads": _threads(),
         "tasks": _tasks(loop),
         "directories": [_directory(each) for each in directories.opened],
+        # `moldau backup` reads these two.
+        "nodes": len({*controller.image.brokers, *controller.quorum.voters.ids}),
+        "has_share_state": SHARE_STATE in controller.image.topics_by_name,
     }
 
 

@@ -1,0 +1,74 @@
+"""Recreates the state of partitions that a share group lists as initialized, but that their coordinator does not know.
+
+That happens when a restored `__share_group_state` is older than `__consumer_offsets`. Where the group began is then
+unknown, so it starts at the oldest record. Each group is checked once after its shard is loaded.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from functools import partial
+from typing import Any
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.coordinators.group.coordinator import GroupCoordinator
+from moldau.core.coordinators.group.shard import GroupShard
+from moldau.core.coordinators.share.operations import INITIALIZE, READ
+from moldau.core.coordinators.share.state import UNSET, SharePartitionKey
+from moldau.core.protocol.messages import initialize_share_group_state as initialize
+from moldau.core.protocol.messages import read_share_group_state as read
+from moldau.core.server.share.persister import UNAVAILABLE, StatePersister
+
+log = logging.getLogger("moldau.groups")
+
+CHECKS_AT_ONCE = 20
+STATE_EPOCH = 0  # below every group's epoch, so that a concurrent reset of the offsets wins
+
+
+class LostStateCheck:
+    def __init__(self, groups: GroupCoordinator, persister: StatePersister) -> None:
+        self._groups = groups
+        self._persister = persister
+        self._shards: set[GroupShard] = set()
+        self._unchecked: deque[tuple[GroupShard, SharePartitionKey]] = deque()
+        self._running = 0
+
+    def tick(self, _now_ms: int) -> None:
+        before, self._shards = self._shards, set(self._groups.shards())
+        for shard in self._shards - before:
+            self._unchecked.extend(
+                (shard, SharePartitionKey(group_id, topic_id, index))
+                for group_id, group in shard.shares.by_id.items()
+                for topic_id, indexes in group.initialized.items()
+                for index in indexes
+            )
+        for _ in range(min(len(self._unchecked), CHECKS_AT_ONCE - self._running)):
+            shard, key = self._unchecked.popleft()
+            if shard in self._shards:
+                self._running += 1
+                request = read.PartitionData(key.partition, UNSET)  # without an epoch, it fences no leader
+                self._persister.run(READ, key, request).then(partial(self._recreate_if_lost, shard, key))
+
+    def _recreate_if_lost(self, shard: GroupShard, key: SharePartitionKey, result: read.PartitionResult) -> None:
+        if result.error_code == ErrorCode.INVALID_REQUEST and (topic := self._initialized_topic(shard, key)):
+            log.warning(
+                "share group %r, %s-%d: its state is missing, so it starts at the oldest record. To start elsewhere, "
+                "stop its members and reset its offsets",
+                *(key.group_id, topic, key.partition),
+            )
+            request = initialize.PartitionData(key.partition, STATE_EPOCH, 0)
+            self._persister.run(INITIALIZE, key, request).then(partial(self._finish, shard, key))
+        else:
+            self._finish(shard, key, result)
+
+    def _initialized_topic(self, shard: GroupShard, key: SharePartitionKey) -> str | None:
+        """The topic's name; None if the group has moved, or has deleted its offsets meanwhile."""
+        group = shard.shares.by_id.get(key.group_id) if shard in self._shards else None
+        topics = group.topics.initialized_topics if group else []
+        return next((topic.topic_name for topic in topics if topic.topic_id == key.topic_id), None)
+
+    def _finish(self, shard: GroupShard, key: SharePartitionKey, result: Any) -> None:
+        self._running -= 1
+        if result.error_code in UNAVAILABLE:
+            self._unchecked.append((shard, key))
