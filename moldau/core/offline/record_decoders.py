@@ -6,6 +6,7 @@ import os
 from base64 import b64encode
 from collections.abc import Callable
 from dataclasses import fields
+from types import ModuleType
 from typing import Any
 
 import msgspec
@@ -13,15 +14,20 @@ import msgspec
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.ids import uuid_text
 from moldau.core.coordinators.group.records import GroupKey, OffsetKey, parse_group, parse_key, parse_offset
+from moldau.core.coordinators.shard import decode_value, leading_int16
 from moldau.core.coordinators.transaction import records as transaction_records
 from moldau.core.metadata import record_serde
+from moldau.core.protocol import codec
 from moldau.core.protocol.batch import Record, RecordBatch
+from moldau.core.protocol.schema import declared_in
+from moldau.core.protocol.stored import share_groups, share_state
 
 Decode = Callable[[RecordBatch, Record], tuple[Any, Any]]
 
 _METADATA = "__cluster_metadata-"
 _OFFSETS = "__consumer_offsets-"
 _TRANSACTIONS = "__transaction_state-"
+_SHARE_STATE = "__share_group_state-"
 
 
 def decoder_for(path: str) -> Decode:
@@ -31,6 +37,8 @@ def decoder_for(path: str) -> Decode:
         return _metadata
     if partition.startswith(_TRANSACTIONS):
         return _transaction
+    if partition.startswith(_SHARE_STATE):
+        return _share_state
     return _group if partition.startswith(_OFFSETS) else _plain
 
 
@@ -58,6 +66,26 @@ def _metadata(batch: RecordBatch, record: Record) -> tuple[Any, Any]:
     return type(decoded).__name__, _to_json(decoded)
 
 
+def _declared(module: ModuleType) -> Decode:
+    """The decoder for the coordinator records that a module declares."""
+    keys, values = declared_in([module], "coordinator-key"), declared_in([module], "coordinator-value")
+
+    def decode(batch: RecordBatch, record: Record) -> tuple[Any, Any]:
+        try:
+            if record.key is None or batch.is_control or (kind := leading_int16(record.key)) not in keys:
+                return _plain(batch, record)
+            key = codec.decoder(keys[kind], 0)(record.key, 2, len(record.key))[0]
+            value = None if record.value is None else decode_value(values[kind], record.value, 0)
+        except CorruptData:
+            return _plain(batch, record)
+        return {"type": type(key).__name__.removesuffix("Key"), **_to_json(key)}, _to_json(value)
+
+    return decode
+
+
+_share_group, _share_state = _declared(share_groups), _declared(share_state)
+
+
 def _group(batch: RecordBatch, record: Record) -> tuple[Any, Any]:
     if record.key is None or batch.is_control:
         return _plain(batch, record)
@@ -71,7 +99,7 @@ def _group(batch: RecordBatch, record: Record) -> tuple[Any, Any]:
             return _to_json(key._asdict()), None if record.value is None else _to_json(parse_group(record.value))
     except CorruptData:
         pass
-    return _plain(batch, record)
+    return _share_group(batch, record)
 
 
 def _transaction(batch: RecordBatch, record: Record) -> tuple[Any, Any]:
