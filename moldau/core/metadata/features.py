@@ -5,7 +5,7 @@ Only supported features are finalized. An existing cluster keeps its levels unti
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum
 from typing import Any, NamedTuple
 
@@ -107,12 +107,18 @@ class FeatureUpdate(NamedTuple):
     change: int = UpgradeType.UPGRADE
 
 
-def decide_update(image: MetadataImage, updates: Sequence[FeatureUpdate], node_id: int) -> Decision[Refusal | None]:
-    """Change feature levels atomically, with Kafka's checks and messages. The last update of a feature wins."""
+def decide_update(
+    image: MetadataImage, updates: Sequence[FeatureUpdate], node_id: int, voters: Collection[int] | None = None
+) -> Decision[Refusal | None]:
+    """Change feature levels atomically, with Kafka's checks and messages. The last update of a feature wins.
+
+    Moldau's controllers count only if they are among `voters`, because the registration of a removed one stays.
+    """
+    ignored = {node_id} if voters is None else {node_id} | moldau_controllers(image).difference(voters)
     records: list[Any] = []
     for update in {each.name: each for each in updates}.values():
         name, level, _ = update
-        problem = _update_problem(image, update, node_id)
+        problem = _update_problem(image, update, node_id, ignored)
         if problem is not None:
             text = (
                 "The update failed for all features since the following feature had an error: "
@@ -124,7 +130,7 @@ def decide_update(image: MetadataImage, updates: Sequence[FeatureUpdate], node_i
     return Decision(records, None)
 
 
-def _update_problem(image: MetadataImage, update: FeatureUpdate, node_id: int) -> str | None:
+def _update_problem(image: MetadataImage, update: FeatureUpdate, node_id: int, ignored: Collection[int]) -> str | None:
     name, level, change = update
     if change not in frozenset(UpgradeType):
         return "The controller does not support the given upgrade type."
@@ -140,7 +146,7 @@ def _update_problem(image: MetadataImage, update: FeatureUpdate, node_id: int) -
         )
     if not supported.lowest <= level <= supported.highest:
         return f"Local controller {node_id} only supports versions {supported.lowest}-{supported.highest}"
-    for who, ranges in _other_nodes(image, node_id):
+    for who, ranges in _other_nodes(image, ignored):
         lowest, highest = ranges.get(name, DISABLED_RANGE)
         if not lowest <= level <= highest:
             known = f"only supports versions {lowest}-{highest}" if highest else "does not support this feature."
@@ -156,16 +162,30 @@ def _update_problem(image: MetadataImage, update: FeatureUpdate, node_id: int) -
     return "Can't downgrade to a newer version." if level > now and change != UpgradeType.UPGRADE else None
 
 
-def _other_nodes(image: MetadataImage, node_id: int) -> Iterator[tuple[str, Mapping[str, tuple[int, int]]]]:
+def _other_nodes(
+    image: MetadataImage, ignored_controllers: Collection[int]
+) -> Iterator[tuple[str, Mapping[str, tuple[int, int]]]]:
     """Every registered node, running or not, with its supported levels."""
     for broker in image.brokers.values():
         yield f"Broker {broker.id}", broker.features
     for controller in registered_controllers(image):
-        if controller.controller_id != node_id:
+        if controller.controller_id not in ignored_controllers:
             levels = {
                 each.name: (each.min_supported_version, each.max_supported_version) for each in controller.features
             }
             yield f"Controller {controller.controller_id}", levels
+
+
+def is_moldau_node(supported: Iterable[Any]) -> bool:
+    """Judge by a registration's features. Apache Kafka's nodes also support older levels of metadata.version."""
+    return all(
+        feature.min_supported_version >= METADATA_LEVEL for feature in supported if feature.name == METADATA_VERSION
+    )
+
+
+def moldau_controllers(image: MetadataImage) -> set[int]:
+    """The ids of the registered controllers that run Moldau."""
+    return {node.controller_id for node in registered_controllers(image) if is_moldau_node(node.features)}
 
 
 def controllers_with_tenants(image: MetadataImage) -> set[int]:

@@ -17,6 +17,7 @@ def test_broker_settings_map_to_topic_defaults() -> None:
         "leader.replication.throttled.replicas",
         "follower.replication.throttled.replicas",
     }
+    unnamed |= {"errors.deadletterqueue.group.enable"}
     unnamed |= {"moldau.append.condition", "moldau.append.keys.max"}  # what a topic is made for, no default
     assert set(table(LogConfig)) - set(TOPIC_CONFIG_SYNONYMS) == unnamed
     assert [key for key, _ in TOPIC_CONFIG_SYNONYMS["retention.ms"]] == [

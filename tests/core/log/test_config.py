@@ -48,7 +48,7 @@ KAFKA = {
 
 def test_every_topic_config_of_kafka_is_known_with_its_default() -> None:
     rows = table(LogConfig)
-    shown = {key for key, row in rows.items() if not row.internal and not key.startswith("moldau.")}
+    shown = {key for key, row in rows.items() if not row.internal and not key.startswith(("moldau.", "errors."))}
     assert shown == set(KAFKA)
     assert {key: rows[key].text(rows[key].default) for key in KAFKA} == {key: row[0] for key, row in KAFKA.items()}
 

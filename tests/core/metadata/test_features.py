@@ -18,6 +18,7 @@ def test_a_new_cluster_enables_all_supported_features() -> None:
     assert image.features == {
         "metadata.version": 30,
         "group.version": 1,
+        "share.version": 1,
         "transaction.version": 2,
         "eligible.leader.replicas.version": 1,
     }
@@ -71,8 +72,16 @@ def test_every_node_has_to_understand_a_level() -> None:
     assert decide_update(image, [FeatureUpdate("transaction.version", 1)], 1).answer is None
 
 
+def test_a_removed_controller_of_an_earlier_release_does_not_block_an_upgrade() -> None:
+    levels = [ControllerFeature("metadata.version", 30, 30)]
+    image = replayed(with_brokers(), [RegisterControllerRecord(controller_id=2, features=levels)])
+    upgrade = [FeatureUpdate("share.version", 1)]
+    assert "Controller 2 does not support" in str(decide_update(image, upgrade, 1, voters=(1, 2)).answer)
+    assert decide_update(image, upgrade, 1, voters=(1,)).answer is None
+
+
 def test_the_downgrade_hint_names_the_unsupported_features() -> None:
     levels = {"metadata.version": 30, "share.version": 1, "group.version": 1, "streams.version": 1}
     hint = downgrade_hint(MetadataImage(features=levels))
-    assert "moldau cluster downgrade --feature share.version=0 --feature streams.version=0" in hint
+    assert "moldau cluster downgrade --feature streams.version=0" in hint
     assert downgrade_hint(MetadataImage(features={"metadata.version": 30})) == ""

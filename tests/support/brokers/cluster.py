@@ -37,7 +37,7 @@ from tests.support.wire.connection import Wire
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qk"
 NODES = 3
 # What Apache Kafka's nodes are formatted with to work beside ours: see docs/migration.md.
-SHARED_FEATURES = {"share.version": 0, "streams.version": 0}
+SHARED_FEATURES = {"streams.version": 0}
 
 B = TypeVar("B", bound=BrokerProcess)
 
@@ -166,6 +166,7 @@ class KafkaCluster(Nodes[ApacheKafka]):
                 "default.replication.factor": str(nodes),
                 "offsets.topic.replication.factor": str(nodes),
                 "transaction.state.log.replication.factor": str(nodes),
+                "share.coordinator.state.topic.replication.factor": str(nodes),
                 **(configs or {}),
             }
 

@@ -17,8 +17,9 @@ from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata.brokers.log_directories import directory_of
+from moldau.core.metadata.configs.dead_letters import kafka_node_problem
 from moldau.core.metadata.decision import Decision, MetadataRecord
-from moldau.core.metadata.features import ELIGIBLE_REPLICAS_VERSION, METADATA_VERSION, NEEDS_TENANTS
+from moldau.core.metadata.features import ELIGIBLE_REPLICAS_VERSION, METADATA_VERSION, NEEDS_TENANTS, is_moldau_node
 from moldau.core.metadata.image.metadata_image import (
     MIGRATING_DIRECTORY,
     UNASSIGNED_DIRECTORY,
@@ -125,7 +126,7 @@ def _features_problem(image: MetadataImage, request: BrokerRegistrationRequest) 
                 f"The broker wants a version between {low} and {high}, inclusive."
             )
             return Refusal(ErrorCode.UNSUPPORTED_VERSION, text)
-    return None
+    return None if is_moldau_node(request.features) else kafka_node_problem(image)
 
 
 def restart_partition_changes(
@@ -227,14 +228,16 @@ def _keep_state(record: RegisterBrokerRecord, known: BrokerImage) -> None:
 
 
 def decide_controller_registration(
-    request: ControllerRegistrationRequest, *, has_tenants: bool = False
+    image: MetadataImage, request: ControllerRegistrationRequest
 ) -> Decision[Refusal | None]:
     """Register a controller's endpoints and supported features."""
     problem = _protocols_problem(each.security_protocol for each in request.listeners)
     if problem is not None:
         return Decision([], problem)
-    if has_tenants and all(each.name != TENANT_VERSION for each in request.features):
+    if image.tenants and all(each.name != TENANT_VERSION for each in request.features):
         return Decision([], Refusal(ErrorCode.UNSUPPORTED_VERSION, NEEDS_TENANTS))
+    if not is_moldau_node(request.features) and (problem := kafka_node_problem(image)):
+        return Decision([], problem)
     record = RegisterControllerRecord(
         controller_id=request.controller_id,
         incarnation_id=request.incarnation_id,

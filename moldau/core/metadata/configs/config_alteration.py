@@ -22,10 +22,12 @@ from moldau.core.metadata.configs.config_records import (
     topic_config_problem,
     topic_options,
 )
+from moldau.core.metadata.configs.dead_letters import DeadLetterPolicy
 from moldau.core.metadata.configs.resource_configs import NO_LIMITS, client_metrics_problem, group_problem
 from moldau.core.metadata.decision import Decision, MetadataRecord
 from moldau.core.metadata.image.metadata_image import CLUSTER_DEFAULT, MetadataImage, ResourceType
 from moldau.core.metadata.partitions import eligible_leader_replicas
+from moldau.core.metadata.partitions.partition_change import default_settings
 from moldau.core.metadata.topics import placement_constraints
 from moldau.core.metadata.topics.tenant_policy import TenantTopicPolicy
 from moldau.core.metadata.topics.topic_names import topic_name_problem
@@ -94,13 +96,15 @@ def decide_alterations(
     brokers: Mapping[str, Option],
     group_limits: Mapping[str, int] = NO_LIMITS,
     policy: TenantTopicPolicy | None = None,
+    dead_letters: DeadLetterPolicy | None = None,
 ) -> Decision[list[AlterConfigResult]]:
     """Alter distinct resources, with one result each. `brokers` has the broker options by key."""
     policy = policy or TenantTopicPolicy(image)
+    dead_letters = dead_letters or DeadLetterPolicy(image, default_settings)
     records: list[MetadataRecord] = []
     outcomes: list[AlterConfigResult] = []
     for each in alterations:
-        new = _alter(image, each, brokers, group_limits, policy)
+        new = _alter(image, each, brokers, group_limits, policy, dead_letters)
         new = eligible_leader_replicas.min_isr_problem(image, new) or new if isinstance(new, list) else new
         if isinstance(new, Refusal):
             outcomes.append(new)
@@ -151,6 +155,7 @@ def _alter(
     brokers: Mapping[str, Option],
     group_limits: Mapping[str, int],
     policy: TenantTopicPolicy,
+    dead_letters: DeadLetterPolicy,
 ) -> list[MetadataRecord] | Refusal:
     kind, name = alteration.resource_type, alteration.name
     before = image.config(kind, name)
@@ -161,7 +166,7 @@ def _alter(
     if isinstance(after, Refusal):
         return after
     problem = group_problem(name, after, group_limits) if kind == ResourceType.GROUP else None
-    problem = problem or _problem(image, kind, name, after)
+    problem = problem or _problem(image, kind, name, after) or dead_letters.change_problem(kind, name, after)
     if problem is None and kind == ResourceType.TOPIC and is_conditional(before) != is_conditional(after):
         problem = Refusal(ErrorCode.INVALID_CONFIG, CONDITION_FIXED)
     if problem is None and kind == ResourceType.TOPIC:

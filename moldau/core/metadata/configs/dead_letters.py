@@ -1,18 +1,129 @@
-"""Which topics can take a share group's dead letters (KIP-1191). Pure."""
+"""The rules for the dead letters of share groups (KIP-1191): which topics take them, and in which clusters. Pure.
+
+Apache Kafka 4.3 does not know these settings. Its brokers would skip failed records, and its controllers would drop the
+settings from snapshots. So none can be set while it has nodes here, and those cannot join while a group has a topic.
+"""
 
 from __future__ import annotations
 
-from moldau.core.log.config import KEY_VERSION, LogConfig
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from moldau.core.base.errors import ErrorCode, Refusal, some_of
+from moldau.core.base.options import CLUSTER_WIDE, MIB, int32_option, option, parse, table
+from moldau.core.log.config import LogConfig
+from moldau.core.metadata.features import moldau_controllers
+from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
+from moldau.core.metadata.topics.placement_constraints import DEAD_LETTER_PREFIX, is_moldau_broker
+from moldau.core.metadata.topics.topic_names import topic_name_problem
+from moldau.security.tenants.tenant import owner_of
 
 ENABLE = "errors.deadletterqueue.group.enable"
+TOPIC = "errors.deadletterqueue.topic.name"
+NAME_PREFIX = "errors.deadletterqueue.topic.name.prefix"
+COPY_BYTES = "moldau.share.copy.batch.max.bytes"
 
 
-def target_problem(name: str, config: LogConfig | None) -> str | None:
-    """Why a topic cannot take dead letters, or None. `config` is None if it does not exist."""
-    if config is None:
-        return f"the topic {name} does not exist. Run: moldau topic create {name} -X {ENABLE}=true"
-    if not config.takes_dead_letters:
-        return f"the topic {name} does not allow them. Run: moldau topic alter {name} --set {ENABLE}=true"
-    if "compact" in config.cleanup_policy or config.append_condition == KEY_VERSION:
-        return f"the topic {name} is compacted or holds event streams. Use a topic with cleanup.policy=delete"
-    return None
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DeadLetterConfig:
+    name_prefix: str = option(
+        NAME_PREFIX,
+        "dlq.",
+        update=CLUSTER_WIDE,
+        doc="The required start of the name of a share group's dead-letter topic, as its tenant sees it. May be empty.",
+    )
+    creates_topics: bool = option(
+        "errors.deadletterqueue.auto.create.topics.enable",
+        False,
+        update=CLUSTER_WIDE,
+        doc="Whether a share group's first dead letter creates its dead-letter topic.",
+    )
+    copy_bytes_max: int = int32_option(
+        COPY_BYTES,
+        8 * MIB,
+        at_least=1,
+        update=CLUSTER_WIDE,
+        doc="A dead letter has no copy of its record if the record's batch decompresses to more than this, "
+        "or has more records than a hundredth of this.",
+    )
+
+
+def dead_letter_config(settings: Mapping[str, str]) -> DeadLetterConfig:
+    """Pick it from a broker's effective settings."""
+    return parse(DeadLetterConfig, {key: settings[key] for key in table(DeadLetterConfig) if key in settings})
+
+
+class DeadLetterPolicy(NamedTuple):
+    """`topics` gives a topic's effective config. `voters` are the ids of the other voting controllers."""
+
+    image: MetadataImage
+    topics: Callable[[MetadataImage, str], LogConfig]
+    config: DeadLetterConfig = DeadLetterConfig()
+    voters: Collection[int] = ()
+
+    def change_problem(self, kind: int, resource: str, settings: Mapping[str, str]) -> Refusal | None:
+        """Check a resource's new settings. Those that stay or are removed are always accepted."""
+        before = self.image.config(kind, resource)
+        changed = {key: text.strip() for key, text in settings.items() if text != before.get(key)}
+        problem = mixed_cluster_problem(self.image, changed, self.voters)
+        name = changed.get(TOPIC) if kind == ResourceType.GROUP else None
+        if problem is None and name and (reason := self.target_problem(resource, name)):
+            problem = f"Invalid value for {TOPIC}: {reason}"
+        return None if problem is None else Refusal(ErrorCode.INVALID_CONFIG, problem)
+
+    def target_problem(self, group_id: str, name: str) -> str | None:
+        """Why a group cannot write dead letters to the topic that its tenant knows as `name`, or None.
+
+        Messages have the stored name. A tenant's responses are mapped to its own.
+        """
+        tenant = owner_of(self.image.tenants, group_id)
+        stored = name if tenant is None else tenant.prefix + name
+        if problem := topic_name_problem(name) or topic_name_problem(stored):
+            return problem
+        if name.startswith("__"):
+            return "the name starts with '__', which is reserved for internal topics"
+        if not name.startswith(self.config.name_prefix):
+            return f"the name must start with '{self.config.name_prefix}' ({NAME_PREFIX})"
+        if owner_of(self.image.tenants, stored) is not tenant or (tenant and tenant.stored_topic(name) != stored):
+            return f"the topic {stored} has another owner than the group. Choose another name"
+        if stored not in self.image.topics_by_name:
+            missing = f"the topic {stored} does not exist. Run: moldau topic create {stored} -X {ENABLE}=true"
+            return None if self.config.creates_topics else missing
+        config = self.topics(self.image, stored)
+        if config.compacted or config.conditional:
+            return f"the topic {stored} is compacted or holds event streams. Use a topic with cleanup.policy=delete"
+        if not config.takes_dead_letters:
+            return f"{stored} does not allow dead letters. Run: moldau topic alter {stored} --set {ENABLE}=true"
+        return None
+
+
+def mixed_cluster_problem(image: MetadataImage, keys: Iterable[str], voters: Collection[int] = ()) -> str | None:
+    """Why these settings cannot be set in this cluster, or None. Stopped nodes count, because they can return."""
+    key = next((key for key in keys if key.startswith(DEAD_LETTER_PREFIX)), None)
+    if key is None:
+        return None
+    nodes = [f"broker {id}" for id, broker in sorted(image.brokers.items()) if not is_moldau_broker(broker)]
+    nodes += [f"controller {id}" for id in sorted(set(voters) - moldau_controllers(image))]
+    if not nodes:
+        return None
+    return (
+        f"{key} needs Moldau on every node. These run Apache Kafka or have not registered yet: {some_of(nodes)}. "
+        "Remove Apache Kafka's nodes first (docs/migration.md)."
+    )
+
+
+def kafka_node_problem(image: MetadataImage) -> Refusal | None:
+    """Why a node of Apache Kafka cannot join the cluster, or None."""
+    groups = [
+        repr(name)
+        for (kind, name), settings in image.configs.items()
+        if kind == ResourceType.GROUP and settings.get(TOPIC, "").strip()
+    ]
+    if not groups:
+        return None
+    text = (
+        f"Apache Kafka's nodes cannot join, because they would not write dead letters. First remove {TOPIC} "
+        f"from these groups: {some_of(sorted(groups))} (docs/migration.md)."
+    )
+    return Refusal(ErrorCode.UNSUPPORTED_VERSION, text)

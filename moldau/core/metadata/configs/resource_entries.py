@@ -17,7 +17,7 @@ from moldau.core.metadata.configs.config_view import (
 from moldau.core.metadata.configs.resource_configs import client_metrics_options, group_options
 
 # Group configs without a broker-level default.
-_UNNAMED_BY_BROKERS = frozenset({"share.auto.offset.reset", "share.isolation.level", "share.renew.acknowledge.enable"})
+_UNNAMED_BY_BROKERS = ("share.auto.offset.reset", "share.isolation.level", "share.renew.", "errors.deadletterqueue.")
 
 
 def group_entries(own: Mapping[str, str], brokers: Iterable[ConfigEntry] = ()) -> list[ConfigEntry]:
@@ -25,7 +25,7 @@ def group_entries(own: Mapping[str, str], brokers: Iterable[ConfigEntry] = ()) -
     theirs = {row.name: row.synonyms for row in brokers}
     rows: list[ConfigEntry] = []
     for key, option in sorted(group_options().items()):
-        name = key if key in _UNNAMED_BY_BROKERS else f"group.{key}"
+        name = key if key.startswith(_UNNAMED_BY_BROKERS) else f"group.{key}"
         defaults = theirs.get(name) or [ConfigSynonym(name, option.text(option.default), ConfigSource.DEFAULT)]
         rows.append(_entry(option, own, ConfigSource.GROUP, defaults))
     return rows

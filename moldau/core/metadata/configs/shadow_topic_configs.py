@@ -1,4 +1,4 @@
-"""Shadow copies of topics' `moldau.` configs, in a form that Apache Kafka's nodes preserve. Pure.
+"""Shadow copies of Moldau's own topic configs, in a form that Apache Kafka's nodes preserve. Pure.
 
 Apache Kafka skips unknown topic configs, so its snapshots lack them. A Moldau node that starts from such a snapshot
 would accept unconditional appends to an event store. Kafka does keep every broker config, and ignores those of a broker
@@ -15,7 +15,7 @@ from moldau.core.base.ids import uuid_from_text, uuid_text
 from moldau.core.metadata.decision import MetadataRecord
 from moldau.core.metadata.image.metadata_delta import MetadataDelta
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
-from moldau.core.metadata.topics.placement_constraints import MOLDAU_PREFIX, moldau_configs
+from moldau.core.metadata.topics.placement_constraints import MOLDAU_PREFIXES, moldau_configs
 from moldau.core.protocol.stored.metadata import ConfigRecord, RemoveTopicRecord, TopicRecord
 
 SHADOW_BROKER_ID = "-1"  # Kafka's controllers need a number here; requests cannot name this one
@@ -52,7 +52,7 @@ def repair_records(image: MetadataImage) -> list[ConfigRecord]:
 
 def _is_own(record: ConfigRecord) -> bool:
     """Whether this is a topic config that Apache Kafka does not know."""
-    return record.resource_type == ResourceType.TOPIC and record.name.startswith(MOLDAU_PREFIX)
+    return record.resource_type == ResourceType.TOPIC and record.name.startswith(MOLDAU_PREFIXES)
 
 
 def is_shadow_record(record: ConfigRecord) -> bool:

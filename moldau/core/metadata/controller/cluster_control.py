@@ -239,8 +239,7 @@ class ClusterControlManager:
             refused = outcome if isinstance(outcome, Refusal) else Refusal(ErrorCode.NONE)
             return ControllerRegistrationResponse(0, refused.code, refused.message)
 
-        has_tenants = bool(self._writer.latest.tenants)
-        decision = broker_registration.decide_controller_registration(request, has_tenants=has_tenants)
+        decision = broker_registration.decide_controller_registration(self._writer.latest, request)
         return self._writer.accept(decision).map(decided)
 
     def _problem(self, broker_id: int, epoch: int) -> Refusal | None:

@@ -19,6 +19,7 @@ from moldau.core.metadata.brokers.broker_records import LocalRegistration
 from moldau.core.metadata.brokers.heartbeat_manager import BrokerEpoch
 from moldau.core.metadata.configs.config_alteration import AlterConfigResult, ConfigAlteration, decide_alterations
 from moldau.core.metadata.configs.config_records import ineffective_configs
+from moldau.core.metadata.configs.dead_letters import DeadLetterPolicy, dead_letter_config
 from moldau.core.metadata.controller import controller_client
 from moldau.core.metadata.controller.cluster_control import ClusterControlManager
 from moldau.core.metadata.controller.config import ControllerConfig
@@ -64,7 +65,7 @@ class ControllerSettings(NamedTuple):
 
     `bootstrap`: the first records of a new cluster. `group_limits`: broker configs that limit group configs; missing
     keys have Kafka's defaults. `topics`: gives a topic's effective config. `side_by_side`: the brokers of a rack share
-    one machine.
+    one machine. `node_settings`: gives this node's effective settings.
     """
 
     cluster_id: str
@@ -76,6 +77,7 @@ class ControllerSettings(NamedTuple):
     topics: TopicConfigLookup = default_settings
     side_by_side: bool = False
     tenant_limits: TenantLimitsConfig = TenantLimitsConfig()
+    node_settings: Callable[[MetadataImage], Mapping[str, str]] = lambda _image: {}
 
 
 class QuorumController:
@@ -218,7 +220,12 @@ class QuorumController:
         self, names: Sequence[str], admit: MutationQuotaCheck = unlimited
     ) -> Pending[TopicCreationResults | Refusal]:
         """Auto-create topics, with one result per name. Internal ones have their own settings, others the defaults."""
-        wanted = self.auto_create_specs(names)
+        return self.create_for_broker(self.auto_create_specs(names), admit)
+
+    def create_for_broker(
+        self, wanted: Sequence[NewTopic], admit: MutationQuotaCheck = unlimited
+    ) -> Pending[TopicCreationResults | Refusal]:
+        """Create topics with this node's rights, at whichever controller is active."""
         elsewhere = self._remote_controller
         if elsewhere is None:
             return self.create_topics(wanted, admit=admit)
@@ -271,12 +278,14 @@ class QuorumController:
     ) -> Pending[list[AlterConfigResult] | Refusal]:
         """Alter configs, with one result per resource. `brokers` has the broker options by key."""
         of_tenants = [each.resource_type == TENANT_RESOURCE for each in alterations]
+        voters = set(self.quorum.voters.ids) - {self.quorum.me.id}
         if not any(of_tenants):
+            config = dead_letter_config(self._settings.node_settings(self.latest))
+            dead_letters = DeadLetterPolicy(self.latest, self._settings.topics, config, voters)
             decision = decide_alterations(
-                self.latest, alterations, brokers, self._settings.group_limits, self._topic_policy()
+                self.latest, alterations, brokers, self._settings.group_limits, self._topic_policy(), dead_letters
             )
         elif all(of_tenants):
-            voters = set(self.quorum.voters.ids) - {self.quorum.me.id}
             around = tenant_alteration.Surroundings(voters, self._random)
             decision = tenant_alteration.decide_tenants(self.latest, alterations, around)
         else:
@@ -332,7 +341,7 @@ class QuorumController:
         self, updates: Sequence[features.FeatureUpdate], *, validate_only: bool = False
     ) -> Pending[Refusal | bool]:
         """Change feature levels atomically. True once committed."""
-        decision = features.decide_update(self.latest, updates, self.broker_id)
+        decision = features.decide_update(self.latest, updates, self.broker_id, self.quorum.voters.ids)
         refused = decision.answer
         level = next((each.level for each in reversed(updates) if each.name == features.KRAFT_VERSION), None)
         if refused is None and level is not None:  # kraft.version is stored in the quorum's control records

@@ -6,6 +6,7 @@
   `THROTTLING_QUOTA_EXCEEDED`, and older clients are throttled.
 - Logins and requests to the controller allow a burst of 2 seconds' worth, and are then delayed.
 - When a tenant's share of the fetch session cache is full, further consumers fetch without a session.
+- When a tenant has used its part of the share sessions, further share consumers get `SHARE_SESSION_LIMIT_REACHED`.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ MAX_QUOTAS = "moldau.tenant.max.quotas"
 MAX_GROUP_CONFIGS = "moldau.tenant.max.group.configs"
 MAX_TOKENS = "moldau.tenant.max.delegation.tokens"
 MAX_ENTRY_BYTES = "moldau.tenant.max.entry.bytes"
+SHARE_SESSIONS = "moldau.tenant.share.sessions.percentage"
 
 
 def _positive(key: str, default: int, doc: str) -> Any:
@@ -70,6 +72,13 @@ class TenantLimitsConfig:
         at_least=0,
         at_most=100,
         doc="The share of a broker's fetch session cache, in slots and in bytes, that one tenant may use.",
+    )
+    share_sessions_percentage: int = option(
+        SHARE_SESSIONS,
+        20,
+        at_least=1,
+        at_most=100,
+        doc="The part of a broker's group.share.max.share.sessions that one tenant may use.",
     )
     credentials_max: int = _positive(MAX_USERS, 2000, "SCRAM credentials of a tenant: one per user and mechanism.")
     acls_max: int = _positive(MAX_ACLS, 10_000, "ACLs of a tenant's principals.")

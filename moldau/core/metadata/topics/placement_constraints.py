@@ -1,4 +1,4 @@
-"""Keeps topics with `moldau.` configs off Apache Kafka's brokers in a mixed cluster. Pure.
+"""Keeps topics with Moldau's own configs off Apache Kafka's brokers in a mixed cluster. Pure.
 
 Those brokers would ignore the configs and, for example, accept conditional appends without checking them.
 """
@@ -10,12 +10,13 @@ from collections.abc import Iterable, Mapping
 from moldau.core.metadata.features import METADATA_LEVEL, METADATA_VERSION
 from moldau.core.metadata.image.metadata_image import BrokerImage, MetadataImage
 
-MOLDAU_PREFIX = "moldau."
+DEAD_LETTER_PREFIX = "errors.deadletterqueue."
+MOLDAU_PREFIXES = ("moldau.", DEAD_LETTER_PREFIX)  # of the configs that Apache Kafka 4.3 does not know
 
 
 def moldau_configs(settings: Iterable[str]) -> list[str]:
     """The config names that Apache Kafka does not know."""
-    return sorted(name for name in settings if name.startswith(MOLDAU_PREFIX))
+    return sorted(name for name in settings if name.startswith(MOLDAU_PREFIXES))
 
 
 def is_moldau_broker(broker: BrokerImage) -> bool:

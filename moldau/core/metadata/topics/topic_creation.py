@@ -14,6 +14,7 @@ from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.ids import random_uuid
 from moldau.core.metadata.brokers.log_directories import default_directory
 from moldau.core.metadata.configs.config_records import topic_config_problem
+from moldau.core.metadata.configs.dead_letters import mixed_cluster_problem
 from moldau.core.metadata.decision import Decision, MetadataRecord, MutationQuotaCheck, unlimited
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
 from moldau.core.metadata.tenants.shares import taken_by_share
@@ -151,7 +152,7 @@ def _create(
         return bounded
     configs = bounded
     defaults = defaults._replace(replication_factor=policy.default_factor(topic.name, defaults.replication_factor))
-    problem = topic_config_problem(configs)
+    problem = topic_config_problem(configs) or mixed_cluster_problem(image, configs)
     if problem is not None:
         return Refusal(ErrorCode.INVALID_CONFIG, problem)
     placed = (

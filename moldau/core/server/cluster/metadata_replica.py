@@ -77,6 +77,7 @@ def make_controller(
         view.log_config,
         side_by_side=bool(config.shared_endpoints()),
         tenant_limits=configs.tenant_limits,
+        node_settings=view.settings,
     )
     return QuorumController(quorum, settings, env.clock, env.random)
 

@@ -14,6 +14,7 @@ from moldau.core.coordinators.transaction.config import TransactionConfig
 from moldau.core.log.broker_config import TOPIC_CONFIG_SYNONYMS, CleanerConfig, topic_default_options, topic_defaults
 from moldau.core.log.config import DirectoryConfig, LogConfig
 from moldau.core.metadata.configs.config_records import topic_options
+from moldau.core.metadata.configs.dead_letters import DeadLetterConfig
 from moldau.core.metadata.configs.resource_configs import client_metrics_options, group_options
 from moldau.core.metadata.controller.config import ControllerConfig
 from moldau.core.metadata.tenants.limits_config import TenantLimitsConfig
@@ -38,6 +39,7 @@ _TABLES: tuple[type[Any], ...] = (
     CleanerConfig,
     GroupConfig,
     ShareConfig,
+    DeadLetterConfig,
     TransactionConfig,
     QuorumConfig,
     ReplicationConfig,

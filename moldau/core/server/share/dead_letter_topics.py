@@ -7,10 +7,12 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
 from moldau.core.base.clock import Clock
-from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.base.errors import ErrorCode, KafkaError, Refusal
+from moldau.core.base.pending import Pending
 from moldau.core.coordinators.share.state import SharePartitionKey
-from moldau.core.metadata.configs.dead_letters import target_problem
+from moldau.core.metadata.configs.dead_letters import ENABLE, DeadLetterPolicy, dead_letter_config
 from moldau.core.metadata.image.metadata_image import TopicImage
+from moldau.core.metadata.topics.topic_creation import NewTopic, TopicCreationResults
 from moldau.core.net.node_client import RequestFailure
 from moldau.core.protocol.messages.produce import (
     PartitionProduceData,
@@ -19,6 +21,7 @@ from moldau.core.protocol.messages.produce import (
     TopicProduceData,
 )
 from moldau.core.replication.delayed_operations import CallbackWaiter
+from moldau.core.replication.partition import Partition
 from moldau.security.tenants.tenant import owner_of
 
 if TYPE_CHECKING:
@@ -29,6 +32,7 @@ if TYPE_CHECKING:
 PURPOSE = "dead-letters"  # of the connections
 TIMEOUT_MS = 5000
 ACKS_ALL = -1
+NEW_TOPIC_CONFIGS = ((ENABLE, "true"), ("cleanup.policy", "delete"))
 
 
 class Destination(NamedTuple):
@@ -37,6 +41,7 @@ class Destination(NamedTuple):
     topic: TopicImage
     partition: int
     max_bytes: int
+    copy_bytes_max: int
     group_id: str
     source_topic: str
 
@@ -52,9 +57,11 @@ class DeadLetterTopics:
     ) -> None:
         self.clock = clock
         self.counters = counters
+        self.tenant_limit_problem: Callable[[str, int], str | None] = lambda _topic, _size: None
         self._controller = controller
         self._replicas = replicas
         self._view = view
+        self._creations: dict[str, Pending[TopicCreationResults | Refusal]] = {}  # the last one of each missing topic
 
     def destination(self, key: SharePartitionKey, name: str) -> Destination:
         """`name` is the group's setting, which names a topic of the group's tenant. Raises KafkaError."""
@@ -64,18 +71,37 @@ class DeadLetterTopics:
         if source is None:
             raise KafkaError(ErrorCode.UNKNOWN_TOPIC_ID)
         if source.name == prefix + name:
-            raise KafkaError(ErrorCode.INVALID_CONFIG, f"the group reads its own dead-letter topic {name}")
-        config = self._view.log_config(image, prefix + name)
-        if problem := target_problem(name, config if prefix + name in image.topics_by_name else None):
+            raise KafkaError(ErrorCode.INVALID_CONFIG, f"the group reads its own dead-letter topic {source.name}")
+        policy = DeadLetterPolicy(image, self._view.log_config, dead_letter_config(self._view.settings(image)))
+        if problem := policy.target_problem(key.group_id, name):
             raise KafkaError(ErrorCode.INVALID_CONFIG, problem)
-        topic = image.topics_by_name[prefix + name]
+        topic = image.topics_by_name.get(prefix + name)
+        if topic is None:
+            raise self._create(prefix + name)
+        self._creations.pop(topic.name, None)
+        config = self._view.log_config(image, topic.name)
+        max_bytes = min(config.max_message_bytes, config.segment_size)
+        if config.compression_type not in ("producer", "uncompressed"):
+            max_bytes -= max_bytes // 100 + 64  # a codec enlarges what it cannot compress
         return Destination(
             topic,
             key.partition % len(topic.partitions),
-            config.max_message_bytes,
+            max_bytes,
+            policy.config.copy_bytes_max,
             key.group_id.removeprefix(prefix),
             source.name if tenant is None else tenant.own_topic(source.name) or "",
         )
+
+    def _create(self, name: str) -> KafkaError:
+        """Start to create a topic unless that is under way, and return why it cannot be written yet."""
+        last = self._creations.get(name)
+        if last is None or last.done:
+            self._creations[name] = self._controller.create_for_broker([NewTopic(name, configs=NEW_TOPIC_CONFIGS)])
+        outcome = None if last is None else last.value
+        result = outcome.get(name) if isinstance(outcome, dict) else outcome
+        if isinstance(result, Refusal):
+            return KafkaError(result.code, f"the topic cannot be created: {result.message or result.code.name}")
+        return KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, "the topic is being created")
 
     def append(self, to: Destination, batch: bytes, then: Callable[[KafkaError | None], None]) -> None:
         """Call `then` once the batch is committed, or with the error."""
@@ -91,15 +117,32 @@ class DeadLetterTopics:
                 finish(result.error_code, result.error_message)
 
         local, peers = self._replicas.get(to.topic.name, to.partition), self._replicas.peers
-        if local is None:
-            assert peers is not None
+        if problem := self.tenant_limit_problem(to.topic.name, len(batch)):
+            finish(ErrorCode.POLICY_VIOLATION, problem)
+        elif local is not None:
+            self._append_here(local, batch, finish)
+        elif peers is None:
+            finish(ErrorCode.LEADER_NOT_AVAILABLE)
+        else:
             data = TopicProduceData(to.topic.name, to.topic.id, [PartitionProduceData(to.partition, batch)])
             request = ProduceRequest(acks=ACKS_ALL, timeout_ms=TIMEOUT_MS, topic_data=[data])
             peers.send(to.topic.partitions[to.partition].leader, PURPOSE, request, responded, 2 * TIMEOUT_MS)
-            return
-        try:
-            local.append(batch)
-        except KafkaError as error:
-            then(error)
-        else:
-            local.wait_committed(local.end_offset, CallbackWaiter(finish, self.clock.monotonic_ms() + TIMEOUT_MS), None)
+
+    def _append_here(self, partition: Partition, batch: bytes, finish: Callable[..., None]) -> None:
+        """The batch passes the topic's validation, as a producer's does, which applies its compression.type."""
+        deadline_ms = self.clock.monotonic_ms() + TIMEOUT_MS
+
+        def validated(outcome: bytes | Refusal) -> None:
+            if isinstance(outcome, Refusal):
+                finish(outcome.code, outcome.message)
+                return
+            try:
+                partition.append(outcome)
+            except KafkaError as error:
+                finish(error.code, error.message)
+            else:
+                partition.wait_committed(partition.end_offset, CallbackWaiter(finish, deadline_ms), None)
+
+        outcome = batch if partition.gate is None else partition.gate.take(batch, validated, deadline_ms)
+        if outcome is not None:
+            validated(outcome)

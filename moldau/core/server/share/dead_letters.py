@@ -7,15 +7,19 @@ one. While the topic cannot be written, the records stay in flight, and the part
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator
-from functools import partial
+from bisect import bisect_left
+from collections.abc import Callable, Iterator, Mapping
+from functools import lru_cache, partial
+from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError
 from moldau.core.base.executors import Executor
-from moldau.core.base.options import KIB
+from moldau.core.base.options import KIB, MIB
 from moldau.core.coordinators.share.in_flight import FailedRecords, InFlightRecords
 from moldau.core.coordinators.share.state import SharePartitionKey
+from moldau.core.metadata.configs.dead_letters import COPY_BYTES
 from moldau.core.protocol.batch import Record, RecordBatch, build_batch
+from moldau.core.protocol.compression import DecompressedSizeExceeded
 from moldau.core.replication.partition import Partition
 from moldau.core.server.share.batch_reader import BatchReader
 from moldau.core.server.share.dead_letter_topics import DeadLetterTopics, Destination
@@ -25,10 +29,23 @@ log = logging.getLogger("moldau.groups")
 HEADER_PREFIX = "__dlq.errors."
 REJECTED = "Offset rejected by client."
 EXHAUSTED = "Offset delivery count exceeded the threshold."
+# Why a dead letter has no copy of its record.
+DELETED = "The record was already deleted."
+TOO_LARGE = "The record is too large for this topic's max.message.bytes."
+BATCH_TOO_LARGE = f"The record's batch exceeds {COPY_BYTES}."
+MALFORMED = "The record's batch is malformed."
+RECORD_OVERHEAD = 100  # bytes
 # The work of one loop iteration.
-READ_BYTES, LETTERS_AT_ONCE = 64 * KIB, 500
+READ_BYTES, DECODED_BYTES, LETTERS_AT_ONCE = 64 * KIB, MIB, 500
 RETRY_MS = 500
 PATIENCE_MS = 10_000  # long enough for a change of leader; after it, acknowledgements fail instead of waiting
+
+
+class _Originals(NamedTuple):
+    """The log up to offset `last`. An offset has a record, a reason why that is not copied, or None for a marker."""
+
+    by_offset: dict[int, Record | str | None]
+    last: int
 
 
 class DeadLetterQueue:
@@ -54,7 +71,7 @@ class DeadLetterQueue:
 
     def write(self, records: InFlightRecords, now_ms: int) -> None:
         """Start to write the next dead letters, and archive their records afterwards."""
-        if self._is_writing or now_ms < self._retry_at_ms or not (failed := records.failed()):
+        if self._is_writing or now_ms < self._retry_at_ms or not (failed := _first(records.failed())):
             return
         settings = records.settings
         if not settings.dead_letter_topic:  # it was removed meanwhile
@@ -62,18 +79,18 @@ class DeadLetterQueue:
             return
         try:
             destination = self._topics.destination(self._key, settings.dead_letter_topic)
-            source = self._read(failed)
+            source = self._read(failed, destination.copy_bytes_max, copy=settings.dead_letter_copy)
         except (KafkaError, CorruptData) as error:
             self._written(records, [], 0, error)
             return
         if source is None:
             return
-        originals, last = source
+        last = source.last
         letters: list[Record] = []
         size = 0
-        for letter in self._letters(failed, originals, last, destination, copy=settings.dead_letter_copy):
+        for letter in self._letters(failed, source, destination, copy=settings.dead_letter_copy):
             size += _size(letter)
-            if letters and (size > destination.max_bytes or len(letters) == LETTERS_AT_ONCE):
+            if letters and size > destination.max_bytes:
                 last = letter.offset - 1
                 break
             letters.append(letter._replace(offset=len(letters)))
@@ -85,44 +102,61 @@ class DeadLetterQueue:
         else:
             self._written(records, covered, 0, None)
 
-    def _read(self, failed: list[FailedRecords]) -> tuple[dict[int, Record], int] | None:
-        """The first failed records by offset, and the last offset that was looked at; None while the log is cold."""
+    def _read(self, failed: list[FailedRecords], max_bytes: int, *, copy: bool) -> _Originals | None:
+        """Look up the first failed records. Returns None while the log is cold."""
         first, start_offset = failed[0].first, self._partition.log.start_offset
         if self._partition.would_skip_damage(first):
             raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         if first < start_offset:
-            return {}, start_offset - 1
+            return _Originals({}, start_offset - 1)
         if first >= self._partition.high_watermark:  # a new leader has yet to learn it
             return None
         found = self._reader.read(first, failed[-1].last, READ_BYTES, committed=False)
         if found is None:
             return None
-        originals: dict[int, Record] = {}
+        offsets = [offset for run in failed for offset in range(run.first, run.last + 1)]
+        originals: dict[int, Record | str | None] = {}
+        decoded_bytes, last = 0, self._partition.high_watermark - 1
         for place in found.batches:
-            batch = RecordBatch(found.data, place.position)
-            if not batch.is_control and any(run.first <= place.last and run.last >= place.first for run in failed):
-                originals.update((record.offset, record) for record in batch.records())
-        return originals, found.batches[-1].last if found.batches else self._partition.high_watermark - 1
+            batch, last = RecordBatch(found.data, place.position), place.last
+            wanted = offsets[bisect_left(offsets, place.first) : bisect_left(offsets, last + 1)]
+            is_whole = batch.count == last - place.first + 1  # compaction has removed none of its records
+            if batch.is_control or not wanted:
+                originals.update(dict.fromkeys(wanted))
+            elif is_whole and not copy:
+                originals.update(dict.fromkeys(wanted, ""))
+            else:
+                records, size = _decode(found.data[place.position : place.end_position], max_bytes)
+                for offset in wanted:
+                    if isinstance(records, str):
+                        originals[offset] = records
+                    elif is_whole or offset in records:
+                        originals[offset] = records.get(offset, MALFORMED)
+                if (decoded_bytes := decoded_bytes + size) >= DECODED_BYTES:
+                    break
+        return _Originals(originals, last)
 
     def _letters(
-        self, failed: list[FailedRecords], originals: dict[int, Record], last: int, to: Destination, *, copy: bool
+        self, failed: list[FailedRecords], originals: _Originals, to: Destination, *, copy: bool
     ) -> Iterator[Record]:
-        """Yield the dead letters up to offset `last`, each with the offset of its record."""
+        """Yield the dead letters, each with the offset of its record."""
         for offsets in failed:
             reason = REJECTED if offsets.is_rejected else EXHAUSTED
-            for offset in range(offsets.first, min(offsets.last, last) + 1):
+            for offset in range(offsets.first, min(offsets.last, originals.last) + 1):
                 make = partial(self._letter, to, offset, offsets.delivery_count)
-                original = originals.get(offset)
+                # Locks also cover the gaps that compaction leaves, but a member rejects only what it has seen.
+                had_record = offsets.is_rejected or offset < self._partition.log.start_offset
+                original = originals.by_offset.get(offset, DELETED if had_record else None)
                 if original is None:
-                    # Otherwise it is a transaction marker, or a record that compaction has replaced.
-                    if offsets.is_rejected or offset < self._partition.log.start_offset:
-                        yield make(f"{reason} The record was already deleted." if copy else reason, None)
-                elif not copy:
+                    continue
+                if not copy:
                     yield make(reason, None)
+                elif isinstance(original, str):
+                    yield make(f"{reason} {original}", None)
                 elif _size(letter := make(reason, original)) <= to.max_bytes:
                     yield letter
                 else:
-                    yield make(f"{reason} The record is too large for this topic's max.message.bytes.", None)
+                    yield make(f"{reason} {TOO_LARGE}", None)
 
     def _letter(self, to: Destination, offset: int, deliveries: int, reason: str, original: Record | None) -> Record:
         context = {
@@ -161,7 +195,34 @@ class DeadLetterQueue:
             )
 
 
+def _first(failed: list[FailedRecords]) -> list[FailedRecords]:
+    """The offsets of one write."""
+    chosen, room = [], LETTERS_AT_ONCE
+    for run in failed:
+        chosen.append(run._replace(last=min(run.last, run.first + room - 1)))
+        room -= run.last - run.first + 1
+        if room <= 0:
+            break
+    return chosen
+
+
+@lru_cache(maxsize=1)  # the records of a batch often fail one after another
+def _decode(data: bytes, max_bytes: int) -> tuple[Mapping[int, Record] | str, int]:
+    """A batch's records by offset, or why they cannot be copied; and the work that this took, in bytes.
+
+    A producer can store a batch that nobody can decode. That is a typical dead letter, and must not block the others.
+    """
+    batch = RecordBatch(data, 0)
+    if batch.count * RECORD_OVERHEAD > max_bytes:
+        return BATCH_TOO_LARGE, 0
+    try:
+        records = {record.offset: record for record in batch.records(max_bytes)}
+    except CorruptData as error:
+        return BATCH_TOO_LARGE if isinstance(error, DecompressedSizeExceeded) else MALFORMED, max_bytes
+    return records, sum(map(_size, records.values()))
+
+
 def _size(letter: Record) -> int:
     """At least its size in a batch, with the batch's header."""
     headers = sum(len(name.encode()) + len(value or b"") + 10 for name, value in letter.headers)
-    return 100 + len(letter.key or b"") + len(letter.value or b"") + headers
+    return RECORD_OVERHEAD + len(letter.key or b"") + len(letter.value or b"") + headers

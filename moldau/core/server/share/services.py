@@ -12,6 +12,7 @@ from moldau.core.coordinators.share.config import ShareConfig
 from moldau.core.coordinators.share.coordinator import ShareCoordinator
 from moldau.core.server.share.dead_letter_topics import DeadLetterTopics
 from moldau.core.server.share.group_state import ShareGroupStates
+from moldau.core.server.share.lost_state import LostStateCheck
 from moldau.core.server.share.persister import StatePersister
 from moldau.core.server.share.sessions import ShareSessions
 from moldau.core.server.share.share_partition import ShareEnvironment
@@ -51,11 +52,12 @@ class ShareServices:
         self.coordinator = ShareCoordinator(config, clock, call_soon)
         self.persister = StatePersister(self.coordinator, controller, replicas, clock, config.state_timeout_ms)
         self.states = ShareGroupStates(groups, self.persister)
-        topics = DeadLetterTopics(controller, replicas, view, clock, self.counters)
+        topics = self.dead_letter_topics = DeadLetterTopics(controller, replicas, view, clock, self.counters)
         self.sessions = ShareSessions(
             config, ShareEnvironment(clock, call_soon, env.cold_reads, self.persister, topics, self.counters)
         )
-        self.ticks = (self.coordinator.tick, self.persister.tick, self.sessions.tick)
+        lost_state = LostStateCheck(groups, self.persister)
+        self.ticks = (self.coordinator.tick, self.persister.tick, self.sessions.tick, lost_state.tick)
 
     def on_image(self, image: MetadataImage) -> None:
         self.coordinator.image = image

@@ -161,7 +161,9 @@ def test_replicas_that_a_running_leader_left_behind_do_not_become_eligible_when_
 
 
 def test_a_controller_is_kept_for_snapshots() -> None:
-    decision = broker_registration.decide_controller_registration(ControllerRegistrationRequest(5, b"c" * 16))
+    decision = broker_registration.decide_controller_registration(
+        with_brokers(), ControllerRegistrationRequest(5, b"c" * 16)
+    )
     image = replayed(EMPTY, decision.records)
     assert image.kept["controller", 5].incarnation_id == b"c" * 16
 
@@ -169,7 +171,7 @@ def test_a_controller_is_kept_for_snapshots() -> None:
 def test_a_controller_with_an_unknown_security_protocol_is_not_registered() -> None:
     listeners = [controller_registration.Listener("CONTROLLER", "localhost", 9093, -1)]
     decision = broker_registration.decide_controller_registration(
-        ControllerRegistrationRequest(5, b"c" * 16, listeners=listeners)
+        with_brokers(), ControllerRegistrationRequest(5, b"c" * 16, listeners=listeners)
     )
     assert decision.records == []
     assert decision.answer == Refusal(ErrorCode.INVALID_REGISTRATION, "Unknown security protocol -1")

@@ -13,6 +13,8 @@ from moldau.core.metadata.configs.resource_configs import (
 
 # As Apache Kafka 4.3.1 describes them.
 GROUPS = {
+    "errors.deadletterqueue.copy.record.enable": "false",  # KIP-1191
+    "errors.deadletterqueue.topic.name": "",  # KIP-1191
     "consumer.assignment.interval.ms": "1000",
     "consumer.heartbeat.interval.ms": "5000",
     "consumer.session.timeout.ms": "45000",

@@ -205,7 +205,7 @@ def test_nodes_without_tenants_cannot_join() -> None:
     assert broker_registration.registration_problem(CLUSTER, broker, heard=False) is None
     assert broker_registration.registration_problem(TWO, broker, heard=False) == refused
     controller = ControllerRegistrationRequest(5, b"c" * 16)
-    assert broker_registration.decide_controller_registration(controller, has_tenants=True).answer == refused
+    assert broker_registration.decide_controller_registration(TWO, controller).answer == refused
     downgrade = features.FeatureUpdate(TENANT_VERSION, 0, features.UpgradeType.UNSAFE_DOWNGRADE)
     assert features.decide_update(TWO, [downgrade], 1).answer is not None
 

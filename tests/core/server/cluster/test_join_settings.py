@@ -60,7 +60,7 @@ def test_fixed_controllers_are_named_with_their_ids() -> None:
         (
             {"levels": {"metadata.version": 30, "share.version": 1, "streams.version": 1}},
             5,
-            "downgrade --feature share.version=0 --feature streams.version=0",
+            "downgrade --feature streams.version=0",
         ),
         ({"levels": {"metadata.version": 33}}, 5, r"downgrade --feature metadata\.version=30"),
     ],

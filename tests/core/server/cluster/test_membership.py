@@ -98,8 +98,8 @@ def test_a_node_takes_no_vote_in_a_cluster_whose_features_it_does_not_serve(
     with InProcessBroker(tmp_path) as broker:
         controller = broker.broker.controller
         assert controller.quorum.may_join()
-        broker.on_loop(lambda: controller.writer.append([FeatureLevelRecord(name="share.version", feature_level=1)]))
-        wait_until("the feature is there", lambda: "share.version" in controller.image.features)
+        broker.on_loop(lambda: controller.writer.append([FeatureLevelRecord(name="streams.version", feature_level=1)]))
+        wait_until("the feature is there", lambda: "streams.version" in controller.image.features)
         assert not controller.quorum.may_join()
         assert "cannot become a voter (this release does not support the cluster's features: moldau " in caplog.text
 

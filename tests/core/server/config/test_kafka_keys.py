@@ -42,7 +42,7 @@ def test_kafka_settings_are_recognized(key: str, known: bool) -> None:
         ("zookeeper.connect", "ZooKeeper was removed"),
         ("inter.broker.protocol.version", "replication between nodes"),
         ("log.message.format.version", "it was removed from Kafka"),
-        ("group.share.max.size", "share groups"),
+        ("share.coordinator.threads", "share groups"),
         ("telemetry.max.bytes", "client telemetry are not supported"),
         ("request.timeout.ms", "Moldau has no equivalent"),
     ],
