@@ -8,6 +8,8 @@
 - An Apache Kafka controller ignores groups. While such a controller is active, only the user's own ACLs apply to the
   admin requests that brokers forward to it.
 - The user with which nodes log in to each other needs `cluster-action` on the cluster, or must be a super user.
+  That right also permits writing to topics with `errors.deadletterqueue.group.enable=true`. To report the lag of groups
+  on other brokers' partitions, it needs `describe` on their topics.
 
 Implementation:
 Pure. ACLs are indexed by resource, so a decision looks only at those of the name, its prefixes and "*".

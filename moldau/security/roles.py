@@ -14,6 +14,8 @@
 | `connector` | `--worker-group` | `worker_group` | `GROUP-offsets`, and the ids `GROUP-NAME-*` and `GROUP-NAME@*` |
 | `event-store` | `--topic` | `topics` | its topics, its transactional ids, and the groups of its subscriptions |
 
+A `reader` can consume in a consumer group or a share group. It needs no right on a share group's dead-letter topic.
+
 Only source connectors need `--worker-group`. A worker of a Connect cluster needs more than the role `connector`.
 `--name` defaults to the user's name, and `--worker-group` to `connect`. An event store's topics are `TOPIC`, and
 `TOPIC` followed by `-snapshots`, `-keys`, `-parked`, `-processes` or `-turns`. An operator grants a role to `red/alice`

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.base.pending import Pending
 from moldau.core.coordinators.pending_results import map_pending
 from moldau.core.protocol.api_keys import ApiSpec
 from moldau.core.server.audit.login_events import peer_fields
@@ -86,7 +87,10 @@ def _audit_denials(api: ApiSpec, handler: Handler, trail: AuditEventQueue) -> Ha
                 tell(ctx, denials)
             return given
 
-        return map_pending(answer, look)
+        result = map_pending(answer, look)
+        if isinstance(result, Pending):
+            result.weight = answer.weight
+        return result
 
     def tell(ctx: RequestContext, denials: list[Denial]) -> None:
         denied = [

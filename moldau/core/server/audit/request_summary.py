@@ -15,6 +15,7 @@ from moldau.core.base.ids import ZERO_UUID, uuid_text
 from moldau.core.base.options import Option
 from moldau.core.metadata.configs.config_alteration import AlterConfigOp
 from moldau.core.metadata.configs.config_records import topic_options
+from moldau.core.metadata.configs.resource_configs import group_options
 from moldau.core.metadata.image.metadata_image import ResourceType
 from moldau.core.protocol.schema import FieldSpec, schema_of
 from moldau.core.server.config.node_config import options
@@ -119,7 +120,7 @@ def is_safe_to_log(field: FieldSpec) -> bool:
 
 @cache
 def _options() -> Mapping[str, Option]:
-    return {**options(), **topic_options()}
+    return {**options(), **topic_options(), **group_options()}
 
 
 def _setting(name: str, value: str, *, of_tenant: bool) -> str | None:

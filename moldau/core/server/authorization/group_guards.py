@@ -45,6 +45,7 @@ from moldau.core.server.authorization.denied_topics import (
 from moldau.core.server.authorization.topic_guards import serve_allowed_topics
 from moldau.core.server.dispatch.api_registry import Handler
 from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.find_coordinator import SHARE, SHARE_SINCE
 from moldau.security.acl import AclOperation, AclResourceType
 
 DENIED = ErrorCode.GROUP_AUTHORIZATION_FAILED
@@ -142,12 +143,16 @@ def _fetch_topics(ctx: RequestContext, ask: AccessCheck, asked: Any, fetch: Any)
 
 
 def find_coordinator(handler: Handler, ctx: RequestContext, request: FindCoordinatorRequest, version: int) -> Any:
-    """DESCRIBE on the group or transactional id."""
+    """DESCRIBE on the group or transactional id. CLUSTER_ACTION for a share-partition."""
     ask = AccessCheck(ctx)
     kind = KEY_TYPES.get(request.key_type)
     if kind is None:
-        ask.require_cluster(AclOperation.CLUSTER_ACTION)
-        return handler(ctx, request, version)
+        if request.key_type == SHARE and version >= SHARE_SINCE and not ask.cluster(AclOperation.CLUSTER_ACTION):
+            error = (ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "Cluster authorization failed.")
+            return FindCoordinatorResponse(
+                coordinators=[Coordinator(key, -1, "", -1, *error) for key in request.coordinator_keys]
+            )
+        return handler(ctx, request, version)  # it rejects unknown key types
     code = DENIED if kind == AclResourceType.GROUP else ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
     if version < KEYS_SINCE:
         if ask.may(AclOperation.DESCRIBE, kind, request.key):

@@ -1,7 +1,7 @@
 """ACL checks that handlers make themselves, for topics that the request does not name.
 
-Fetch checks on each read, because a session can outlive a permission. ConsumerGroupHeartbeat checks the topics that
-match a regular expression.
+Fetch and ShareFetch check on each read, because a session can outlive a permission. ConsumerGroupHeartbeat checks the
+topics that match a regular expression.
 """
 
 from __future__ import annotations
@@ -37,3 +37,10 @@ def may_read(ctx: RequestContext, topic: str, topic_id: bytes, *, follower: bool
             return True
         topic = image.name
     return AccessCheck(ctx).topic(AclOperation.READ, topic)
+
+
+def denial_of(ctx: RequestContext, topic_id: bytes) -> ErrorCode:
+    """The error for a topic that `may_read` has denied. To a tenant, a foreign topic does not exist."""
+    tenant = ctx.tenant
+    is_foreign = tenant is not None and tenant.own_topic(ctx.image.topics_by_id[topic_id].name) is None
+    return ErrorCode.UNKNOWN_TOPIC_ID if is_foreign else DENIED

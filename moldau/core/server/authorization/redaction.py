@@ -17,7 +17,7 @@ from msgspec import Struct
 from msgspec.structs import astuple, force_setattr
 
 from moldau.core.base.errors import ErrorCode, InvariantBroken
-from moldau.core.coordinators.pending_results import map_pending
+from moldau.core.base.pending import Pending
 from moldau.core.protocol.api_keys import ApiSpec
 from moldau.core.protocol.schema import cache_by_type, schema_of
 from moldau.core.server.authorization.visibility import ENTITIES, NameVisibility, visibility_for
@@ -26,6 +26,7 @@ from moldau.core.server.dispatch.context import RequestContext
 from moldau.security.acl import AclResourceType
 
 _TOPIC = re.compile(r"[A-Za-z0-9._-]+")
+_CODE_OF_MESSAGE = {"error_message": "error_code", "acknowledge_error_message": "acknowledge_error_code"}
 
 
 class NameFields(NamedTuple):
@@ -34,8 +35,7 @@ class NameFields(NamedTuple):
     own: tuple[tuple[str, AclResourceType], ...]  # fields that are names
     lists: tuple[tuple[str, AclResourceType], ...]  # fields that are lists of names
     inside: tuple[tuple[str, bool, NameFields], ...]  # nested structs: field, is a list, their layout
-    has_message: bool  # it has an error message
-    has_code: bool
+    messages: tuple[tuple[str, str], ...]  # error messages, each with the field of its code, if there is one
 
 
 @cache_by_type
@@ -55,11 +55,10 @@ def name_fields(message: type) -> NameFields | None:
         kind = ENTITIES.get(field.entity or item.entity or "brokerId")
         if kind is not None:
             (own if field.item is None else lists).append((field.name, kind))
-    known = {field.name for field in fields}
-    has_message = "error_message" in known
-    if not (own or lists or inside or has_message):
+    messages = [(field.name, _CODE_OF_MESSAGE[field.name]) for field in fields if field.name in _CODE_OF_MESSAGE]
+    if not (own or lists or inside or messages):
         return None
-    return NameFields(tuple(own), tuple(lists), tuple(inside), has_message, "error_code" in known)
+    return NameFields(tuple(own), tuple(lists), tuple(inside), tuple(messages))
 
 
 def names_of(places: NameFields | None, part: Any) -> Iterator[tuple[AclResourceType, str]]:
@@ -119,8 +118,10 @@ class ResponseRedactor:
             left = [each for each in value if self.redact(each, inner)]
             if len(left) != len(value):
                 force_setattr(part, field, left)
-        if places.has_message and part.error_message and not self._text_allowed(part.error_message):
-            part.error_message = ErrorCode(part.error_code).name if places.has_code else None
+        for field, code in places.messages:
+            text = getattr(part, field)
+            if text and not self._text_allowed(text):
+                setattr(part, field, ErrorCode(getattr(part, code)).name if hasattr(part, code) else None)
         return True
 
     def _may_be_named(self, kind: AclResourceType, name: str) -> bool:
@@ -190,6 +191,11 @@ def with_redaction(api: ApiSpec, handler: Handler) -> Handler:
                 ResponseRedactor(visibility, requested, ctx.image.topics_by_name, before).redact(answer, places)
             return answer
 
-        return map_pending(handler(ctx, request, version), redacted)
+        answer = handler(ctx, request, version)
+        if not isinstance(answer, Pending):
+            return redacted(answer)
+        result = answer.map(redacted)
+        result.weight = answer.weight  # a ShareFetch holds its records while it waits
+        return result
 
     return redacting

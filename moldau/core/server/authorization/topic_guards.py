@@ -97,7 +97,7 @@ def produce(handler: Handler, ctx: RequestContext, request: ProduceRequest, vers
         refused, request.topic_data = request.topic_data, []  # unknown topic ids are rejected too
     else:
         code = DENIED
-        refused = remove_denied_topics(ctx, request, partial(ask.topic, AclOperation.WRITE))
+        refused = remove_denied_topics(ctx, request, partial(_is_writable, ctx, ask))
     if not refused:
         return handler(ctx, request, version)
     for topic in refused:
@@ -112,6 +112,15 @@ def produce(handler: Handler, ctx: RequestContext, request: ProduceRequest, vers
     if answer is NO_RESPONSE or request.acks == 0:
         raise CloseConnection(f"acks=0 was rejected: {code.name}")
     return map_pending(answer, add)
+
+
+def _is_writable(ctx: RequestContext, ask: AccessCheck, topic: str) -> bool:
+    """Brokers produce dead letters to each other, and need no more than CLUSTER_ACTION."""
+    return ask.topic(AclOperation.WRITE, topic) or (
+        topic in ctx.image.topics_by_name
+        and ctx.config_view.log_config(ctx.image, topic).takes_dead_letters
+        and ask.cluster(AclOperation.CLUSTER_ACTION)
+    )
 
 
 def install_produce_fast_path(table: DispatchTable) -> None:

@@ -30,6 +30,7 @@ log = logging.getLogger("moldau.server")
 HEADER_BYTES_MAX = 64 * KIB
 SASL_HANDSHAKE_KEY = 17
 SASL_AUTHENTICATE_KEY = 36
+SHARE_FETCH_KEY = 78
 
 
 class PreAuthDispatchTable(DispatchTable):
@@ -107,12 +108,12 @@ class SaslSession(ClientSession):
         """The client did not re-authenticate in time: allow only SASL until it does.
 
         Earlier requests still get their responses, as in Kafka: a SaslHandshake may be queued after a waiting
-        JoinGroup. A waiting Fetch would keep reading without valid credentials, so it closes the connection. That never
-        hits a client that re-authenticates in time, because its waits are capped.
+        JoinGroup. A waiting Fetch or ShareFetch would keep reading without valid credentials, so it closes the
+        connection. That never hits a client that re-authenticates in time, because its waits are capped.
         """
         self._shut_gate()
-        if any(endpoint is not None and endpoint.api.key == FETCH for _, _, endpoint in self._responses.queue):
-            log.info("closing %s: its SASL session expired while a Fetch was waiting", self.peer_host)
+        if any(endpoint and endpoint.api.key in (FETCH, SHARE_FETCH_KEY) for _, _, endpoint in self._responses.queue):
+            log.info("closing %s: its SASL session expired while a fetch was waiting", self.peer_host)
             self.close()
 
     def _dispatch(self, view: memoryview, start: int, end: int) -> None:

@@ -57,6 +57,8 @@ from tests.support.fuzzing.authorization_probe import Asked, Leak, served
 from tests.support.scale import amount
 from tests.support.security.authorized_broker import ME, SETTINGS, STRANGER, allow, withdraw
 from tests.support.wire.connection import Wire
+from tests.support.wire.share_member import ShareMember
+from tests.support.wire.simple_requests import wait_for_topic
 
 HIDDEN_TOPICS = ["hidden.orders", "hidden.payments"]
 HIDDEN = [*HIDDEN_TOPICS, "hidden-group", "hidden-transaction", "hidden-user"]
@@ -69,6 +71,7 @@ NAMES = [
     SHOWN,
     GROUP,
     f"{GROUP}-2",
+    f"{GROUP}-3",
     TRANSACTION,
     COLLIDING,
     "own-group",
@@ -80,7 +83,11 @@ NAMES = [
     *HIDDEN[:1],
     HIDDEN[2],
 ]
-LIMITS = {"group.min.session.timeout.ms": "1", "moldau.metrics.listener": "127.0.0.1:0"}
+LIMITS = {
+    "group.min.session.timeout.ms": "1",
+    "moldau.metrics.listener": "127.0.0.1:0",
+    "group.share.assignment.interval.ms": "0",
+}
 
 
 def member(wire: Wire, group: str, topic: str) -> None:
@@ -147,6 +154,7 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessBroker
             member(wire, HIDDEN[2], HIDDEN_TOPICS[0])
             member(wire, GROUP, HIDDEN_TOPICS[1])
             new_member(wire, f"{GROUP}-2", HIDDEN_TOPICS[1])
+            ShareMember(wire, f"{GROUP}-3", wait_for_topic(wire, HIDDEN_TOPICS[1])).join()
             transact(wire, HIDDEN[3], HIDDEN_TOPICS[0])
             transact(wire, TRANSACTION, HIDDEN_TOPICS[1])
             user = ScramCredentialUpsertion(HIDDEN[4], 1, 4096, b"salt", b"x" * 32)

@@ -32,6 +32,7 @@ from tests.support.clients.group_members import wait_until
 from tests.support.manual_clock import ManualClock
 from tests.support.security.sasl_logins import by_scram
 from tests.support.wire.connection import Closed, Wire, frame
+from tests.support.wire.share_member import ShareMember
 from tests.support.wire.simple_requests import fetch_request, new_topic
 
 USERS = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="secret" user_bob="b";'
@@ -249,14 +250,18 @@ def test_a_session_is_renewed_behind_a_join_that_outlasts_it(broker: InProcessBr
         assert served(wire)
 
 
-def test_a_fetch_does_not_outlast_the_session(broker: InProcessBroker) -> None:
+@pytest.mark.parametrize("api", ["Fetch", "ShareFetch"])
+def test_a_fetch_does_not_outlast_the_session(broker: InProcessBroker, api: str) -> None:
     """A Fetch may be asked to wait for days: it must not go on reading for somebody whose right has ended."""
     with broker.connect() as wire, broker.connect() as writer:
         for each in (wire, writer):
             handshake(each)
             token(each, ALICE)
         topic = new_topic(writer)
-        wire.send(fetch_request(topic, max_wait_ms=60_000), 12)
+        if api == "Fetch":
+            wire.send(fetch_request(topic, max_wait_ms=60_000), 12)
+        else:
+            wire.send(ShareMember(wire, "workers", topic).join().fetch_request(wait_ms=60_000), 2)
         sessions = broker.broker.listeners.clients._sessions
         wait_until("it waits", lambda: broker.on_loop(lambda: any(each._responses.queue for each in sessions)))  # type: ignore[attr-defined]
         broker.on_loop(lambda: [each._session_expired() for each in list(sessions)])  # type: ignore[attr-defined]
