@@ -16,6 +16,7 @@ from pathlib import Path
 
 from moldau.client.admin import tenants, users
 from moldau.client.config import Connection
+from moldau.core.base.clock import Clock
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from moldau.security.tenants.settings import ADMINS
 from tests.support.brokers.cluster import Cluster
@@ -107,11 +108,15 @@ def _add_listener(node: MoldauBroker) -> int:
 
 @contextmanager
 def tenant_broker(
-    directory: Path, settings: Mapping[str, str] | None = None, names: Sequence[str] = TENANTS
+    directory: Path,
+    settings: Mapping[str, str] | None = None,
+    names: Sequence[str] = TENANTS,
+    *,
+    clock: Clock | None = None,
 ) -> Iterator[Site]:
     """One broker in this process."""
     listeners = {"listeners": "SASL_PLAINTEXT://127.0.0.1:0"}
-    with InProcessBroker(directory, {**listeners, **SETTINGS, **(settings or {})}) as broker:
+    with InProcessBroker(directory, {**listeners, **SETTINGS, **(settings or {})}, clock=clock) as broker:
         yield _with_tenants(Site(broker, [broker.port]), names)
 
 

@@ -1,6 +1,6 @@
 """The users of the isolation test. Every response that one of them gets is searched for the others' secrets.
 
-Each party has a topic, two groups, a transactional id, a user, an ACL and a quota named `orders`, and the same again
+Each party has a topic, three groups, a transactional id, a user, an ACL and a quota named `orders`, and the same again
 named after its marker. Its records, offset metadata, assignments and client id contain the marker too.
 """
 
@@ -19,6 +19,7 @@ from tests.support.wire.connection import Closed, Wire
 from tests.tenants.messages import BY_NAME, build, errors, leaves, texts
 
 SAME = "orders"
+SHARE_GROUP, WORKER = f"{SAME}-share", "worker"  # the group and member of each party's share session
 LONG_MS = 900_000  # nothing expires during a test
 PATIENCE_S = 30.0
 TOPIC, GROUP = 2, 32  # config resource types
@@ -28,6 +29,11 @@ SETTINGS = {
     "group.consumer.session.timeout.ms": str(LONG_MS),
     "group.consumer.max.session.timeout.ms": str(LONG_MS),
     "group.consumer.assignment.interval.ms": "0",
+    "group.share.session.timeout.ms": str(LONG_MS),
+    "group.share.max.session.timeout.ms": str(LONG_MS),
+    "group.share.assignment.interval.ms": "0",
+    "share.coordinator.state.topic.num.partitions": "1",
+    "connections.max.idle.ms": str(2 * LONG_MS),
     "offsets.topic.num.partitions": "1",
     "transaction.state.log.num.partitions": "3",
 }
@@ -155,6 +161,11 @@ class Party(Client):
         self.session_epoch = 0
         self._session_node = 0
         self._numbers = itertools.count()
+        self._worker = Client(site, user, marker, first)  # a share session ends with its connection
+
+    def close(self) -> None:
+        super().close()
+        self._worker.close()
 
     def request(self, api: str, version: int, name: str = SAME, /, **values: Any) -> Any:
         """A request in which every topic, group and transactional id is `name`."""
@@ -186,6 +197,7 @@ class Party(Client):
             self.members[name] = self.join(name)
             self.do("OffsetCommit", 8, name, member_id=self.members[name], generation_id_or_member_epoch=1)
             self.do("ConsumerGroupHeartbeat", 1, f"{name}-next", **self.subscription(name))
+            self.do("ShareGroupHeartbeat", 1, self.share_group(f"{name}-share", name), **self.subscription(name))
             self.do("IncrementalAlterConfigs", 1, **self.setting(GROUP, name))
             open_one = self.transactions[name] = self.begin(name, name, partition=1)
             batch = transactional(self.marker, open_one)
@@ -196,6 +208,7 @@ class Party(Client):
                 self.do("AlterClientQuotas", 1, **self.quota(kind, name))
             self.tokens.append(self.do("CreateDelegationToken", 3, **self.token_fields()))
         self._open_session()
+        assert self._advance_share_session()
 
     def secrets(self) -> list[bytes]:
         words = [self.marker, self.retention, *(token.token_id for token in self.tokens), *self.members.values()]
@@ -246,6 +259,20 @@ class Party(Client):
             "subscribed_topic_names": topic,
         }
 
+    def share_group(self, group: str, topic: str = SAME) -> str:
+        """Create an empty one that starts at the first record of partition 0."""
+        self.do("AlterShareGroupOffsets", 0, topic, groupId=group, start_offset=0)
+        return group
+
+    def share_fields(self, group: str) -> dict[str, Any]:
+        """Of a ShareFetch that opens a session."""
+        return {"groupId": group, "member_id": WORKER, "acknowledgement_batches": [], "forgotten_topics_data": []}
+
+    def open_share_sessions(self, group: str) -> None:
+        """On every node, so that the next epoch is 1. The member keeps its records."""
+        for node in self.nodes:
+            self.ask("ShareFetch", self.request("ShareFetch", 1, **self.share_fields(group), topics=[]), 1, node)
+
     def init_producer(self, id: str) -> Transaction:
         given = self.do("InitProducerId", 4, id, transaction_timeout_ms=LONG_MS)
         return Transaction(id, given.producer_id, given.producer_epoch)
@@ -293,11 +320,16 @@ class Party(Client):
         assert self.session_id
 
     def session_is_intact(self) -> bool:
-        """Whether the fetch session exists, and nobody else has advanced its epoch."""
+        """Whether the fetch session and the share session exist, and nobody else has advanced their epochs."""
         self.session_epoch += 1
         session = {"session_id": self.session_id, "session_epoch": self.session_epoch}
         request = self.request("Fetch", 13, **self.fetch_fields(), **session, topics=[])
-        return not errors(self.ask("Fetch", request, 13, self._session_node))
+        return not errors(self.ask("Fetch", request, 13, self._session_node)) and self._advance_share_session()
+
+    def _advance_share_session(self) -> bool:
+        fields = self.share_fields(SHARE_GROUP)
+        request = self.request("ShareFetch", 1, **fields, share_session_epoch=self.session_epoch, topics=[])
+        return not errors(self._worker.send("ShareFetch", request, 1))
 
 
 def transactional(value: str, transaction: Transaction) -> bytes:

@@ -10,9 +10,10 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from moldau.core.base.errors import ErrorCode as E
-from moldau.core.base.ids import ZERO_UUID
+from moldau.core.base.ids import ZERO_UUID, uuid_text
+from moldau.core.coordinators.share.in_flight import ACCEPT
 from moldau.security.tenants.settings import TENANT_RESOURCE
-from tests.tenants.parties import GROUP, LONG_MS, SAME, TOPIC, Party, transactional
+from tests.tenants.parties import GROUP, LONG_MS, SAME, SHARE_GROUP, TOPIC, Party, transactional
 
 DENIED = E.CLUSTER_AUTHORIZATION_FAILED
 BROKER, BROKER_LOGGER = 4, 8
@@ -135,6 +136,9 @@ constant("ListPartitionReassignments", Case(), Case(topics=None))
 def _find_coordinator(party: Party, version: int) -> Cases:
     for kind in (0, 1) if version else (0,):
         yield Case(shows=[SAME] if version >= 4 else [], key=SAME, coordinator_keys=SAME, key_type=kind)
+    if version >= 6:
+        key = f"{SHARE_GROUP}:{uuid_text(party.topic_ids[SAME])}:0"
+        yield Case(shows=[key], error=DENIED, coordinator_keys=key, key_type=2)
 
 
 @sample("JoinGroup")
@@ -186,7 +190,7 @@ def _describe_groups(party: Party, version: int) -> Cases:
 
 @sample("ListGroups")
 def _list_groups(party: Party, version: int) -> Cases:
-    yield Case(shows=party.names, states_filter=[], types_filter=[])
+    yield Case(shows=[*party.names, SHARE_GROUP], states_filter=[], types_filter=[])
 
 
 @sample("ConsumerGroupHeartbeat")
@@ -208,6 +212,59 @@ def _describe_consumer_groups(party: Party, version: int) -> Cases:
     yield Case(f"{SAME}-next", shows=[party.marker, party.topic_ids[SAME]])
     yield Case(shows=[SAME], error=E.GROUP_ID_NOT_FOUND)
 
+
+# Share groups
+
+
+@sample("ShareGroupHeartbeat")
+def _share_heartbeat(party: Party, version: int) -> Cases:
+    fields = party.subscription(SAME)
+    yield Case(party.share_group(party.fresh()), shows=[party.topic_ids[SAME]], **fields)
+    yield Case(shows=[SAME], error=E.GROUP_ID_NOT_FOUND, **fields)
+    yield Case("", error=E.INVALID_REQUEST, **fields)
+
+
+@sample("ShareGroupDescribe")
+def _describe_share_groups(party: Party, version: int) -> Cases:
+    yield Case(SHARE_GROUP, shows=[party.marker, party.topic_ids[SAME]], include_authorized_operations=True)
+    yield Case(shows=[SAME], error=E.GROUP_ID_NOT_FOUND)
+    yield Case("", error=E.INVALID_GROUP_ID)
+
+
+@sample("ShareAcknowledge")
+def _acknowledge(party: Party, version: int) -> Cases:
+    group = party.share_group(party.fresh())
+    fields = party.share_fields(group)
+    party.do("ShareFetch", version, shows=[party.marker], **fields, max_records=1, batch_size=1, max_wait_ms=LONG_MS)
+    party.open_share_sessions(group)
+    del fields["acknowledgement_batches"]
+    yield Case(shows=[party.topic_ids[SAME]], **fields, share_session_epoch=1, acknowledge_types=ACCEPT)
+
+
+@sample("ShareFetch")
+def _share_fetch(party: Party, version: int) -> Cases:
+    yield from _acknowledge(party, version)
+    fields = party.share_fields(party.fresh()) | {"max_records": 1, "forgotten_topics_data__partitions": 1}
+    del fields["forgotten_topics_data"]
+    yield Case(shows=[party.topic_ids[SAME]], error=E.UNKNOWN_TOPIC_OR_PARTITION, **fields, partition_index=9)
+
+
+@sample("DescribeShareGroupOffsets")
+def _describe_share_offsets(party: Party, version: int) -> Cases:
+    yield Case(shows=[party.topic_ids[SAME]], groupId=SHARE_GROUP, partitions=0)
+    yield Case(SHARE_GROUP, shows=[party.topic_ids[SAME]], topics=None)
+
+
+@sample("AlterShareGroupOffsets", "DeleteShareGroupOffsets")
+def _change_share_offsets(party: Party, version: int) -> Cases:
+    yield Case(shows=[party.topic_ids[SAME]], groupId=party.share_group(party.fresh()))
+    yield Case(error=E.NON_EMPTY_GROUP, groupId=SHARE_GROUP)
+    yield Case(error=E.INVALID_GROUP_ID, groupId="")
+
+
+for _verb in ("Initialize", "Read", "Write", "Delete"):
+    constant(f"{_verb}ShareGroupState", Case(error=DENIED, group_id=SHARE_GROUP))
+constant("ReadShareGroupStateSummary", Case(error=DENIED, group_id=SHARE_GROUP))
 
 # Transactions
 

@@ -37,6 +37,11 @@ def _snapshot(root: Party, without: str) -> Snapshot:
                 found["records", topic.name] = repr(list(_records(root, topic)))
     groups = _on_all(root, "ListGroups", 5, states_filter=[], types_filter=[])
     for group in (each for listed in groups for each in listed.groups if is_kept(each.group_id)):
+        if group.group_type == "share":
+            found["group", group.group_id] = repr(root.do("ShareGroupDescribe", 1, group.group_id).groups)
+            offsets = root.do("DescribeShareGroupOffsets", 0, group.group_id, topics=None)
+            found["offsets", group.group_id] = repr(offsets.groups)
+            continue
         api = ("ConsumerGroupDescribe", 1) if group.group_type == "consumer" else ("DescribeGroups", 5)
         found["group", group.group_id] = repr(root.do(*api, group.group_id).groups)
         found["offsets", group.group_id] = repr(root.do("OffsetFetch", 7, group.group_id, topics=None).topics)

@@ -11,14 +11,16 @@ from moldau.core.protocol.schema import FieldSpec
 from tests.support.brokers.cluster import Cluster
 from tests.support.tenants import ROOT, Site
 from tests.tenants.messages import BY_NAME, errors, places, replaced, texts
-from tests.tenants.parties import BUSY, SAME, Client, Leak, Party
+from tests.tenants.parties import BUSY, SAME, SHARE_GROUP, WORKER, Client, Leak, Party
 from tests.tenants.samples import ANY_ACL, SAMPLES, Case
 from tests.tenants.snapshot import settled_snapshot
 
 # Words that no message or setting contains.
 TENANTS = FIRST, SECOND = ("crimson", "cobalt")
 NOBODY = "nobody"  # a tenant that does not exist
-READING = ("Describe", "List", "Metadata", "Fetch", "OffsetFetch", "ConsumerGroupDescribe", "FindCoordinator")
+READING = ("Describe", "List", "Metadata", "Fetch", "OffsetFetch", "FindCoordinator")
+READING += ("ConsumerGroupDescribe", "ShareGroupDescribe")
+INTERNAL_TOPICS = ("__consumer_", "__transaction_", "__share_")
 UNKNOWN_ID, UNKNOWN_NUMBER = bytes(range(16)), 1_999_999_999
 
 
@@ -59,7 +61,7 @@ class World:
             self.first.do("CreateAcls", 3, **self.first.acl(name, kind, "trusted", operation=2))
         cluster_id = self.root.do("DescribeCluster", 1).cluster_id
         for own, other in ((self.first, self.second), (self.second, self.first)):
-            words = (other.tenant, f"{own.tenant}.", f"{own.tenant}/", cluster_id, "__consumer_", "__transaction_")
+            words = (other.tenant, f"{own.tenant}.", f"{own.tenant}/", cluster_id, *INTERNAL_TOPICS)
             other_id = other.do("DescribeCluster", 1).cluster_id
             own.forbidden = [*other.secrets(), *self.root.secrets(), other_id.encode(), *map(str.encode, words)]
             own.forbidden_producers = {
@@ -97,7 +99,7 @@ class World:
         }
         lost = [party.user for party in self.parties if party is not actor and not party.session_is_intact()]
         if changes or lost:
-            raise Changed(f"{actor.tenant} changed {changes} and the fetch sessions of {lost}")
+            raise Changed(f"{actor.tenant} changed {changes} and the sessions of {lost}")
 
     def own_requests(self, party: Party, api: str, version: int) -> None:
         """Raises Failed or Leak."""
@@ -155,7 +157,7 @@ class World:
         elif field.name == "replica_id":
             probes = [Probe(node) for node in (1, 2, -2)]
         elif field.name == "member_id":
-            probes = [Probe(other.members[SAME], "unknown-member"), Probe(root.members[SAME], "unknown-member")]
+            probes = [Probe(party.members[SAME], "x" * len(party.members[SAME])) for party in (other, root)]
         elif kind == "string":
             # Other fields, such as a reason, do not select anything: the first request may use up what both name.
             selects = field.entity or field.name in ("resource_name", "resource_name_filter", "key", "coordinator_keys")
@@ -184,6 +186,8 @@ class World:
             varied = replaced(request, path, value)
             if field.name == "session_id":
                 varied = replaced(varied, ("session_epoch",), self.second.session_epoch + 1)
+            if getattr(request, "share_session_epoch", 0):
+                self.first.open_share_sessions(request.group_id)
             self._remember_names(varied)
             response = client.send(api, varied, version)
             return response and errors(response)
@@ -212,9 +216,12 @@ class World:
             "session_epoch": -1,
             **transaction.fields(),
         }
+        if "Share" in api:
+            values |= {"group_id": f"{SECOND}.{SHARE_GROUP}", "member_id": WORKER, "share_session_epoch": -1}
+            values["group_ids"] = values["group_id"]
         for path, field in list(places(request, version)):
             is_name = field.entity in ("topicName", "groupId", "transactionalId")
-            value = f"{SECOND}.{SAME}" if is_name else values.get(field.name)
+            value = values.get(field.name, f"{SECOND}.{SAME}" if is_name else None)
             if value is not None:
                 request = replaced(request, path, [value] if field.item else value)
         self._remember_names(request)

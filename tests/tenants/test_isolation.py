@@ -10,8 +10,10 @@ from typing import Any
 
 import pytest
 
+from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.schema import message, string
 from moldau.core.server.dispatch.response_cache import ResponseCache
+from moldau.core.server.handlers.common import share_requests
 from moldau.core.server.tenants import declarations
 from moldau.core.server.tenants.fields import PLAIN
 from moldau.core.server.tenants.scope import TenantScope
@@ -136,6 +138,14 @@ def test_a_missing_check_of_topic_ids_is_found(world: World, plant: Callable[...
     plant(TenantScope, "is_foreign", lambda _scope, _id: False)
     with pytest.raises(Distinguishable, match="topic_id"):
         world.foreign_requests(api, world.served[api][-1], thorough=False)
+
+
+@pytest.mark.slow
+def test_a_share_session_that_reveals_topic_ids_is_found(world: World, plant: Callable[..., None]) -> None:
+    plant(share_requests, "denial_of", lambda _ctx, _id: ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+    for api in ("ShareFetch", "ShareAcknowledge"):
+        with pytest.raises(Distinguishable, match="topic_id"):
+            world.foreign_requests(api, world.served[api][-1], thorough=False)
 
 
 @pytest.mark.slow

@@ -6,7 +6,7 @@ time out. `moldau tenant delete` marks the tenant and waits until no broker list
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
@@ -23,9 +23,17 @@ GROUPS_AT_ONCE = 200
 
 
 class TenantPurge:
-    def __init__(self, groups: GroupCoordinator, transactions: TransactionCoordinator) -> None:
+    """`delete_share_group` removes a share group with its members and its state."""
+
+    def __init__(
+        self,
+        groups: GroupCoordinator,
+        transactions: TransactionCoordinator,
+        delete_share_group: Callable[[str], object],
+    ) -> None:
         self._groups = groups
         self._transactions = transactions
+        self._delete_share_group = delete_share_group
         self._tenants: Mapping[str, Tenant] = {}
         self._prefixes: tuple[str, ...] = ()
         self._pause_ms = PAUSE_MIN_MS
@@ -52,6 +60,9 @@ class TenantPurge:
         doomed = [each.group_id for each in groups if each.group_id.startswith(self._prefixes)]
         for group_id in doomed[:GROUPS_AT_ONCE]:
             self._pause_ms = PAUSE_MIN_MS
+            if self._groups.is_share_group(group_id):
+                self._delete_share_group(group_id)
+                continue
             # One of the two fails, depending on the group's type.
             when_complete(self._groups.describe(group_id), partial(self._delete, group_id))
             when_complete(self._groups.describe_consumers(group_id), partial(self._delete, group_id))

@@ -7,6 +7,7 @@
 | `max.storage.bytes` | Produce | `POLICY_VIOLATION` |
 | `max.connections` | a login | `SASL_AUTHENTICATION_FAILED`; a certificate's connection is closed |
 | `max.groups` | JoinGroup, ConsumerGroupHeartbeat | `GROUP_MAX_SIZE_REACHED` |
+| `max.groups` | ShareGroupHeartbeat, AlterShareGroupOffsets | `GROUP_MAX_SIZE_REACHED` |
 | `max.groups` | OffsetCommit | `POLICY_VIOLATION` |
 | `max.groups` | TxnOffsetCommit | `GROUP_AUTHORIZATION_FAILED` |
 | `max.producer.ids` | InitProducerId | `CLUSTER_AUTHORIZATION_FAILED` |

@@ -31,7 +31,7 @@ from moldau.core.server.network.response_queue import ResponseQueue
 from moldau.core.server.network.session_login import SessionLogin
 from moldau.core.server.quotas.throttling import apply_quotas
 from moldau.core.server.tenant_limits.account import PRODUCE, SMALL_BYTES
-from moldau.core.server.tenant_limits.throttling import apply_tenant_limits, limit_fetch
+from moldau.core.server.tenant_limits.throttling import CHARGED_APIS, apply_tenant_limits, limit_fetch
 
 if TYPE_CHECKING:
     from moldau.core.server.network.connections import ConnectionManager
@@ -342,7 +342,7 @@ class ClientSession(asyncio.BufferedProtocol):
             response = self._error_response(endpoint, ErrorCode.UNKNOWN_SERVER_ERROR, None)
         if quotas is not None and begun is not None:
             response = apply_quotas(ctx, quotas, endpoint, response, begun, self._mute)
-        if account is not None and (wait_ms or key == FETCH or endpoint.api.forwarded):
+        if account is not None and (wait_ms or key == FETCH or key in CHARGED_APIS):
             response = apply_tenant_limits(account, ctx, endpoint, response, wait_ms, self._mute)
         if not isinstance(response, Pending):
             if response is not NO_RESPONSE:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import uuid
+from functools import partial
 from typing import TYPE_CHECKING
 
 from moldau.core.base.ids import random_uuid
@@ -41,7 +42,9 @@ class Coordinators:
         )
         self.groups.configure_share_groups(env.configs.share)
         self.share = ShareServices(env, env.configs.share, controller, replicas, self.groups, view)
-        self._tenant_purge = TenantPurge(self.groups, self.transactions)
+        self._tenant_purge = TenantPurge(
+            self.groups, self.transactions, partial(self.share.states.delete_group, remove_members=True)
+        )
         self.ticks = (self.groups.tick, self.transactions.tick, *self.share.ticks, self._tenant_purge.tick)
 
     def image_changed(self, image: MetadataImage, before: MetadataImage) -> None:

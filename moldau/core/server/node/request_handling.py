@@ -99,6 +99,7 @@ class RequestHandling:
             replicas.peers.send if replicas.peers is not None and BROKER in config.process_roles else None,
         )
         controller.on_limit_reached = self.tenant_limits.rejected
+        coordinators.share.dead_letter_topics.tenant_limit_problem = self.tenant_limits.add_dead_letters
         self.auditor = create_auditor(configs.audit, services, table, (env.files, env.worker), env.random(4).hex())
         install_forwarding(table)
         if config.authorizer_class_name:

@@ -3,7 +3,7 @@
 | Quota | Above the limit |
 |---|---|
 | `producer_byte_rate`, `request_percentage` | The broker responds, then mutes the connection for a while (KIP-219). |
-| `consumer_byte_rate` | Fetch responses are empty. |
+| `consumer_byte_rate` | Fetch responses are empty. A ShareFetch acknowledges records, but acquires none. |
 | `controller_mutation_rate` | Partition changes fail with THROTTLING_QUOTA_EXCEEDED. Older clients are delayed. |
 | `connection_creation_rate` | New connections from the address are closed. |
 """
@@ -32,6 +32,7 @@ from moldau.core.metadata.security.tenant_quotas import ANY_USER, DEFAULT_USER
 from moldau.core.protocol.fetch_fast_path import SinglePartitionFetch
 from moldau.core.protocol.messages.fetch import FetchRequest
 from moldau.core.protocol.messages.produce import ProduceRequest
+from moldau.core.protocol.messages.share_fetch import ShareFetchRequest
 from moldau.core.protocol.produce_fast_path import SingleBatchProduce
 from moldau.core.server.quotas.rates import QuotaConfig, TokenBucket, WindowedRate
 from moldau.security.tenants.tenant import Tenant, tenant_of_principal
@@ -123,7 +124,25 @@ class ClientMeters:
                 return None
             if type(request) is SinglePartitionFetch:
                 request.metered = True
+        elif type(request) is ShareFetchRequest:
+            held_ms = self._limit_share_fetch(request)
         return held_ms, perf_counter_ns()
+
+    def _limit_share_fetch(self, request: ShareFetchRequest) -> int:
+        """Cap a ShareFetch, and return the throttle time for what the client has acquired before.
+
+        A throttle can outlast the locks of records. So it comes with an empty response, not with acquired records, and
+        not with a request that only acknowledges or renews.
+        """
+        metered, readable = self._find(FETCH), self._quotas.max_fetch_bytes(self.quota_identity)
+        if metered is None or readable is None or request.max_bytes <= 0 or request.max_records <= 0:
+            return 0
+        (limit, meter), now_ms = metered, self._clock.monotonic_ms()
+        wait_ms = meter.wait_ms(limit, now_ms)
+        if wait_ms:
+            meter.held(wait_ms, now_ms)
+        request.max_bytes = 0 if wait_ms else min(request.max_bytes, readable)
+        return wait_ms
 
     def record_request_time(self, held_ms: int, took_ns: int) -> int:
         """Charge the handling time of a request and return the throttle time."""
@@ -244,6 +263,11 @@ class ClientQuotaManager:
             meter.record(-size, now_ms)
             meter.held(wait_ms, now_ms)
         return wait_ms
+
+    def record_acquired(self, who: QuotaIdentity, size: int, now_ms: int) -> None:
+        """Charge a ShareFetch response. It is always sent; the client's next fetch is throttled for it."""
+        if metered := self.metered(FETCH, who, now_ms):
+            metered[1].record(size, now_ms)
 
     def mutations(self, who: QuotaIdentity, now_ms: int, *, strict: bool) -> MutationQuota:
         """The mutation quota for one request of a client."""

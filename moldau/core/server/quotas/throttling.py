@@ -12,6 +12,7 @@ from typing import Any
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.pending_results import map_pending
 from moldau.core.protocol.messages.fetch import FetchResponse
+from moldau.core.protocol.messages.share_fetch import ShareFetchResponse
 from moldau.core.replication.fetch_sessions import NO_SESSION, FetchSessionCache
 from moldau.core.server.dispatch.api_registry import FETCH, PRODUCE, ApiEndpoint
 from moldau.core.server.dispatch.context import RequestContext
@@ -47,6 +48,8 @@ def apply_quotas(
             wait_ms = quotas.read(client.quota_identity, bytes_read(value), wait_ms, clock.monotonic_ms())
             if wait_ms:
                 value = throttled_fetch_response(value, ctx.services.fetch_sessions)
+        elif type(value) is ShareFetchResponse:
+            quotas.record_acquired(client.quota_identity, bytes_read(value), clock.monotonic_ms())
         if wait_ms > decided_ms:
             mute(wait_ms)
         return endpoint.throttled(value, wait_ms) if wait_ms else value
@@ -57,7 +60,7 @@ def apply_quotas(
     return made
 
 
-def bytes_read(answer: FetchResponse) -> int:
+def bytes_read(answer: FetchResponse | ShareFetchResponse) -> int:
     return sum(len(part.records) for topic in answer.responses for part in topic.partitions if part.records)
 
 

@@ -9,7 +9,7 @@ So a tenant can exceed a limit by what other brokers accepted in the last second
 - **Storage:** 1% of the limit and one request, with its replicas. A partition that changes its leader is not counted
   for up to 2.5 seconds. Set a produce rate to bound the excess.
 - **Byte rates:** a burst of one second's worth, plus what the connections have in flight. That is at most 10 more
-  seconds' worth and one request. Later throttling makes up for the burst.
+  seconds' worth and one request, plus a response to each waiting ShareFetch. Later throttling makes up for the burst.
 - **Request time:** one second's worth and two requests per connection, for which later throttling makes up. A
   connection is always served one request in 10 seconds.
 - **Connections, groups and issued producer ids:** at worst, every broker fills the free room. Nothing is closed or
@@ -230,8 +230,7 @@ class TenantAccount:
             return wait_ms
         self._check_next_request()
         if self.far_ahead(produced):
-            assert produced.limit is not None
-            self.blocked = LimitReached(self.tenant.name, MAX_PRODUCE, produced.limit, "retry later")
+            self.blocked = self._produces_too_fast()
         else:
             self.blocked = self._storage_problem()
             produced.used = used
@@ -299,6 +298,19 @@ class TenantAccount:
         return reached.refusal(
             ErrorCode.REQUEST_TIMED_OUT if reached.setting == MAX_PRODUCE else ErrorCode.POLICY_VIOLATION
         )
+
+    def add_dead_letters(self, size: int) -> str | None:
+        """Count a batch that a broker is about to write for one of the tenant's share groups, or say why it cannot."""
+        self._check_next_request()
+        reached = self._produces_too_fast() if self.far_ahead(self.produced) else self._storage_problem()
+        if reached is not None:
+            return self.rejected(reached)
+        self.produced.used += size
+        return None
+
+    def _produces_too_fast(self) -> LimitReached:
+        assert self.produced.limit is not None
+        return LimitReached(self.tenant.name, MAX_PRODUCE, self.produced.limit, "retry later")
 
     def _forget_storage_decision(self) -> None:
         self._check_next_request()

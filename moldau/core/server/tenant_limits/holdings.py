@@ -6,8 +6,9 @@
 - Over its limit, a tenant can read, commit offsets, end transactions, shorten retention, and delete records and topics.
   It cannot write tombstones. It can write again within a second after a deletion.
 - What an operator writes to a tenant's topic counts, but is not rejected.
+- Dead letters count. Over the limit they are not written, and their records stay in flight until there is room.
 
-`max.groups` counts groups of both protocols, including empty groups and those that only commit offsets.
+`max.groups` counts groups of all types, including share groups, empty groups and those that only commit offsets.
 
 Implementation:
 Measures what tenants hold on this broker: partitions, stored bytes, groups and transactional ids.
@@ -90,7 +91,9 @@ class HoldingsMeter:
                 if size.measurements >= SETTLED_AFTER:
                     held.storage_bytes += size.of(partition) * factor
         self._sizes = sizes
-        group_ids = chain.from_iterable(chain(each.groups, each.consumers.by_id) for each in self._groups.shards())
+        group_ids = chain.from_iterable(
+            chain(shard.groups, shard.consumers.by_id, shard.shares.by_id) for shard in self._groups.shards()
+        )
         for tenant, count in _count_by_tenant(image, group_ids).items():
             found[tenant].groups = count
         for tenant, count in _count_by_tenant(image, self._transactions.ids()).items():

@@ -12,7 +12,7 @@ from moldau.core.server.tenant_limits.exchange import Send, UsageExchange, key_o
 from moldau.core.server.tenant_limits.holdings import HoldingsMeter
 from moldau.core.server.tenant_limits.usage import TenantUsage, total_usage
 from moldau.security.tenants.limit_reached import LimitReached
-from moldau.security.tenants.tenant import Tenant
+from moldau.security.tenants.tenant import Tenant, owner_of
 
 _NOTHING = Holdings()
 TICK_SLACK_MS = 20  # a tick that comes slightly early still counts
@@ -68,6 +68,11 @@ class TenantLimiter:
         tenant = self._image().tenants.get(reached.tenant)
         if tenant is not None:
             self.account(tenant).rejected(reached)
+
+    def add_dead_letters(self, topic: str, size: int) -> str | None:
+        """Count a batch for the topic's tenant, if it has one, or say why its limits do not allow it."""
+        tenant = owner_of(self._image().tenants, topic)
+        return None if tenant is None else self.account(tenant).add_dead_letters(size)
 
     def tenants_changed(self) -> None:
         tenants = self._image().tenants

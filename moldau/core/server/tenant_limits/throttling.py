@@ -7,9 +7,10 @@ with the retriable `REQUEST_TIMED_OUT`, and its fetches return nothing. As with 
 
 - `max.produce.bytes.per.second` counts Produce requests. `moldau produce` says when it is throttled, and does not count
   that time against `--timeout`. A record still expires after `message.timeout.ms` (5 minutes by default), and the error
-  then names the rate.
+  then names the rate. Dead letters count too.
 - `max.fetch.bytes.per.second` counts fetched records, also from shared topics. A response holds at most the bytes of a
-  quarter of a second, or one batch.
+  quarter of a second, or one batch. Share consumers count too. They always get the records that they have acquired,
+  and their acknowledgements are delayed by a throttle, but never rejected.
 - `max.request.percentage` counts the elapsed time in which brokers decode, handle and respond to requests. 100 is one
   broker's whole time. Only with this limit does a broker interrupt a tenant's pipelined requests to serve others.
   Without it, small Produce requests can take a faster path, and their time is partly estimated from samples. So set the
@@ -29,7 +30,9 @@ from typing import Any
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.pending_results import map_pending
 from moldau.core.log.segments.log_segment import FileSlice
+from moldau.core.protocol.api_keys import APIS
 from moldau.core.protocol.messages.fetch import FetchResponse
+from moldau.core.protocol.messages.share_fetch import ShareFetchRequest, ShareFetchResponse
 from moldau.core.server.dispatch.api_registry import FETCH, ApiEndpoint
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.quotas.throttling import bytes_read, throttled_fetch_response
@@ -37,6 +40,8 @@ from moldau.core.server.tenant_limits.account import MAX_FETCH, TenantAccount
 
 FETCHES_PER_SECOND = 4  # a response holds at most this part of the rate, so that consumers take turns
 BATCHES_SCANNED = 32  # with more batches than this in a response, a partial one wastes little
+# The keys of the APIs that `apply_tenant_limits` charges, apart from Fetch.
+CHARGED_APIS = frozenset(key for key, api in APIS.items() if api.forwarded or api.request is ShareFetchRequest)
 
 
 def limit_fetch(account: TenantAccount, request: Any) -> None:
@@ -44,6 +49,13 @@ def limit_fetch(account: TenantAccount, request: Any) -> None:
     limit = account.fetched.limit
     if limit is not None:
         request.max_bytes = min(request.max_bytes, max(1, limit // FETCHES_PER_SECOND))
+
+
+def limit_share_fetch(account: TenantAccount, request: ShareFetchRequest) -> None:
+    """Cap a ShareFetch before it is handled. Dropping its response would use up deliveries of the records."""
+    limit_fetch(account, request)
+    if account.far_ahead(account.fetched):
+        request.max_bytes = 0
 
 
 def _bytes_to_charge(response: FetchResponse, size: int, limit: int | None) -> int:
@@ -104,6 +116,9 @@ def _throttle(
                 value = throttled_fetch_response(value, ctx.services.fetch_sessions)
             else:
                 account.fetched.used += _bytes_to_charge(value, size, account.fetched.limit)
+            total_ms = max(total_ms, account.throttle(account.fetched, MAX_FETCH))
+        elif type(value) is ShareFetchResponse and ((size := bytes_read(value)) or account.far_ahead(account.fetched)):
+            account.fetched.used += size
             total_ms = max(total_ms, account.throttle(account.fetched, MAX_FETCH))
         if total_ms > wait_ms:
             mute(total_ms)

@@ -1,6 +1,6 @@
 """A tenant's clients see a cluster with the tenant's own names and cluster id.
 
-They can use records, transactions, topics, both group protocols, users, ACLs, quotas and delegation tokens as usual.
+They can use records, transactions, topics, all types of groups, users, ACLs, quotas and delegation tokens as usual.
 They can list brokers, features, and the sizes of their own partitions. Moldau's programs work with their default names
 in several tenants at once. With a login `TENANT/USER`, a stream program's directory is `PROGRAM@TENANT`, and a Connect
 worker has its own connectors file.
@@ -8,7 +8,7 @@ worker has its own connectors file.
 Requests about the real cluster fail with `CLUSTER_AUTHORIZATION_FAILED`. A tenant cannot:
 
 - elect leaders, reassign partitions, move them between log directories, or fetch as a replica;
-- abort a hanging transaction;
+- abort a hanging transaction, or send requests to a share coordinator;
 - change broker settings or features;
 - see the quorum, free disk space, or internal topics such as `__consumer_offsets`.
 

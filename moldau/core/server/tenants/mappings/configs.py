@@ -46,6 +46,13 @@ BROKER_SETTINGS = frozenset(
     group.consumer.min.assignment.interval.ms group.consumer.heartbeat.interval.ms
     group.consumer.max.heartbeat.interval.ms group.consumer.min.heartbeat.interval.ms
     group.consumer.session.timeout.ms group.consumer.max.session.timeout.ms group.consumer.min.session.timeout.ms
+    group.share.assignment.interval.ms group.share.max.assignment.interval.ms group.share.min.assignment.interval.ms
+    group.share.heartbeat.interval.ms group.share.max.heartbeat.interval.ms group.share.min.heartbeat.interval.ms
+    group.share.session.timeout.ms group.share.max.session.timeout.ms group.share.min.session.timeout.ms
+    group.share.record.lock.duration.ms group.share.max.record.lock.duration.ms group.share.min.record.lock.duration.ms
+    group.share.delivery.count.limit group.share.max.delivery.count.limit group.share.min.delivery.count.limit
+    group.share.partition.max.record.locks group.share.max.partition.max.record.locks
+    group.share.min.partition.max.record.locks group.share.max.size
     offset.metadata.max.bytes offsets.retention.minutes offsets.topic.replication.factor
     producer.id.expiration.ms transaction.max.timeout.ms transactional.id.expiration.ms
     transaction.state.log.min.isr transaction.state.log.replication.factor

@@ -8,14 +8,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from moldau.core.base.errors import ErrorCode
+from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.coordinators.group.requests import JoinResult
 from moldau.core.protocol.api_keys import APIS
 from moldau.core.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest, DescribedGroup
-from moldau.core.protocol.messages.consumer_group_heartbeat import (
-    ConsumerGroupHeartbeatRequest,
-    ConsumerGroupHeartbeatResponse,
-)
+from moldau.core.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from moldau.core.protocol.messages.delete_groups import DeleteGroupsRequest
 from moldau.core.protocol.messages.describe_groups import DescribeGroupsRequest
 from moldau.core.protocol.messages.heartbeat import HeartbeatRequest
@@ -55,6 +52,7 @@ def _own_heartbeat_text(scope: TenantScope, text: str, _holder: Any) -> str:
 
 
 GROUP_TEXT = FieldKind(TEXT.inward, _own_group_text)
+SUBSCRIPTION = FieldKind(_stored_subscription, TOPIC.outward)
 
 
 # With the prefix an empty group id would be valid. As in Kafka, offsets may be committed and fetched for it.
@@ -72,10 +70,10 @@ def _reject_empty_join(scope: TenantScope, request: JoinGroupRequest, serve: Ser
     return join_response(JoinResult(error=ErrorCode.INVALID_GROUP_ID, member_id=request.member_id), scope.version)
 
 
-def _reject_blank_id(_scope: TenantScope, request: ConsumerGroupHeartbeatRequest, serve: Serve) -> Any:
+def reject_blank_id(_scope: TenantScope, request: Any, serve: Serve) -> Any:
     if request.group_id.strip():
         return serve(request)
-    return ConsumerGroupHeartbeatResponse(error_code=ErrorCode.INVALID_REQUEST, error_message="GroupId can't be empty.")
+    raise KafkaError(ErrorCode.INVALID_REQUEST, "GroupId can't be empty.")
 
 
 def _undescribable(_scope: TenantScope, group_id: str) -> DescribedGroup | None:
@@ -103,9 +101,9 @@ declare(DeleteGroupsRequest)
 declare(
     ConsumerGroupHeartbeatRequest,
     plain="member_id instance_id rack_id subscribed_topic_regex server_assignor",
-    request={"subscribed_topic_names": FieldKind(_stored_subscription, TOPIC.outward)},
+    request={"subscribed_topic_names": SUBSCRIPTION},
     response={"error_message": FieldKind(TEXT.inward, _own_heartbeat_text)},
-    outside=_reject_blank_id,
+    outside=reject_blank_id,
 )
 declare(
     ConsumerGroupDescribeRequest,

@@ -56,7 +56,8 @@ def _match_own_ids(scope: TenantScope, request: ListTransactionsRequest, serve: 
     return then(scope, serve(changed(request, transactional_id_pattern=None)), narrow)
 
 
-# A key is a group or a transactional id, and both get the same prefix.
+# A key is a group or a transactional id, and both get the same prefix. The key of a share-partition needs
+# CLUSTER_ACTION, which no tenant has.
 declare(
     FindCoordinatorRequest,
     plain="host",

@@ -1,0 +1,76 @@
+"""Share groups. Only brokers may use the share coordinator's APIs.
+
+The topic ids of a share session pass unchanged, because a topic can be shared or revoked while the session lasts. Each
+use is authorized, and reports a foreign id as unknown: see `moldau.core.server.authorization.handler_checks`.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.coordinators.share.operations import OPERATIONS
+from moldau.core.protocol.messages.alter_share_group_offsets import AlterShareGroupOffsetsRequest
+from moldau.core.protocol.messages.delete_share_group_offsets import DeleteShareGroupOffsetsRequest
+from moldau.core.protocol.messages.describe_share_group_offsets import DescribeShareGroupOffsetsRequest
+from moldau.core.protocol.messages.share_acknowledge import ShareAcknowledgeRequest
+from moldau.core.protocol.messages.share_fetch import ShareFetchRequest
+from moldau.core.protocol.messages.share_group_describe import DescribedGroup, ShareGroupDescribeRequest
+from moldau.core.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
+from moldau.core.server.handlers.common.share_requests import INVALID_GROUP_ID
+from moldau.core.server.tenant_limits.throttling import limit_share_fetch
+from moldau.core.server.tenants.declarations import Serve, declare, reject
+from moldau.core.server.tenants.fields import PLAIN, TEXT
+from moldau.core.server.tenants.mappings.groups import GROUP_TEXT, SUBSCRIPTION, reject_blank_id
+from moldau.core.server.tenants.partial_requests import rejecting
+from moldau.core.server.tenants.scope import TenantScope
+
+
+def _reject_empty_id(_scope: TenantScope, request: Any, serve: Serve) -> Any:
+    """With the prefix it would be valid."""
+    if not request.group_id:
+        raise KafkaError(INVALID_GROUP_ID.code, INVALID_GROUP_ID.message)
+    return serve(request)
+
+
+def _undescribable(_scope: TenantScope, group_id: str) -> DescribedGroup | None:
+    return None if group_id else DescribedGroup(ErrorCode.INVALID_GROUP_ID, None, group_id)
+
+
+def _within_fetch_rate(scope: TenantScope, request: ShareFetchRequest, serve: Serve) -> Any:
+    """Here, where it costs other requests nothing."""
+    if scope.ctx.account is not None:
+        limit_share_fetch(scope.ctx.account, request)
+    return serve(request)
+
+
+declare(
+    ShareGroupHeartbeatRequest,
+    plain="member_id rack_id",
+    request={"subscribed_topic_names": SUBSCRIPTION},
+    outside=reject_blank_id,
+)
+declare(
+    ShareGroupDescribeRequest,
+    plain="group_state assignor_name member_id rack_id client_id client_host",
+    response={"groups.error_message": GROUP_TEXT},
+    outside=rejecting("group_ids", "groups", _undescribable),
+)
+declare(
+    ShareFetchRequest,
+    plain="member_id host rack",
+    request={"topics.topic_id": PLAIN, "forgotten_topics_data.topic_id": PLAIN},
+    response={"responses.topic_id": PLAIN, "responses.partitions.acknowledge_error_message": TEXT},
+    outside=_within_fetch_rate,
+)
+declare(
+    ShareAcknowledgeRequest,
+    plain="member_id host rack",
+    request={"topics.topic_id": PLAIN},
+    response={"responses.topic_id": PLAIN},
+)
+declare(DescribeShareGroupOffsetsRequest)
+declare(AlterShareGroupOffsetsRequest, outside=_reject_empty_id)
+declare(DeleteShareGroupOffsetsRequest, outside=_reject_empty_id)
+
+reject(*(operation.request for operation in OPERATIONS))
