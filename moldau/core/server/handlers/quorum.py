@@ -17,7 +17,8 @@ from __future__ import annotations
 from typing import Any
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.metadata.features import NEEDS_TENANTS, controllers_with_tenants
+from moldau.core.metadata.configs.dead_letters import kafka_node_problem
+from moldau.core.metadata.features import NEEDS_TENANTS, controllers_with_tenants, moldau_controllers
 from moldau.core.protocol.api_keys import ListenerKind
 from moldau.core.protocol.messages.add_raft_voter import AddRaftVoterRequest, AddRaftVoterResponse
 from moldau.core.protocol.messages.begin_quorum_epoch import BeginQuorumEpochRequest
@@ -47,5 +48,9 @@ def add_raft_voter(ctx: RequestContext, request: AddRaftVoterRequest, version: i
     image = ctx.controller.latest
     if image.tenants and ctx.controller.writer.active and request.voter_id not in controllers_with_tenants(image):
         text = f"Controller {request.voter_id} has not registered as one that supports tenants. {NEEDS_TENANTS}"
+        return AddRaftVoterResponse(0, ErrorCode.INVALID_REQUEST, text)
+    is_foreign = ctx.controller.writer.active and request.voter_id not in moldau_controllers(image)
+    if is_foreign and (problem := kafka_node_problem(image)):
+        text = f"Controller {request.voter_id} has not registered as a node of Moldau. {problem.message}"
         return AddRaftVoterResponse(0, ErrorCode.INVALID_REQUEST, text)
     return raft_request(ctx, request, version)
