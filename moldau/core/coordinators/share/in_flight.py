@@ -13,7 +13,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import groupby
+from itertools import groupby, takewhile
 from operator import attrgetter
 from typing import Final, NamedTuple, Protocol
 
@@ -38,6 +38,7 @@ ACCEPT: Final = 1
 RELEASE: Final = 2
 REJECT: Final = 3
 RENEW: Final = 4
+TYPE_NAMES: Final = ("Gap", "Accept", "Release", "Reject", "Renew")
 
 _last, _unit = attrgetter("last"), attrgetter("unit")
 
@@ -200,12 +201,11 @@ class InFlightRecords:
         """
         limit = self.settings.share_delivery_count_limit
         deliveries = next(run.deliveries for run in runs if run.deliveries >= suspect_from)
-        before_last = 0
-        for run in runs:
-            if limit > 2 and run.deliveries == limit - 1:
-                break
-            before_last += run.last - run.first + 1
-        return max(1, min(before_last, runs[0].unit.size >> (deliveries - suspect_from + 1)))
+        portion = max(1, runs[0].unit.size >> (deliveries - suspect_from + 1))
+        before_last = _size(takewhile(lambda run: limit <= 2 or run.deliveries != limit - 1, runs))
+        if _size(takewhile(lambda run: run.deliveries < suspect_from, runs)) >= portion:
+            return before_last  # as in Kafka, a portion that is full before its first suspect does not apply
+        return max(1, min(before_last, portion))
 
     def _choose_new(self, demand: Demand, batches: Sequence[LogBatch], left: int) -> list[tuple[int, int]]:
         first = self.end_offset
@@ -230,7 +230,7 @@ class InFlightRecords:
                     return refusal
                 previous = batch.last_offset
         for batch in batches:
-            for first, last, kind in _by_type(batch):
+            for first, last, kind in by_type(batch):
                 for run in self._isolate(first, last):
                     if kind == ACCEPT:
                         self._finish(run, ACKNOWLEDGED)
@@ -401,7 +401,7 @@ class InFlightRecords:
         del self._runs[:finished]
 
 
-def _by_type(batch: Acknowledgement) -> Iterator[tuple[int, int, int]]:
+def by_type(batch: Acknowledgement) -> Iterator[tuple[int, int, int]]:
     """Yield (first offset, last offset, type)."""
     first, types = batch.first_offset, batch.acknowledge_types
     if len(types) == 1:
@@ -411,6 +411,10 @@ def _by_type(batch: Acknowledgement) -> Iterator[tuple[int, int, int]]:
         size = len(list(same))
         yield first, first + size - 1, kind
         first += size
+
+
+def _size(runs: Iterable[_Run]) -> int:
+    return sum(run.last - run.first + 1 for run in runs)
 
 
 def _invalid(message: str) -> Refusal:

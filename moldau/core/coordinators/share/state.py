@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 from moldau.core.base.ids import uuid_from_text, uuid_text
+from moldau.core.base.options import INT_MAX
 
 # Kafka's RecordState. Plain numbers, because enum members are slow to look up in Python 3.11.
 AVAILABLE: Final = 0
@@ -40,6 +42,8 @@ class SharePartitionKey(NamedTuple):
         group_id, topic_id, partition = text.rsplit(":", 2)
         if not group_id.strip():
             raise ValueError("the group id is empty")
+        if not re.fullmatch(r"[+-]?\d+", partition) or abs(int(partition)) > INT_MAX:
+            raise ValueError("the partition is not a 32-bit number")
         return cls(group_id, uuid_from_text(topic_id), int(partition))
 
 

@@ -2,7 +2,7 @@
 
 The epoch 0 starts a session, and -1 ends it. v2: RENEW, and a strict limit on the number of records.
 Deviations: records that the request releases can be acquired by the same request. One partition's records are limited
-by `moldau.share.partition.fetch.max.bytes`.
+by `moldau.share.partition.fetch.max.bytes`. The partition that has waited longest is read first.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.handlers.common.share_requests import acknowledge, check_member, fill_response, led_partition
 from moldau.core.server.share.sessions import FINAL_EPOCH, INITIAL_EPOCH, ShareSession
 from moldau.core.server.share.share_partition import SharePartition
+from moldau.core.server.tenant_limits.share_sessions import admits_share_session
 
 RECORD_LIMIT = 1  # Kafka's ShareAcquireMode
 UNKNOWN_PARTITIONS_MAX = 1000  # in a session; a client can hear of a partition before this broker does
@@ -43,7 +44,7 @@ def share_fetch(ctx: RequestContext, request: ShareFetchRequest, version: int) -
         raise KafkaError(ErrorCode.INVALID_REQUEST)
     if epoch != INITIAL_EPOCH:
         session = sessions.resume(group_id, member_id, epoch)
-    elif opened := sessions.open(group_id, member_id, ctx):
+    elif admits_share_session(ctx, group_id, member_id) and (opened := sessions.open(group_id, member_id, ctx)):
         session, ctx.on_closed = opened, partial(sessions.disconnected, ctx)
     else:
         return _limit_reached(ctx, request)
@@ -53,7 +54,7 @@ def share_fetch(ctx: RequestContext, request: ShareFetchRequest, version: int) -
         fetch.acknowledge()
     if epoch == FINAL_EPOCH:
         sessions.close(session)
-    fetch.start(acquires=epoch != FINAL_EPOCH and request.max_records > 0 and request.max_bytes > 0)
+    fetch.start()
     return fetch
 
 
@@ -61,8 +62,13 @@ def _limit_reached(ctx: RequestContext, request: ShareFetchRequest) -> Pending[S
     """Responds after the wait, since clients retry at once."""
     result: Pending[ShareFetchResponse] = Pending()
     response = ShareFetchResponse(error_code=ErrorCode.SHARE_SESSION_LIMIT_REACHED)
-    result.on_abandoned = ctx.services.loop.call_later(request.max_wait_ms / 1000, result.complete, response).cancel
+    result.on_abandoned = ctx.services.loop.call_later(_wait_s(ctx, request), result.complete, response).cancel
     return result
+
+
+def _wait_s(ctx: RequestContext, request: ShareFetchRequest) -> float:
+    wait_ms = request.max_wait_ms
+    return (wait_ms if ctx.authentication is None else ctx.authentication.cap_wait_ms(wait_ms)) / 1000
 
 
 def _update_session(ctx: RequestContext, session: ShareSession, request: ShareFetchRequest) -> None:
@@ -72,7 +78,7 @@ def _update_session(ctx: RequestContext, session: ShareSession, request: ShareFe
         for part in topic.partitions:
             place = (topic.topic_id, part.partition_index)
             if place not in partitions:
-                partitions[place] = True
+                partitions[place] = request.share_session_epoch != INITIAL_EPOCH
                 if share_partition := session.group.partitions.get(place):
                     share_partition.revalidate()
     for forgotten in request.forgotten_topics_data:
@@ -109,22 +115,19 @@ class ShareFetch(Pending[ShareFetchResponse]):
         for place, result in results.items():
             when_complete(result, partial(self._acknowledged, place))
 
-    def start(self, *, acquires: bool) -> None:
-        ctx, session, wait_ms = self._ctx, self._session, self._request.max_wait_ms
-        places = list(session.partitions) if acquires else []
-        turn = self._request.share_session_epoch % (len(places) or 1)  # so that no partition starves
-        for place in places[turn:] + places[:turn]:
+    def start(self) -> None:
+        ctx, session, request, wait_ms = self._ctx, self._session, self._request, self._request.max_wait_ms
+        only_acknowledges = request.share_session_epoch == FINAL_EPOCH or request.is_renew_ack
+        for place in () if only_acknowledges else session.partitions:
             partition = led_partition(ctx, place)
             if isinstance(partition, ErrorCode):
                 self._fail(place, partition)
-            else:
+            elif request.max_records > 0 and request.max_bytes > 0:
                 self._watched[place] = ctx.services.share.sessions.share_partition(session.group, partition)
         if self._acquire(is_last_try=wait_ms <= 0) or wait_ms <= 0 or not self._watched:
             self._end_fetch()
             return
-        if ctx.authentication is not None:
-            wait_ms = ctx.authentication.cap_wait_ms(wait_ms)
-        self._timer = ctx.services.loop.call_later(wait_ms / 1000, self._time_out)
+        self._timer = ctx.services.loop.call_later(_wait_s(ctx, request), self._time_out)
         session.end_wait = self._end_fetch
         for share_partition in self._watched.values():
             share_partition.waiters[self] = None
@@ -150,6 +153,8 @@ class ShareFetch(Pending[ShareFetchResponse]):
             if share_partition.error is not None:
                 self._fail(place, share_partition.error.code)
             elif records_left > 0 and bytes_left > 0 and self._may_acquire(share_partition):
+                if records_left < request.max_records and share_partition.available_bytes(bytes_left) > bytes_left:
+                    continue  # only a response's first batch may exceed its limit
                 demand = Demand(self._session.member_id, records_left, request.batch_size, is_strict)
                 try:
                     found = share_partition.acquire(
@@ -163,6 +168,7 @@ class ShareFetch(Pending[ShareFetchResponse]):
                     part.error_code, (part.records, part.acquired_records) = 0, found
                     records_left -= sum(offsets.last_offset - offsets.first_offset + 1 for offsets in found[1])
                     bytes_left -= len(found[0])
+                    self._session.partitions[place] = self._session.partitions.pop(place)  # the others go first
                     if self._timer is None:  # the weight of a waiting response is fixed
                         self.weight += len(found[0])
         return records_left < request.max_records
@@ -195,7 +201,7 @@ class ShareFetch(Pending[ShareFetchResponse]):
         self._stop_waiting()
         must_list = self._session.partitions
         for place in self._watched:
-            if must_list.get(place):
+            if must_list[place] or self._request.share_session_epoch == INITIAL_EPOCH:
                 must_list[place] = bool(self._part(place).error_code)
         self._respond()
 

@@ -20,7 +20,7 @@ from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError, Refusal
 from moldau.core.base.executors import Executor
 from moldau.core.base.options import INT_MAX
 from moldau.core.base.pending import Pending, completed
-from moldau.core.coordinators.share.in_flight import Acknowledgement, Demand, InFlightRecords
+from moldau.core.coordinators.share.in_flight import TYPE_NAMES, Acknowledgement, Demand, InFlightRecords, by_type
 from moldau.core.coordinators.share.operations import INITIALIZE, READ, WRITE, StateOperation
 from moldau.core.coordinators.share.state import ACKNOWLEDGED, ARCHIVED, ARCHIVING, UNSET, SharePartitionKey, ranges_of
 from moldau.core.metadata.configs.resource_configs import GroupSettings
@@ -78,6 +78,7 @@ class SharePartition:
         self._env = env
         self._reader = BatchReader(partition, env.cold_reads, self._schedule)
         self._state_epoch: int | None = None  # None until it is loaded
+        self._leader_epoch = partition.leader_epoch
         self._stored_start = UNSET
         self._is_current = False  # nothing is acquired until the stored state has been read
         self._request: Pending[Any] | None = None
@@ -95,6 +96,11 @@ class SharePartition:
         """Whether it can be dropped without losing a change."""
         return not (self._is_scheduled or self._request or self.records.counts[ARCHIVING])
 
+    @property
+    def blocked_dead_letters(self) -> int:
+        """How many records wait for dead letters that cannot be written."""
+        return self.records.counts[ARCHIVING] if self.dead_letters.lasting_problem else 0
+
     def revalidate(self) -> None:
         """Read the stored state again: while the group was empty, its offsets may have been reset or deleted."""
         self._is_current = False
@@ -103,7 +109,7 @@ class SharePartition:
     def close(self, error: Refusal) -> None:
         if self.error is not None:
             return
-        self.error = error
+        self.error, self._is_current = error, False
         self.partition.fetch_waiters.pop(self, None)
         if self._request is not None:
             self._request.abandon()
@@ -150,9 +156,12 @@ class SharePartition:
     def acknowledge(self, member_id: str, batches: Sequence[Acknowledgement]) -> Pending[Refusal]:
         """Completes with CONFIRMED or the error."""
         records = self.records
-        archiving = records.counts[ARCHIVING]
+        start_offset, archiving = records.start_offset, records.counts[ARCHIVING]
         if refusal := self.error or records.acknowledge(member_id, batches, self._env.clock.monotonic_ms()):
             return completed(refusal)
+        for batch in batches:
+            for first, last, kind in by_type(batch):
+                self._env.counters[TYPE_NAMES[kind]] += max(0, last - max(first, start_offset) + 1)
         result: Pending[Refusal] = Pending()
         if records.counts[ARCHIVING] > archiving:
             self._archiving.append((batches[0].first_offset, batches[-1].last_offset, result))
@@ -174,10 +183,13 @@ class SharePartition:
             self._schedule()
 
     def advanced(self, partition: Partition) -> None:
-        """FetchWaiter: more can be read, or the partition has gone."""
+        """FetchWaiter: more can be read, the leader epoch has changed, or the partition has gone."""
+        # Metadata can arrive in one piece after another broker has led the partition and confirmed acknowledgements.
+        has_missed_an_epoch = partition.leader_epoch > self._leader_epoch + 1
+        self._leader_epoch = partition.leader_epoch
         if partition.log.offline:
             self.close(Refusal(ErrorCode.KAFKA_STORAGE_ERROR))
-        elif partition.closed:
+        elif partition.closed or has_missed_an_epoch:
             self.close(NOT_LEADER)
         elif self.waiters:
             self._schedule()
@@ -248,7 +260,7 @@ class SharePartition:
         if self._state_epoch is not None:
             if (state.state_epoch, state.start_offset) != (self._state_epoch, self._stored_start):
                 self.close(NOT_LEADER)
-            self._is_current = True
+            self._is_current = self.error is None
             return
         try:
             start_offset = self._initial_offset() if state.start_offset < 0 else state.start_offset
@@ -297,7 +309,10 @@ class SharePartition:
     def _report_exhausted(self) -> None:
         count, self.records.exhausted = self.records.exhausted, 0
         self._env.counters["exhausted"] += count
-        if not self.records.settings.dead_letter_topic and not self._has_warned_of_exhausted:
+        if self.records.settings.dead_letter_topic:
+            return
+        self._env.counters["dropped"] += count
+        if not self._has_warned_of_exhausted:
             self._has_warned_of_exhausted = True
             self._warn("records that run out of deliveries are skipped; errors.deadletterqueue.topic.name keeps them")
 

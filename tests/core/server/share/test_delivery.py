@@ -145,3 +145,35 @@ def test_state_survives_pruning_and_a_restart(tmp_path, durability):
     with share_broker(tmp_path, settings) as broker, Queue(broker, before) as queue:
         assert queue.member().fetch() == [(2, 2, 2), (7, 7, 2)]
         assert queue.progress() == (2, 2)
+
+
+def test_partitions_take_turns_within_the_byte_limit(queue):
+    topics = [create_partitions.CreatePartitionsTopic(queue.topic.name, 2, None)]
+    assert call(queue.wire, create_partitions.CreatePartitionsRequest(topics, 5000)).results[0].error_code == 0
+    member = queue.member()
+    for member.partition in range(2):
+        queue.produce(1, partition=member.partition)
+        assert member.fetch() == [(0, 0, 1)]
+    for index in range(2):
+        queue.produce(1, 1, 1, partition=index)
+    served = []
+    for _ in range(4):
+        request = member.fetch_request()
+        request.max_bytes = 100  # more than one batch, less than two
+        served.append([part.partition_index for part in call(member.wire, request).responses[0].partitions])
+        assert member.acknowledge(0, 0, ACCEPT) == 0  # so every fetch has an even epoch
+    assert served == [[0], [1], [0], [1]]
+
+
+@pytest.mark.parametrize(("epochs", "keeps_locks"), [(1, True), (2, False)])
+def test_state_is_loaded_again_if_another_broker_may_have_led(queue, epochs, keeps_locks):
+    def raise_epoch():
+        partition = queue.broker.broker.replicas.get(queue.topic.name, 0)
+        partition.leader_epoch += epochs
+        partition.notify_fetchers()
+
+    queue.produce(1, 1)
+    member = queue.member()
+    assert member.fetch(1) == [(0, 0, 1)]
+    queue.broker.on_loop(raise_epoch)
+    assert member.fetch(1) == [(1, 1, 1) if keeps_locks else (0, 0, 1)]

@@ -14,7 +14,7 @@ from moldau.core.metadata.topics.topic_records import UNKNOWN_PARTITION
 from moldau.core.protocol.messages.share_acknowledge import ShareAcknowledgeRequest
 from moldau.core.protocol.messages.share_fetch import ShareFetchRequest
 from moldau.core.replication.partition import Partition
-from moldau.core.server.authorization.handler_checks import DENIED, may_read
+from moldau.core.server.authorization.handler_checks import denial_of, may_read
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.share.sessions import ShareSession
 from moldau.core.server.share.share_partition import CONFIRMED
@@ -55,7 +55,7 @@ def led_partition(ctx: RequestContext, place: TopicIdPartition) -> Partition | E
     if hosted is None:
         return ErrorCode.UNKNOWN_TOPIC_ID
     if services.authorizer is not None and not may_read(ctx, "", topic_id):
-        return DENIED
+        return denial_of(ctx, topic_id)
     if not 0 <= index < len(hosted):
         return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     partition = hosted[index]
@@ -67,25 +67,28 @@ def led_partition(ctx: RequestContext, place: TopicIdPartition) -> Partition | E
 def acknowledge(
     ctx: RequestContext, session: ShareSession, request: ShareFetchRequest | ShareAcknowledgeRequest
 ) -> dict[TopicIdPartition, Refusal | Pending[Refusal]]:
-    """Apply a request's acknowledgements. Each of its partitions gets CONFIRMED or an error."""
+    """Apply a request's acknowledgements. Returns CONFIRMED or an error by partition."""
     listed: dict[TopicIdPartition, list[Acknowledgement]] = {}
     for topic in request.topics:
         for part in topic.partitions:
             listed.setdefault((topic.topic_id, part.partition_index), []).extend(part.acknowledgement_batches)
     results: dict[TopicIdPartition, Refusal | Pending[Refusal]] = {}
+    has_valid_batches = False
     for place, batches in listed.items():
         partition = led_partition(ctx, place)
-        if isinstance(partition, ErrorCode):
+        is_valid = _is_valid(batches, RENEW if request.is_renew_ack else REJECT)
+        if not is_valid and partition is not ErrorCode.UNKNOWN_TOPIC_ID:
+            results[place] = Refusal(ErrorCode.INVALID_REQUEST)
+        elif isinstance(partition, ErrorCode):
             results[place] = Refusal(partition)
         elif not batches:
             results[place] = CONFIRMED
-        elif not _is_valid(batches, RENEW if request.is_renew_ack else REJECT):
-            results[place] = Refusal(ErrorCode.INVALID_REQUEST)
-        elif share_partition := session.group.partitions.get(place):
-            results[place] = share_partition.acknowledge(session.member_id, batches)
         else:
-            results[place] = UNKNOWN_PARTITION
-    return results
+            has_valid_batches, loaded = True, session.group.partitions.get(place)
+            results[place] = UNKNOWN_PARTITION if loaded is None else loaded.acknowledge(session.member_id, batches)
+    if has_valid_batches:
+        return results
+    return {place: result for place, result in results.items() if result is not CONFIRMED}  # as in Kafka
 
 
 def _is_valid(batches: Sequence[Acknowledgement], highest_type: int) -> bool:
