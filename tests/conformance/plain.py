@@ -83,6 +83,19 @@ NAMED_LISTS: dict[str, tuple[str, ...]] = {
     "TransactionState.topics": ("topic",),
     "DescribeUserScramCredentialsResult.credential_infos": ("mechanism",),
     "ListConfigResourcesResponse.config_resources": ("resource_type", "resource_name"),
+    "ShareGroupDescribeResponse.groups": ("group_id",),
+    "ShareFetchResponse.responses": ("topic_id",),
+    "ShareFetchableTopicResponse.partitions": ("partition_index",),
+    "ShareAcknowledgeResponse.responses": ("topic_id",),
+    "ShareAcknowledgeTopicResponse.partitions": ("partition_index",),
+    "DescribeShareGroupOffsetsResponseTopic.partitions": ("partition_index",),
+    "AlterShareGroupOffsetsResponseTopic.partitions": ("partition_index",),
+    "DeleteShareGroupOffsetsResponse.responses": ("topic_name",),
+    "InitializeStateResult.partitions": ("partition",),
+    "ReadStateResult.partitions": ("partition",),
+    "WriteStateResult.partitions": ("partition",),
+    "DeleteStateResult.partitions": ("partition",),
+    "ReadStateSummaryResult.partitions": ("partition",),
 }
 # Lists of numbers or texts whose order Kafka leaves open.
 SETS = frozenset(

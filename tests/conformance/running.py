@@ -35,6 +35,13 @@ SETTINGS = {
     "group.consumer.min.heartbeat.interval.ms": "100",
     "group.consumer.min.assignment.interval.ms": "0",
     "group.consumer.assignment.interval.ms": "0",
+    "share.coordinator.state.topic.num.partitions": "3",
+    "group.share.assignment.interval.ms": "0",
+    "group.share.min.session.timeout.ms": "1000",
+    "group.share.min.heartbeat.interval.ms": "100",
+    "group.share.min.record.lock.duration.ms": "1000",
+    "group.share.max.record.lock.duration.ms": "600000",
+    "group.share.max.size": "5",
 }
 # Kafka looks now and then for transactions that took too long.
 KAFKA_SETTINGS = {**SETTINGS, "node.id": "1", "transaction.abort.timed.out.transaction.cleanup.interval.ms": "200"}
