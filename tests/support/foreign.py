@@ -66,7 +66,7 @@ def _java_transactions(version: str) -> Foreign:
 JDK = ("java", "javac", "mvn")
 NPM = (("npm", "ci", "--no-audit", "--no-fund", "--ignore-scripts"),)
 GO = (("go", "build", "-o", "story", "."),)
-FRANZ_GO = (*GO, ("go", "build", "-o", "programs/", "./transactions", "./transformer"))
+FRANZ_GO = (*GO, ("go", "build", "-o", "programs/", "./transactions", "./transformer", "./share"))
 CARGO: tuple[Command, ...] = (
     ("cargo", "build", "--release", "--quiet"),
     ("cp", "target/release/story", "story"),
@@ -87,7 +87,7 @@ CLIENTS: dict[str, Foreign] = {
         Foreign("platformatic", "platformatic", ("node>=20", "npm"), NPM, ("node", "story.js")),
         Foreign(
             *("franz-go", "franz_go", ("go",), FRANZ_GO, ("./story",)),
-            others={name: (f"./programs/{name}",) for name in ("transactions", "transformer")},
+            others={name: (f"./programs/{name}",) for name in ("transactions", "transformer", "share")},
         ),
         Foreign("kafka-go", "kafka_go", ("go",), GO, ("./story",)),
         Foreign("rskafka", "rskafka", ("cargo",), CARGO, ("./story",)),

@@ -235,7 +235,7 @@ def plain(text: str) -> str:
     text = re.sub(r"(?m)(^\d .*Observer.*\n)+", lambda found: "".join(sorted(found[0].splitlines(True))), text)
     text = re.sub(r"ReplicaKey\(id=\d, directoryId=ID\)(, ReplicaKey\(id=\d, directoryId=ID\))+", "VOTERS", text)
     # docs/internals/deviations.md: one format is written, and some features are not served yet.
-    return re.sub(r"(?m)^Feature: (metadata|share|streams)\.version.*\n", "", text)
+    return re.sub(r"(?m)^Feature: (metadata|streams)\.version.*\n", "", text)
 
 
 @pytest.mark.parametrize("step", STEPS, ids=str)

@@ -283,14 +283,15 @@ def test_every_topic_setting_is_described_alike(wire: Wire, topic: Topic) -> Non
     assert rows["cleanup.policy"] == ("delete", 5, False, [("log.cleanup.policy", "delete", 5)], 7)
     assert rows["compression.gzip.level"] == ("-1", 5, False, [("compression.gzip.level", "-1", 5)], 3)
     assert rows["min.cleanable.dirty.ratio"][-1] == 6
-    assert len([name for name in rows if not name.startswith("moldau.")]) == 33
+    assert len([name for name in rows if not name.startswith(NOT_IN_KAFKA)]) == 33
 
 
 # Where our default is another than Kafka's (docs/internals/deviations.md), or a test's broker is told something.
 OTHER_DEFAULTS = {
     *("listeners", "listener.security.protocol.map", "max.connections", "metadata.log.segment.bytes"),
-    *("socket.listen.backlog.size", "node.id", "process.roles"),
+    *("socket.listen.backlog.size", "node.id", "process.roles", "group.share.max.partition.max.record.locks"),
 }
+NOT_IN_KAFKA = ("moldau.", "errors.deadletterqueue.")
 OTHER_TYPES = {"listener.security.protocol.map"}
 OTHER_MODES = {"listeners", "listener.security.protocol.map"}
 
@@ -313,7 +314,7 @@ def test_tables_have_kafkas_types_defaults_and_modes(
     rows = {row.name: row for row in result.configs}
     wrong: dict[str, tuple[Any, ...]] = {}
     for key, option in table.items():
-        if option.internal or key.startswith("moldau."):
+        if option.internal or key.startswith(NOT_IN_KAFKA):
             continue
         row = rows[key]
         defaults = [synonym.value for synonym in row.synonyms if synonym.source == 5]

@@ -13,6 +13,8 @@ import pytest
 from tests.support.brokers.broker_under_test import chosen
 from tests.support.brokers.process import BrokerProcess
 from tests.support.clients.libraries import CODECS
+from tests.support.wire.connection import Wire
+from tests.support.wire.share_member import configure_group, progress
 from tests.support.wire.topic_admin import end_offsets, make_topic
 
 pytestmark = pytest.mark.slow
@@ -142,3 +144,33 @@ def committed(settings: dict[str, object]) -> list[tuple[int, str]]:
         return []
     finally:
         consumer.close()
+
+
+def test_an_open_share_group_skips_compacted_records(compacting: BrokerProcess) -> None:
+    """Compaction removes records that the member holds, and records that the group has not reached yet."""
+    bootstrap, name = compacting.bootstrap, "compacted-queue"
+    make_topic(bootstrap, name, 1, COMPACTED)
+    model: Model = {}
+    accepted: dict[int, confluent_kafka.Message] = {}
+    settings = {"bootstrap.servers": bootstrap, "group.id": name, "share.acknowledgement.mode": "explicit"}
+    with Wire(compacting.host, compacting.port) as wire, confluent_kafka.ShareConsumer(settings) as consumer:
+        configure_group(wire, name, {"share.auto.offset.reset": "earliest"})
+        write(bootstrap, name, model, seed=0, count=100)
+        consumer.subscribe([name])
+        held = consumer.poll(60)
+        assert held
+        write(bootstrap, name, model, seed=1, count=12_000)
+        until(lambda: read(bootstrap, name)[0].offset() > 1000, "the first segment is compacted")
+        for message in held:
+            consumer.acknowledge(message, confluent_kafka.AcknowledgeType.RELEASE)
+
+        def has_no_lag() -> bool:
+            for message in consumer.poll(0.1):
+                accepted[message.offset()] = message
+                consumer.acknowledge(message)
+            consumer.commit_sync()
+            return progress(wire, name)[name, 0][1] == 0
+
+        until(has_no_lag, "the group reaches the end")
+    assert held[0].offset() not in accepted
+    assert {message.key(): message.value() for _, message in sorted(accepted.items())} == model
