@@ -38,11 +38,11 @@ def work(bootstrap: str, journal: str) -> None:
     settings = {"share.acknowledgement.mode": "explicit", "max.poll.records": 20, "fetch.wait.max.ms": 50}
     consumer = ShareConsumer({"bootstrap.servers": bootstrap, "group.id": GROUP, **settings, **CLIENT})
     consumer.subscribe([TOPIC])
-    note(POLLING)
     while os.getppid() == parent:
+        note(POLLING)
         messages = []
         with suppress(KafkaException):
-            messages = list(consumer.poll(1))
+            messages = list(consumer.poll(0.02))
         if not messages:
             continue
         note(DELIVERED, messages)
@@ -56,7 +56,6 @@ def work(bootstrap: str, journal: str) -> None:
             confirmed = {place.partition for place, error in consumer.commit_sync(30).items() if error is None}
             for event, kind in ((ACCEPTED, AcknowledgeType.ACCEPT), (REJECTED, AcknowledgeType.REJECT)):
                 note(event, [message for message in by_verdict[kind] if message.partition() in confirmed])
-        note(POLLING)
 
 
 class History:
