@@ -33,6 +33,7 @@ from bench.platform_start import PlatformStart
 from bench.projections import projection_rows
 from bench.python_consumer import PythonConsume
 from bench.rows import Closable, HasCeilings, HasJvms, Measured, Row, Scale, all_rows
+from bench.share_groups import share_rows
 from bench.side_by_side import side_by_side_rows
 from bench.sides import ClientFailed, Side
 from bench.sql_scan import SqlScan
@@ -66,6 +67,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         PythonConsume(rate_target=1.0, backoff_ms=10),
         *many_topics_rows(),
         *transactional_rows(),
+        *share_rows(),
         *side_by_side_rows(),
         *eventstore_rows(),
         *transfer_rows(),

@@ -8,7 +8,7 @@ from pathlib import Path
 FOLDER = Path(__file__).parent
 BUILT = FOLDER / "build"
 # The sources with a main function; shared code is in headers.
-PROGRAMS = ("produce_load", "end_to_end", "fan_out", "bulk", "handshakes", "transactions", "echo")
+PROGRAMS = ("produce_load", "end_to_end", "fan_out", "bulk", "handshakes", "transactions", "echo", "share_load")
 HEADERS = ("wire.h", "fetch.h", "tls.h")
 FLAGS = ("-std=c11", "-O2", "-Wall", "-Wextra", "-Werror")
 

@@ -22,14 +22,18 @@ def set_mode(side: Side, mode: str) -> None:
     """Set the durability of the transaction log to `mode`, creating the topic if necessary."""
     bootstrap: dict[str, str | int | float | bool] = {"bootstrap.servers": side.broker.bootstrap}
     confluent_kafka.Producer({**bootstrap, "transactional.id": "first"}).init_transactions(30)
+    set_topic_mode(side, STATE_TOPIC, mode)
+
+
+def set_topic_mode(side: Side, topic: str, mode: str) -> None:
     wanted = side.broker.topic_configs(mode)
     gone = side.broker.topic_configs("synced").keys() - wanted.keys()
     entries = [
         *(ConfigEntry(key, value, incremental_operation=AlterConfigOpType.SET) for key, value in wanted.items()),
         *(ConfigEntry(key, None, incremental_operation=AlterConfigOpType.DELETE) for key in gone),
     ]
-    resource = ConfigResource(ResourceType.TOPIC, STATE_TOPIC, incremental_configs=entries)
-    admin = AdminClient(bootstrap)
+    resource = ConfigResource(ResourceType.TOPIC, topic, incremental_configs=entries)
+    admin = AdminClient({"bootstrap.servers": side.broker.bootstrap})
     for done in admin.incremental_alter_configs([resource]).values():
         done.result(30)
 

@@ -28,16 +28,6 @@ typedef struct {
     uint8_t answer[ANSWER_ROOM];
 } Producer;
 
-static void put_header(Buffer *b, int key, int version) {
-    put_int(b, 0, 4); /* frame size, patched by whoever ends it */
-    put_int(b, key, 2);
-    put_int(b, version, 2);
-    put_int(b, 0, 4); /* correlation id */
-    put_int(b, 5, 2);
-    put(b, "bench", 5);
-    put_uvarint(b, 0);
-}
-
 static void put_records(Buffer *b, int count, size_t size) {
     size_t start = b->size;
     put_int(b, 0, 8);

@@ -100,6 +100,16 @@ static inline void put_compact(Buffer *b, const char *text) {
     put(b, text, strlen(text));
 }
 
+static inline void put_header(Buffer *b, int key, int version) {
+    put_int(b, 0, 4); /* frame size, patched by whoever ends it */
+    put_int(b, key, 2);
+    put_int(b, version, 2);
+    put_int(b, 0, 4); /* correlation id */
+    put_int(b, 5, 2);
+    put(b, "bench", 5);
+    put_uvarint(b, 0);
+}
+
 static inline void patch_int(uint8_t *at, int64_t value, int width) {
     for (int i = 0; i < width; i++) at[i] = (uint8_t)((uint64_t)value >> (8 * (width - 1 - i)));
 }
