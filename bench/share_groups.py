@@ -62,7 +62,9 @@ class ShareConsume:
             wait_until("the group has its start offset", lambda: reset_offset(wire, group, topic, 0) == 0)
         options = {"topic-id": topic.id.hex(), "at-once": self.at_once, "records": self._records(scale)}
         with side.usage() as used:
-            result = run_program("share_load", group=group, connections=CONSUMERS, **address, **options)
+            result = run_program(
+                "share_load", group=group, connections=CONSUMERS, seconds=scale.seconds, **address, **options
+            )
         values = result["rate"], used.cpu_seconds / result["requests"] * 1e6
         return Measured(dict(zip(self.figures, values, strict=True)), used)
 

@@ -1,8 +1,9 @@
 /* Share consumers of partition 0 in a closed loop: each ShareFetch accepts what the one before it has acquired.
  *
  *   share_load --port P --topic-id HEX --group G --records N [--host 127.0.0.1] [--connections 10] [--at-once 500]
+ *              [--seconds 5]
  *
- * The group must have a start offset. It ends after N records, and fails on any error or second delivery.
+ * The group must have a start offset. It ends after N records or the time, and fails on any error or second delivery.
  * Prints one JSON object: the records, their rate, and the requests.
  */
 #define _GNU_SOURCE
@@ -113,7 +114,8 @@ int main(int argc, char **argv) {
     }
     uint64_t start = now_ns(), last = start;
     for (int i = 0; i < connections; i++) fetch(&all[i]);
-    while (records < wanted) {
+    uint64_t stop = start + (uint64_t)(atof(option(argc, argv, "seconds", "5")) * 1e9);
+    while (records < wanted && last < stop) {
         struct epoll_event events[64];
         int ready = epoll_wait(poll, events, 64, 1000);
         if (now_ns() - last > 20000000000u) die("no record for 20 s");
