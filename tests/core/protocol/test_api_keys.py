@@ -84,6 +84,18 @@ KAFKA = {
     # On both:
     80: ("AddRaftVoter", 0, 1, 0),
     81: ("RemoveRaftVoter", 0, 0, 0),
+    76: ("ShareGroupHeartbeat", 1, 1, 0),
+    77: ("ShareGroupDescribe", 1, 1, 0),
+    78: ("ShareFetch", 1, 2, 0),
+    79: ("ShareAcknowledge", 1, 2, 0),
+    83: ("InitializeShareGroupState", 0, 0, 0),
+    84: ("ReadShareGroupState", 0, 0, 0),
+    85: ("WriteShareGroupState", 0, 1, 0),
+    86: ("DeleteShareGroupState", 0, 0, 0),
+    87: ("ReadShareGroupStateSummary", 0, 1, 0),
+    90: ("DescribeShareGroupOffsets", 0, 1, 0),
+    91: ("AlterShareGroupOffsets", 0, 0, 0),
+    92: ("DeleteShareGroupOffsets", 0, 0, 0),
 }
 
 

@@ -12,7 +12,7 @@ from typing import Any
 from moldau.core.protocol.schema import FieldSpec, MessageSpec, Versions, parse_versions, schema_of
 from tests.support import peer, requirements
 
-JARS = ("clients", "metadata", "group-coordinator", "transaction-coordinator", "storage", "raft")
+JARS = ("clients", "metadata", "group-coordinator", "share-coordinator", "transaction-coordinator", "storage", "raft")
 
 Definition = dict[str, Any]
 

@@ -45,7 +45,8 @@ def describe_share_group_offsets(
     if request.in_flight_only:
         return respond([_in_flight(ctx, group) for group in request.groups])
     entries = sum(1 + sum(1 + len(topic.partitions) for topic in group.topics or ()) for group in request.groups)
-    return with_weight(map_pending(gather_pending([_group(ctx, group) for group in request.groups]), respond), entries)
+    replies: list[Group | Pending[Group]] = [_group(ctx, group) for group in request.groups]
+    return with_weight(map_pending(gather_pending(replies), respond), entries)
 
 
 def _in_flight(ctx: RequestContext, asked: messages.DescribeShareGroupOffsetsRequestGroup) -> Group:

@@ -5,6 +5,8 @@ Deviations: results are in request order.
 
 from __future__ import annotations
 
+from typing import Any
+
 from moldau.core.base.errors import Refusal
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.group.share.assignor import ASSIGNOR_NAME
@@ -49,7 +51,9 @@ def share_group_describe(
     def respond(groups: list[ShareGroup | Refusal]) -> ShareGroupDescribeResponse:
         return ShareGroupDescribeResponse(groups=list(map(describe, request.group_ids, groups)))
 
-    groups = [group_problem(ctx, group_id) or ctx.groups.share_group(group_id) for group_id in request.group_ids]
+    groups: list[Any] = [
+        group_problem(ctx, group_id) or ctx.groups.share_group(group_id) for group_id in request.group_ids
+    ]
     return with_weight(map_pending(gather_pending(groups), respond), len(groups))
 
 

@@ -11,7 +11,6 @@ from moldau.core.base.pending import Pending
 from moldau.core.coordinators.group.consumer.member import JOINING_EPOCH, LEAVING_EPOCH
 from moldau.core.coordinators.group.share.heartbeats import ShareHeartbeat
 from moldau.core.coordinators.group.share.manager import ShareHeartbeatResult
-from moldau.core.coordinators.pending_results import map_pending
 from moldau.core.protocol.messages.share_group_heartbeat import (
     Assignment,
     ShareGroupHeartbeatRequest,
@@ -57,4 +56,5 @@ def share_group_heartbeat(
 
     client = (ctx.client_id or "", client_host(ctx.client_host))
     heartbeat = ShareHeartbeat(group_id, member_id, epoch, topics, request.rack_id, *client)
-    return map_pending(ctx.groups.share_heartbeat(heartbeat), respond)
+    reply = ctx.groups.share_heartbeat(heartbeat)
+    return reply.map(respond) if isinstance(reply, Pending) else respond(reply)

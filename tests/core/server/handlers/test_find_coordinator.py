@@ -44,10 +44,10 @@ def test_new_versions_find_the_coordinator_of_each_key(version: int) -> None:
     assert told(made().ask(find_coordinator, request, version)) == [(key, 0, HERE, "") for key in ("a", "", "b")]
 
 
-@pytest.mark.parametrize("key_type", [2, 9])
-def test_unsupported_key_types_are_rejected(key_type: int) -> None:
+@pytest.mark.parametrize(("key_type", "version"), [(2, 5), (9, 6)])
+def test_unsupported_key_types_are_rejected(key_type: int, version: int) -> None:
     request = FindCoordinatorRequest(key_type=key_type, coordinator_keys=["k"])
-    assert told(made().ask(find_coordinator, request, 6)) == [("k", ErrorCode.INVALID_REQUEST, NOBODY, "")]
+    assert told(made().ask(find_coordinator, request, version)) == [("k", ErrorCode.INVALID_REQUEST, NOBODY, "")]
     old = made().ask(find_coordinator, FindCoordinatorRequest("k", key_type), 3)
     assert (old.error_code, old.node_id, old.host, old.port) == (ErrorCode.INVALID_REQUEST, *NOBODY)
 

@@ -233,10 +233,9 @@ def test_a_topic_that_cannot_be_stored_is_not_made(held: Held) -> None:
     assert ask(held.wire, named(name), allow_auto_topic_creation=True) == [Seen(3, name)]
 
 
-def test_unsupported_internal_topics_are_not_auto_created(held: Held) -> None:
-    for name in ("__share_group_state", "__cluster_metadata"):
-        (found,) = ask(held.wire, named(name), allow_auto_topic_creation=True)
-        assert found.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+def test_the_metadata_topic_is_not_auto_created(held: Held) -> None:
+    (found,) = ask(held.wire, named("__cluster_metadata"), allow_auto_topic_creation=True)
+    assert found.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
 
 def test_one_request_auto_creates_a_limited_number_of_topics(held: Held, monkeypatch: pytest.MonkeyPatch) -> None:
