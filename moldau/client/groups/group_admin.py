@@ -10,6 +10,7 @@ import time
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from typing import Any
 
 from moldau.client.config import Connection
 from moldau.client.errors import COORDINATOR_NOT_READY, NotFound, Unreachable, UnsupportedApi, raise_for_error
@@ -226,13 +227,7 @@ def _describe_consumer(link: BrokerConnection, node_id: int, names: list[str], o
             )
             for member in sorted(group.members, key=lambda member: member.member_id)
         )
-        state = GroupDescription(
-            *(group.group_id, group.group_state.lower(), CONSUMER, node_id, group.assignor_name, members),
-            operations=group.authorized_operations,
-            epoch=group.group_epoch,
-            assignment_epoch=group.assignment_epoch,
-        )
-        yield state, group.error_code, group.error_message
+        yield _with_epochs(group, CONSUMER, node_id, members), group.error_code, group.error_message
 
 
 def _describe_share(link: BrokerConnection, node_id: int, names: list[str], operations: bool) -> _Results:
@@ -249,13 +244,17 @@ def _describe_share(link: BrokerConnection, node_id: int, names: list[str], oper
             )
             for member in sorted(group.members, key=lambda member: member.member_id)
         )
-        state = GroupDescription(
-            *(group.group_id, group.group_state.lower(), SHARE, node_id, group.assignor_name, members),
-            operations=group.authorized_operations,
-            epoch=group.group_epoch,
-            assignment_epoch=group.assignment_epoch,
-        )
-        yield state, group.error_code, group.error_message
+        yield _with_epochs(group, SHARE, node_id, members), group.error_code, group.error_message
+
+
+def _with_epochs(group: Any, kind: str, node_id: int, members: tuple[MemberDescription, ...]) -> GroupDescription:
+    """`group` is the DescribedGroup of a consumer group or a share group."""
+    return GroupDescription(
+        *(group.group_id, group.group_state.lower(), kind, node_id, group.assignor_name, members),
+        operations=group.authorized_operations,
+        epoch=group.group_epoch,
+        assignment_epoch=group.assignment_epoch,
+    )
 
 
 _DESCRIBE = {CLASSIC: _describe_classic, CONSUMER: _describe_consumer, SHARE: _describe_share}
