@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from moldau.core.offline.backup.creation import BackupManifest
 
 STREAM = "-"
+_REPEAT = "Back up all nodes again at the same time, or raise --max-skew"
 
 
 @click.command()
@@ -65,9 +66,10 @@ def backup(output: str, target: str, previous: str | None, keep: int | None, max
     from moldau.core.offline.backup.series import BackupSeries
     from moldau.core.offline.storage_tool import directories_of
 
-    def wait() -> None:
+    def wait() -> float:
         message(f"the cluster has share groups: the backups of all its nodes must start within {max_skew:g} s")
         time.sleep(max_skew)
+        return max_skew
 
     paths = directories_of(running_settings_of(**given))
     _check_outside(target, paths)
@@ -77,6 +79,7 @@ def backup(output: str, target: str, previous: str | None, keep: int | None, max
         if target == STREAM and sys.stdout.isatty():
             raise CliError("standard output is a terminal: redirect the archive to a file or a pipe", code=Exit.USAGE)
         manifest = _to_archive(paths, target, wait)
+        _warn_if_unaligned(manifest, _REPEAT)
         message(f"{manifest.partitions} partitions, {manifest.bytes} bytes, as of {manifest.taken}")
         return
     if keep is None:
@@ -91,7 +94,7 @@ def backup(output: str, target: str, previous: str | None, keep: int | None, max
 
 
 def _to_folder(
-    paths: list[str], target: str, previous: str | None, wait: Callable[[], None]
+    paths: list[str], target: str, previous: str | None, wait: Callable[[], float]
 ) -> tuple[dict[str, Any], str]:
     """Back up to a directory. Returns the result as a JSON object and as a line of text."""
     from moldau.core.offline.backup.creation import back_up
@@ -106,13 +109,15 @@ def _to_folder(
     except BaseException:
         place.discard()
         raise
+    _warn_if_unaligned(manifest, _REPEAT)
     shown = {"path": target, "taken": manifest.taken, "partitions": manifest.partitions, "bytes": manifest.bytes}
     shown |= {"copied": place.copied, "node_id": manifest.node_id, "cluster_id": manifest.cluster_id}
+    shown["unaligned_nodes"] = manifest.unaligned_nodes
     text = f"{manifest.partitions} partitions, {manifest.bytes} bytes ({place.copied} copied), as of {manifest.taken}"
     return shown, text
 
 
-def _to_archive(paths: list[str], target: str, wait: Callable[[], None]) -> BackupManifest:
+def _to_archive(paths: list[str], target: str, wait: Callable[[], float]) -> BackupManifest:
     from moldau.core.offline.backup.creation import back_up
     from moldau.core.offline.backup.targets import TarTarget
 
@@ -138,6 +143,15 @@ def _to_archive(paths: list[str], target: str, wait: Callable[[], None]) -> Back
     except BaseException:
         os.unlink(target)
         raise
+
+
+def _warn_if_unaligned(manifest: BackupManifest, advice: str) -> None:
+    if manifest.unaligned_nodes:
+        nodes = ", ".join(map(str, manifest.unaligned_nodes))
+        message(
+            f"warning: the backups of these nodes did not start with this one: {nodes}. In a cluster restored from "
+            f"them, a job that failed between the backups may have no dead letter. {advice}"
+        )
 
 
 def _check_outside(target: str, paths: list[str]) -> None:
@@ -182,6 +196,7 @@ def restore(source: str, **given: Any) -> None:
         with open(source, "rb") if source != STREAM else sys.stdin.buffer as stream:
             manifest = restore_stream(stream, paths, metadata_path)
     message(f"{manifest.partitions} partitions of node {manifest.node_id}, as of {manifest.taken}")
+    _warn_if_unaligned(manifest, "Reset such a share group to the time of the first backup with `moldau group reset`")
     message("in a cluster, restore all nodes before you start any of them, so that all go back to the same state")
     message(
         "warning: new records will reuse the offsets of the lost ones, so whatever keeps offsets outside the cluster "

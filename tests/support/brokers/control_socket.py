@@ -18,7 +18,7 @@ def controlled(
     """The broker, started, and its socket in `directory`."""
     with InProcessBroker(directory, settings) as running:
         broker = running.broker
-        control = ControlSocket(lambda: broker.directories.opened, broker.state)
+        control = ControlSocket(lambda: broker.directories.opened, broker.state, broker.coordinators.share.backups)
         loop = broker.env.loop
         asyncio.run_coroutine_threadsafe(control.listen(broker.directories.metadata.path), loop).result(30)
         try:

@@ -10,8 +10,8 @@ A running broker describes the instant (`BackupSnapshot`) and a `StagingArea` li
 are taken as they are. Closed segments never change, so they are hard-linked from the log directory or from an earlier
 backup where possible. All other files are copied.
 
-Each node of a cluster has its own instant. A share group whose state is newer than its topics or dead letters would
-skip records, so there `__share_group_state` is taken first, and all else once the other nodes have taken theirs too.
+Each node of a cluster has its own instant. A share group whose state is newer than its dead-letter topic would lose
+dead letters, so there `__share_group_state` is taken first, and all else once the other nodes have taken theirs too.
 """
 
 from __future__ import annotations
@@ -66,7 +66,10 @@ class BackupFolder(msgspec.Struct, frozen=True):
 
 
 class BackupManifest(msgspec.Struct, frozen=True):
-    """The content of `moldau-backup.json`. `taken` is the instant in UTC; `running` is whether the broker ran."""
+    """The content of `moldau-backup.json`. `taken` is the instant in UTC; `running` is whether the broker ran.
+
+    `unaligned_nodes` are the other brokers of a cluster with share groups whose backups did not start with this one.
+    """
 
     format: int
     version: str
@@ -77,6 +80,7 @@ class BackupManifest(msgspec.Struct, frozen=True):
     partitions: int
     bytes: int
     directories: list[BackupFolder]
+    unaligned_nodes: tuple[int, ...] = ()
 
 
 class _LinkedDirectory(NamedTuple):
@@ -85,12 +89,13 @@ class _LinkedDirectory(NamedTuple):
 
 
 def back_up(
-    paths: Sequence[str], target: BackupTarget, wait_for_others: Callable[[], None] | None = None
+    paths: Sequence[str], target: BackupTarget, wait_for_others: Callable[[], float] | None = None
 ) -> BackupManifest:
     """Back up one node. Raises StorageError, OSError.
 
     For a stopped broker `paths` must name all log directories. A running broker reports its own, so one is enough.
-    In a cluster with share groups, `wait_for_others` must return only after the backups of all nodes have begun.
+    In a cluster with share groups, `wait_for_others` gives the backups of the other nodes time to begin. It returns how
+    many seconds it has waited.
     """
     known = [os.path.abspath(path) for path in paths]
     for path in known:
@@ -101,12 +106,16 @@ def back_up(
         return _back_up_stopped(known, target)
     with broker, ExitStack() as stack:
         taken, linked = _snapshot_and_link(broker, known, stack)
+        unaligned: tuple[int, ...] = ()
         if wait_for_others is not None and _is_cluster_with_share_groups(broker):
-            wait_for_others()
+            broker.ask("begun")
+            skew_ms = 1000 * wait_for_others()
+            head_starts = broker.ask("others", dict[int, int | None])
+            unaligned = tuple(sorted(node for node, ms in head_starts.items() if ms is None or ms > skew_ms))
             taken, later = _snapshot_and_link(broker, known, stack)
             linked = {path: _with_share_state(directory, linked[path]) for path, directory in later.items()}
         parts = [(path, files, _checkpoints(snapshot)) for path, (snapshot, files) in linked.items()]
-        return _write(parts, target, taken, running=True)
+        return _write(parts, target, taken, running=True, unaligned=unaligned)
 
 
 def _is_cluster_with_share_groups(broker: BrokerControlClient) -> bool:
@@ -214,7 +223,12 @@ def _immutable_segments(path: str, watermark: int) -> set[str]:
 
 
 def _write(
-    parts: list[tuple[str, list[BackupFile], dict[str, str]]], target: BackupTarget, taken: float, *, running: bool
+    parts: list[tuple[str, list[BackupFile], dict[str, str]]],
+    target: BackupTarget,
+    taken: float,
+    *,
+    running: bool,
+    unaligned: tuple[int, ...] = (),
 ) -> BackupManifest:
     folders = [
         BackupFolder("" if len(parts) == 1 else str(number), path, _has_metadata(path))
@@ -248,6 +262,7 @@ def _write(
         len(partitions),
         size,
         folders,
+        unaligned,
     )
     target.finish(msgspec.json.format(msgspec.json.encode(manifest)) + b"\n")
     return manifest

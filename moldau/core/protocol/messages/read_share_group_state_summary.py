@@ -2,7 +2,18 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import array, int16, int32, int64, message, string, struct, uuid
+from moldau.core.protocol.schema import (
+    EXTENSION_TAGS_FROM,
+    array,
+    boolean,
+    int16,
+    int32,
+    int64,
+    message,
+    string,
+    struct,
+    uuid,
+)
 
 
 @struct
@@ -21,6 +32,7 @@ class ReadStateSummaryData:
 class ReadShareGroupStateSummaryRequest:
     group_id: str = string()
     topics: list[ReadStateSummaryData] = array(ReadStateSummaryData)
+    wants_backup_age: bool = boolean(tag=EXTENSION_TAGS_FROM)  # Apache Kafka skips the field
 
 
 @struct
@@ -43,3 +55,4 @@ class ReadStateSummaryResult:
 @message("response", 87, "0-1", flexible="0+")
 class ReadShareGroupStateSummaryResponse:
     results: list[ReadStateSummaryResult] = array(ReadStateSummaryResult)
+    backup_age_ms: int = int64(default=-1, tag=EXTENSION_TAGS_FROM)  # since a backup took this broker's share state

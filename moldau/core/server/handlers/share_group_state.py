@@ -2,7 +2,8 @@
 
 InitializeShareGroupState v0, ReadShareGroupState v0, WriteShareGroupState v0-1, DeleteShareGroupState v0, and
 ReadShareGroupStateSummary v0-1. v1: the number of finished records, for the lag.
-Deviations: a write never lowers the start offset or reopens a finished record, and needs the exact state epoch.
+Deviations: a write never lowers the start offset or reopens a finished record, and needs the exact state epoch. A
+tagged field of ReadShareGroupStateSummary asks when a backup last took the state.
 """
 
 from __future__ import annotations
@@ -12,13 +13,15 @@ from itertools import islice
 from typing import Any
 
 from moldau.core.coordinators.pending_results import gather_pending, map_pending, with_weight
-from moldau.core.coordinators.share.operations import OPERATIONS, StateOperation
+from moldau.core.coordinators.share.operations import OPERATIONS, SUMMARIZE, StateOperation
 from moldau.core.coordinators.share.state import SharePartitionKey
 from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
 
 
 def share_group_state(operation: StateOperation, ctx: RequestContext, request: Any, version: int) -> Any:
+    if operation is SUMMARIZE and request.wants_backup_age:
+        return operation.response(backup_age_ms=ctx.services.share.backups.age_ms())
     if not request.group_id or not all(topic.partitions for topic in request.topics):
         return operation.response()
     coordinator = ctx.services.share.coordinator

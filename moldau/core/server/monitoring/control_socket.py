@@ -6,6 +6,8 @@ each response one line of JSON:
     cut         take a snapshot of all logs; their files are kept until `release`, disconnection or HOLD_S
     changed     the partitions whose files no longer match the snapshot
     release     let the files go
+    begun       note that a backup has taken the state of share groups
+    others      by how many milliseconds each other broker's backup did that earlier; null if it has not
     state       diagnostics: threads, tasks, directories, settings without secrets
 """
 
@@ -23,11 +25,13 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from moldau.core.base.unix_sockets import socket_address
+from moldau.core.coordinators.pending_results import when_complete
 from moldau.core.log.file_names import CONTROL_FILE
 from moldau.core.log.log_dirs.backup_snapshot import BackupSnapshot
 
 if TYPE_CHECKING:
     from moldau.core.log.log_dirs.log_directory import LogDirectory
+    from moldau.core.server.share.backup_times import BackupTimes
 
 log = logging.getLogger("moldau.server")
 
@@ -39,10 +43,14 @@ CHECKPOINT_S = 30.0  # without a checkpoint, a restored backup only takes longer
 
 class ControlSocket:
     def __init__(
-        self, directories: Callable[[], Sequence[LogDirectory]], state: Callable[[], Mapping[str, Any]]
+        self,
+        directories: Callable[[], Sequence[LogDirectory]],
+        state: Callable[[], Mapping[str, Any]],
+        backups: BackupTimes,
     ) -> None:
         self._directories = directories
         self._state = state
+        self._backups = backups
         self._server: asyncio.Server | None = None
         self._path = ""
         self._tasks: set[asyncio.Task[Any]] = set()
@@ -109,6 +117,13 @@ class ControlSocket:
                         hold.release()
                         hold = None
                         await _respond(writer, True)
+                    elif request == "begun":
+                        self._backups.note_taken()
+                        await _respond(writer, True)
+                    elif request == "others":
+                        head_starts = asyncio.get_running_loop().create_future()
+                        when_complete(self._backups.head_starts_ms(), partial(_set, head_starts))
+                        await _respond(writer, await head_starts)
                     elif request == "state":
                         await _respond(writer, self._state())
                     else:
@@ -130,9 +145,9 @@ class ControlSocket:
             await asyncio.wait(written, timeout=CHECKPOINT_S)
 
 
-def _set(future: asyncio.Future[bool], saved: bool) -> None:
+def _set(future: asyncio.Future[Any], result: object) -> None:
     if not future.done():
-        future.set_result(saved)
+        future.set_result(result)
 
 
 async def _line(reader: asyncio.StreamReader) -> bytes:

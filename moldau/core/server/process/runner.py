@@ -131,7 +131,7 @@ async def _serve(configs: NodeConfig, report: Callable[[str], None] | None) -> i
         tell.send(*failed_start(error))
         raise
     reduce_gc_frequency()
-    control = ControlSocket(lambda: broker.directories.opened, broker.state)
+    control = ControlSocket(lambda: broker.directories.opened, broker.state, broker.coordinators.share.backups)
     await control.listen(broker.directories.metadata.path)
     addresses = ", ".join(str(endpoint) for endpoint in broker.endpoints)
     if report is None:

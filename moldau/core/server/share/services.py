@@ -10,6 +10,7 @@ from moldau.core.base.clock import Clock
 from moldau.core.base.executors import Executor
 from moldau.core.coordinators.share.config import ShareConfig
 from moldau.core.coordinators.share.coordinator import ShareCoordinator
+from moldau.core.server.share.backup_times import BackupTimes
 from moldau.core.server.share.dead_letter_topics import DeadLetterTopics
 from moldau.core.server.share.group_state import ShareGroupStates
 from moldau.core.server.share.lost_state import LostStateCheck
@@ -56,6 +57,7 @@ class ShareServices:
         self.sessions = ShareSessions(
             config, ShareEnvironment(clock, call_soon, env.cold_reads, self.persister, topics, self.counters)
         )
+        self.backups = BackupTimes(controller, replicas, clock)
         lost_state = LostStateCheck(groups, self.persister)
         self.ticks = (self.coordinator.tick, self.persister.tick, self.sessions.tick, lost_state.tick)
 

@@ -1,6 +1,7 @@
 """A restored share group may repeat records, but never skips one."""
 
 import shutil
+import time
 from contextlib import ExitStack
 
 import pytest
@@ -92,10 +93,14 @@ def test_the_state_in_a_later_backup_is_not_ahead_of_the_topics_of_another_node(
 
     def back_up_the_topics():
         reject_one(1)
+        time.sleep(0.3)  # so this backup starts too late for its own --max-skew
         data = str(cluster.nodes[2].data_dir)
         assert run(["backup", f"{tmp_path}/backup-2", "--data-dir", data, "--max-skew", "0.1"]) == 0
-        assert "must start within 0.1 s" in capsys.readouterr().err
+        output = capsys.readouterr().err
+        assert "must start within 0.1 s" in output
+        assert "did not start with this one: 1." in output
         reject_one(2)
+        return 60
 
     cluster, metrics_port = Cluster(tmp_path, SETTINGS, nodes=2), free_port()
     cluster.nodes[1].configs["moldau.metrics.listener"] = f"127.0.0.1:{metrics_port}"
@@ -108,7 +113,11 @@ def test_the_state_in_a_later_backup_is_not_ahead_of_the_topics_of_another_node(
         make_topic(cluster.bootstrap, "jobs", replicas=[[2]])
         member = join(cluster, stack)
         reject_one(0)
-        back_up([str(cluster.nodes[1].data_dir)], FolderTarget(f"{tmp_path}/backup-1"), back_up_the_topics)
+        paths = [str(cluster.nodes[1].data_dir)]
+        assert back_up(paths, FolderTarget(f"{tmp_path}/alone"), lambda: 60).unaligned_nodes == (2,)
+        assert back_up(paths, FolderTarget(f"{tmp_path}/backup-1"), back_up_the_topics).unaligned_nodes == ()
+    assert run(["restore", f"{tmp_path}/alone", "--data-dir", f"{tmp_path}/unused"]) == 0
+    assert "did not start with this one: 2." in capsys.readouterr().err
     for node_id, node in cluster.nodes.items():
         node.data_dir = restore(tmp_path / f"backup-{node_id}")
     with cluster, ExitStack() as stack:

@@ -1,0 +1,58 @@
+"""When the backups of this broker and of the others took the state of share groups.
+
+Brokers exchange ages instead of times, so their clocks need not agree.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeAlias
+
+from moldau.core.base.clock import Clock
+from moldau.core.base.pending import Pending
+from moldau.core.coordinators.pending_results import gather_pending, map_pending
+from moldau.core.net.node_client import RequestFailure
+from moldau.core.protocol.messages.read_share_group_state_summary import ReadShareGroupStateSummaryRequest
+from moldau.core.server.share.persister import PURPOSE, REQUEST_TIMEOUT_MS
+
+if TYPE_CHECKING:
+    from moldau.core.metadata.controller.quorum_controller import QuorumController
+    from moldau.core.replication.replica_manager import ReplicaManager
+
+NEVER = -1
+HeadStarts: TypeAlias = dict[int, int | None]  # by broker
+
+
+class BackupTimes:
+    def __init__(self, controller: QuorumController, replicas: ReplicaManager, clock: Clock) -> None:
+        self._controller = controller
+        self._replicas = replicas
+        self._clock = clock
+        self._taken_ms: int | None = None
+
+    def note_taken(self) -> None:
+        self._taken_ms = self._clock.monotonic_ms()
+
+    def age_ms(self) -> int:
+        return NEVER if self._taken_ms is None else self._clock.monotonic_ms() - self._taken_ms
+
+    def head_starts_ms(self) -> HeadStarts | Pending[HeadStarts]:
+        """How much earlier than this broker each other live one took its state; None if it has not or does not say."""
+        peers, own_id = self._replicas.peers, self._replicas.node_id
+        brokers = self._controller.image.brokers.values()
+        results: dict[int, Pending[int | None]] = {
+            broker.id: Pending() for broker in brokers if broker.live and broker.id != own_id
+        }
+
+        def responded(result: Pending[int | None], outcome: Any) -> None:
+            is_unknown = isinstance(outcome, RequestFailure) or outcome.backup_age_ms == NEVER
+            result.complete(None if is_unknown else outcome.backup_age_ms - self.age_ms())
+
+        for broker_id, result in results.items():
+            if peers is None:
+                result.complete(None)
+            else:
+                request = ReadShareGroupStateSummaryRequest(wants_backup_age=True)
+                peers.send(broker_id, PURPOSE, request, partial(responded, result), REQUEST_TIMEOUT_MS)
+        starts = gather_pending(list(results.values()))
+        return map_pending(starts, lambda values: dict(zip(results, values, strict=True)))
