@@ -318,6 +318,8 @@ def _group(cluster: Admin, name: str) -> GroupDescription:
     except NotFound:
         if shared := cluster.share_group(name):
             return shared
+        if not cluster.reads_share_groups:
+            raise NotFound(f"there is no consumer group {name}, and {_NO_SHARE_GROUPS}") from None
         raise
 
 

@@ -318,16 +318,21 @@ class Admin:
             return group_admin.describe_group(self._connection, name, group.kind)  # librdkafka omits the epochs
         return group
 
+    @property
+    def reads_share_groups(self) -> bool:
+        """False with a login that only librdkafka supports, whose admin client does not know share groups."""
+        return can_log_in(self._connection.settings)
+
     def share_groups(self) -> list[GroupDescription] | None:
         """Every share group, without members. None with a login that only librdkafka supports."""
-        if not can_log_in(self._connection.settings):
+        if not self.reads_share_groups:
             return None
         with BrokerPool(self._connection) as brokers:
             return group_admin.share_groups(brokers)
 
     def share_group(self, name: str) -> GroupDescription | None:
         """A share group with its offsets. None if there is none, or with a login that only librdkafka supports."""
-        if not can_log_in(self._connection.settings):
+        if not self.reads_share_groups:
             return None
         with BrokerPool(self._connection) as brokers:
             return group_admin.find_share_group(brokers, name)
