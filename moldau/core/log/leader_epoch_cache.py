@@ -63,8 +63,13 @@ class LeaderEpochCache:
 
     def epoch_at(self, offset: int) -> int:
         """The epoch of the batch that holds `offset`, or -1."""
+        entry = self.entry_at(offset)
+        return UNDEFINED if entry is None else entry[0]
+
+    def entry_at(self, offset: int) -> tuple[int, int] | None:
+        """The epoch of the batch that holds `offset`, and that epoch's start offset."""
         following = bisect_right(self.entries, offset, key=_start)
-        return self.entries[following - 1][0] if following else UNDEFINED
+        return self.entries[following - 1] if following else None
 
     def truncate_to(self, end_offset: int) -> None:
         """Remove the epochs that start at or after the new log end offset."""

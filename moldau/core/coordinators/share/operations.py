@@ -51,6 +51,8 @@ READ = StateOperation(
         "state_epoch": state.state_epoch,
         "start_offset": state.start_offset,
         "state_batches": [read.StateBatch(*offsets) for offsets in state.ranges],
+        "log_epoch": state.log_epoch.leader_epoch,
+        "log_epoch_start": state.log_epoch.start_offset,
     },
 )
 WRITE = StateOperation(

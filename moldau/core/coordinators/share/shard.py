@@ -23,7 +23,7 @@ from moldau.core.coordinators.shard import (
     encode_record,
     leading_int16,
 )
-from moldau.core.coordinators.share.state import UNSET, OffsetRange, SharePartitionKey, merge, ranges_of
+from moldau.core.coordinators.share.state import UNSET, LogEpoch, OffsetRange, SharePartitionKey, merge, ranges_of
 from moldau.core.protocol import codec
 from moldau.core.protocol.messages import initialize_share_group_state, read_share_group_state, write_share_group_state
 from moldau.core.protocol.stored.share_state import (
@@ -58,14 +58,22 @@ class ShareState:
     start_offset: int = UNSET
     complete_count: int = UNSET
     ranges: list[OffsetRange] = field(default_factory=list)
+    log_epoch: LogEpoch = field(default_factory=LogEpoch)
     updates: int = 0  # since the last snapshot
 
+    @property
+    def end_offset(self) -> int:
+        return self.ranges[-1].last_offset + 1 if self.ranges else self.start_offset
+
     def apply(self, update: ShareUpdateValue) -> None:
+        end_offset = self.end_offset
         if update.start_offset != UNSET:
             self.start_offset = update.start_offset
         self.leader_epoch = max(self.leader_epoch, update.leader_epoch)
         self.complete_count = update.delivery_complete_count
         merge(self.ranges, ranges_of(update.state_batches), self.start_offset)
+        if self.end_offset > end_offset:  # otherwise the update may be a delayed one, which knows less of the log
+            self.log_epoch = LogEpoch.of(update)
         self.updates += 1
 
 
@@ -85,6 +93,7 @@ class ShareShard:
             return None  # a delayed retry must not erase the progress since the first attempt
         count = UNSET if is_unset else 0
         state = ShareState(before.snapshot_epoch, request.state_epoch, before.leader_epoch, request.start_offset, count)
+        state.log_epoch = LogEpoch.of(request)
         return snapshot(key, state, wall_ms)
 
     def read(self, key: SharePartitionKey, request: read_share_group_state.PartitionData, wall_ms: int) -> Outcome:
@@ -111,7 +120,9 @@ class ShareShard:
         if UNSET < start_offset < state.start_offset:  # a delayed write must not bring accepted records back
             start_offset, count = state.start_offset, state.complete_count
         batches = [StateBatch(*offsets) for offsets in ranges_of(request.state_batches)]
-        update = ShareUpdateValue(state.snapshot_epoch, state.leader_epoch, start_offset, count, batches)
+        update = ShareUpdateValue(
+            state.snapshot_epoch, state.leader_epoch, start_offset, count, batches, *LogEpoch.of(request)
+        )
         return self._update(key, state, update, wall_ms)
 
     def delete(self, key: SharePartitionKey) -> Outcome:
@@ -161,6 +172,7 @@ class ShareShard:
                 value.start_offset,
                 value.delivery_complete_count,
                 ranges_of(value.state_batches),
+                LogEpoch.of(value),
             )
 
     def loaded(self, now: ClockReading) -> CoordinatorResult:  # noqa: ARG002 - this shard has no timers
@@ -187,6 +199,7 @@ def snapshot(key: SharePartitionKey, state: ShareState, wall_ms: int) -> Coordin
         wall_ms,
         wall_ms,
         [StateBatch(*offsets) for offsets in state.ranges],
+        *state.log_epoch,
     )
     return encode_record(ShareSnapshotKey(*key), value)
 

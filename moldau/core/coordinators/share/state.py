@@ -56,6 +56,22 @@ class OffsetRange(NamedTuple):
     delivery_count: int
 
 
+class LogEpoch(NamedTuple):
+    """The history of the log that a state refers to.
+
+    Its offsets from `start_offset` on were written in `leader_epoch`, and the others before. A log that has lost
+    committed records reuses their offsets in a later epoch, and those must not count as finished.
+    """
+
+    leader_epoch: int = UNSET
+    start_offset: int = 0
+
+    @classmethod
+    def of(cls, message: Any) -> LogEpoch:
+        """Read the tagged fields of any message."""
+        return cls(message.log_epoch, message.log_epoch_start)
+
+
 def ranges_of(batches: Iterable[Any]) -> list[OffsetRange]:
     """Convert the StateBatch structs of any message."""
     return [

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import array, int16, int32, int64, message, string, struct, uuid
+from moldau.core.protocol.schema import EXTENSION_TAGS_FROM, array, int16, int32, int64, message, string, struct, uuid
 
 
 @struct
@@ -10,6 +10,8 @@ class PartitionData:
     partition: int = int32()
     state_epoch: int = int32()
     start_offset: int = int64()
+    log_epoch: int = int32(default=-1, tag=EXTENSION_TAGS_FROM)  # Apache Kafka skips these two
+    log_epoch_start: int = int64(tag=EXTENSION_TAGS_FROM + 1)
 
 
 @struct

@@ -2,7 +2,18 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import array, int8, int16, int32, int64, message, string, struct, uuid
+from moldau.core.protocol.schema import (
+    EXTENSION_TAGS_FROM,
+    array,
+    int8,
+    int16,
+    int32,
+    int64,
+    message,
+    string,
+    struct,
+    uuid,
+)
 
 
 @struct
@@ -39,6 +50,8 @@ class PartitionResult:
     state_epoch: int = int32()
     start_offset: int = int64()
     state_batches: list[StateBatch] = array(StateBatch)
+    log_epoch: int = int32(default=-1, tag=EXTENSION_TAGS_FROM)  # Apache Kafka skips these two
+    log_epoch_start: int = int64(tag=EXTENSION_TAGS_FROM + 1)
 
 
 @struct

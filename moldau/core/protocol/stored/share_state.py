@@ -2,7 +2,18 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import array, int8, int16, int32, int64, message, string, struct, uuid
+from moldau.core.protocol.schema import (
+    EXTENSION_TAGS_FROM,
+    array,
+    int8,
+    int16,
+    int32,
+    int64,
+    message,
+    string,
+    struct,
+    uuid,
+)
 
 
 @message("coordinator-key", 0, "0")
@@ -30,6 +41,8 @@ class ShareSnapshotValue:
     create_timestamp: int = int64()
     write_timestamp: int = int64()
     state_batches: list[StateBatch] = array(StateBatch)
+    log_epoch: int = int32(default=-1, tag=EXTENSION_TAGS_FROM)  # Apache Kafka skips these two
+    log_epoch_start: int = int64(tag=EXTENSION_TAGS_FROM + 1)
 
 
 @message("coordinator-key", 1, "0")
@@ -46,3 +59,5 @@ class ShareUpdateValue:
     start_offset: int = int64()
     delivery_complete_count: int = int32(default=-1, tag=0)
     state_batches: list[StateBatch] = array(StateBatch)
+    log_epoch: int = int32(default=-1, tag=EXTENSION_TAGS_FROM)  # Apache Kafka skips these two
+    log_epoch_start: int = int64(tag=EXTENSION_TAGS_FROM + 1)

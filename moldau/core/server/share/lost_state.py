@@ -45,7 +45,7 @@ class LostStateCheck:
             )
         for _ in range(min(len(self._unchecked), CHECKS_AT_ONCE - self._running)):
             shard, key = self._unchecked.popleft()
-            if shard in self._shards:
+            if shard in self._shards and self._persister.exists(key):
                 self._running += 1
                 request = read.PartitionData(key.partition, UNSET)  # without an epoch, it fences no leader
                 self._persister.run(READ, key, request).then(partial(self._recreate_if_lost, shard, key))

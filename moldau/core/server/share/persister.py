@@ -57,6 +57,10 @@ class StatePersister:
         self._attempt(call)
         return call.result
 
+    def exists(self, key: SharePartitionKey) -> bool:
+        """Whether this broker's metadata has the partition."""
+        return self._own.exists(key)
+
     def tick(self, _now_ms: int) -> None:
         retries, self._retries = self._retries, []
         for call in retries:
@@ -87,7 +91,7 @@ class StatePersister:
     def _finish(self, call: _Call, result: Any) -> None:
         code = result.error_code
         # The coordinator's metadata may lag behind this broker's.
-        is_early = code and code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and self._own.exists(call.key)
+        is_early = code and code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and self.exists(call.key)
         if (is_early or code in UNAVAILABLE) and self._clock.monotonic_ms() < call.deadline_ms:
             self._retries.append(call)
         else:

@@ -22,7 +22,15 @@ from moldau.core.base.options import INT_MAX
 from moldau.core.base.pending import Pending, completed
 from moldau.core.coordinators.share.in_flight import TYPE_NAMES, Acknowledgement, Demand, InFlightRecords, by_type
 from moldau.core.coordinators.share.operations import INITIALIZE, READ, WRITE, StateOperation
-from moldau.core.coordinators.share.state import ACKNOWLEDGED, ARCHIVED, ARCHIVING, UNSET, SharePartitionKey, ranges_of
+from moldau.core.coordinators.share.state import (
+    ACKNOWLEDGED,
+    ARCHIVED,
+    ARCHIVING,
+    UNSET,
+    LogEpoch,
+    SharePartitionKey,
+    ranges_of,
+)
 from moldau.core.metadata.configs.resource_configs import GroupSettings
 from moldau.core.protocol.messages import initialize_share_group_state as initialize
 from moldau.core.protocol.messages import read_share_group_state as read
@@ -231,7 +239,15 @@ class SharePartition:
         self._stored_start = records.start_offset
         complete = min(records.counts[ACKNOWLEDGED] + records.counts[ARCHIVED], INT_MAX)
         batches = [write.StateBatch(*offsets) for offsets in records.take_changes()]
-        request = write.PartitionData(index, self._state_epoch, leader_epoch, records.start_offset, complete, batches)
+        request = write.PartitionData(
+            index,
+            self._state_epoch,
+            leader_epoch,
+            records.start_offset,
+            complete,
+            batches,
+            *self._log_epoch(records.end_offset),
+        )
         self._send(WRITE, request, self._confirm)
 
     def _send(self, operation: StateOperation, request: object, then: Callable[[Any], None] | None) -> None:
@@ -269,18 +285,34 @@ class SharePartition:
             self.close(Refusal(ErrorCode.KAFKA_STORAGE_ERROR))
             return
         records = InFlightRecords(self.records.settings, start_offset, ranges_of(state.state_batches))
-        log_end = self.partition.end_offset
-        if records.end_offset <= log_end:
+        known_end = self._known_end(LogEpoch.of(state))
+        if records.end_offset <= known_end:
             self.records, self._is_current = records, True
             self._state_epoch, self._stored_start = state.state_epoch, state.start_offset
-        elif self.partition.would_skip_damage(log_end):
+        elif self.partition.would_skip_damage(known_end):
             self.close(NOT_LEADER)
-        else:  # new records will get offsets that count as finished
-            start_offset = min(records.start_offset, log_end)
+        else:  # new records get offsets that count as finished
+            start = min(records.start_offset, known_end)
+            change = "ends at" if known_end == self.partition.end_offset else "has other records from"
             self._warn(
-                f"it was at offset {records.end_offset}, but the log ends at {log_end}; continuing from {start_offset}"
+                f"it was at offset {records.end_offset}, but the log {change} {known_end}; continuing from {start}"
             )
-            self._send(INITIALIZE, initialize.PartitionData(self.key.partition, state.state_epoch, start_offset), None)
+            request = initialize.PartitionData(self.key.partition, state.state_epoch, start, *self._log_epoch(start))
+            self._send(INITIALIZE, request, None)
+
+    def _log_epoch(self, end_offset: int) -> tuple[int, int]:
+        """The `LogEpoch` of a state that ends at this offset."""
+        return self.partition.log.leader_epochs.entry_at(end_offset - 1) or (self.partition.leader_epoch, end_offset)
+
+    def _known_end(self, stored: LogEpoch) -> int:
+        """Up to where the log has the records that it had when the state was stored."""
+        partition = self.partition
+        if stored.leader_epoch == UNSET:  # Apache Kafka has written it, or it has no start offset yet
+            return partition.end_offset
+        epoch, end_offset = partition.log.end_offset_for(stored.leader_epoch, partition.leader_epoch)
+        if epoch == stored.leader_epoch:
+            return end_offset
+        return min(stored.start_offset, partition.end_offset if epoch == UNSET else end_offset)
 
     def _initial_offset(self) -> int:
         strategy, partition = self.records.settings.share_auto_offset_reset, self.partition

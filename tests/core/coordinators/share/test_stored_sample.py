@@ -59,6 +59,15 @@ def test_a_stored_snapshot_and_its_update_are_read():
     assert shard.states == {("g", TOPIC_ID, 2): ShareState(1, 3, 4, 6, 2, ranges, updates=1)}
 
 
+def test_the_stored_epoch_of_the_log_is_read():
+    # The tagged fields 10000 and 10001: the leader epoch 4, which starts at offset 3.
+    update = "0000 00000001 00000004 000000000000000b 01 03 00 04 00000000 904e 04 00000004 914e 08 0000000000000003"
+    shard = ShareShard(500)
+    for stored in (*STATE.values(), STATE["ShareUpdate"]._replace(value=bytes.fromhex(update))):
+        shard.replay(stored)
+    assert shard.states["g", TOPIC_ID, 2].log_epoch == (4, 3)
+
+
 @pytest.mark.parametrize(("topic", "records"), [("__consumer_offsets", GROUP), ("__share_group_state", STATE)])
 def test_the_dump_decodes_every_record(topic, records):
     def dump(key, value):

@@ -1,6 +1,7 @@
 """Acquiring and acknowledging over the wire."""
 
 import select
+import shutil
 
 import pytest
 
@@ -9,6 +10,7 @@ from moldau.core.coordinators.share.in_flight import ACCEPT, REJECT, RELEASE
 from moldau.core.metadata.topics.topic_names import SHARE_STATE
 from moldau.core.protocol.messages import create_partitions, delete_records
 from moldau.core.protocol.messages.delete_groups import DeleteGroupsRequest
+from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from moldau.core.protocol.messages.share_acknowledge import ShareAcknowledgeResponse
 from moldau.core.protocol.messages.share_fetch import ShareFetchResponse
 from tests.support.brokers.in_process import HeldFiles
@@ -16,6 +18,7 @@ from tests.support.clients.group_members import wait_until
 from tests.support.coordinators.share_queue import Queue, share_broker
 from tests.support.wire import batches
 from tests.support.wire.share_member import call, reset_offset
+from tests.support.wire.simple_requests import new_topic
 
 
 def test_members_get_different_batches_of_one_partition(queue):
@@ -64,6 +67,57 @@ def test_an_added_partition_is_read_from_its_start_despite_latest(queue):
     assert call(queue.wire, create_partitions.CreatePartitionsRequest(topics, 5000)).results[0].error_code == 0
     queue.produce(4, partition=1)
     assert queue.member(1).fetch() == [(0, 3, 1)]
+
+
+def test_recreated_topics_are_read_from_their_start_despite_latest(queue):
+    def subscribe(topic):
+        queue.topic = topic
+        queue.member().leave()
+
+    queue.configure({"share.auto.offset.reset": "latest"})
+    topics = [queue.topic, new_topic(queue.wire)]
+    for topic in topics:
+        subscribe(topic)
+    call(queue.wire, DeleteTopicsRequest([DeleteTopicState(topic.name) for topic in topics], timeout_ms=5000))
+    for topic in topics:
+        queue.topic = new_topic(queue.wire, name=topic.name)
+        queue.produce(4)
+        assert queue.member().fetch() == [(0, 3, 1)]
+
+
+@pytest.mark.parametrize("moved_by", ["acknowledgement", "reset"])
+def test_new_records_at_the_offsets_of_lost_ones_are_delivered(tmp_path, caplog, moved_by):
+    data, earlier = tmp_path / "data", tmp_path / "earlier"
+    with share_broker(data) as broker, Queue(broker) as before:
+        before.produce(3)
+    log = data / f"{before.topic.name}-0"
+    shutil.copytree(log, earlier)
+    with share_broker(data) as broker, Queue(broker, before) as queue:
+        queue.produce(3)
+        member = queue.member()
+        if moved_by == "reset":
+            member.leave()
+            assert reset_offset(queue.wire, queue.group, queue.topic, 6) == 0
+        else:
+            assert member.fetch() == [(0, 5, 1)]
+            assert member.acknowledge(0, 5, ACCEPT) == 0
+    shutil.rmtree(log)
+    earlier.rename(log)
+    with share_broker(data) as broker, Queue(broker, before) as queue:
+        queue.produce(5)  # before the first fetch, so the log is longer than the state
+        assert queue.member().fetch() == [(3, 7, 1)]
+    assert "it was at offset 6, but the log has other records from 3" in caplog.text
+
+
+def test_changes_of_the_leader_epoch_do_not_move_a_group_back(tmp_path):
+    before, offset = None, 0
+    for size in (2, 0, 0, 3, 0, 1):
+        with share_broker(tmp_path) as broker, Queue(broker, before) as queue:
+            before, member = queue, queue.member()
+            queue.produce(*[size] * bool(size))
+            assert member.fetch(wait_ms=5000 if size else 50) == [(offset, offset + size - 1, 1)] * bool(size)
+            offset += size
+            assert member.acknowledge(0, offset - 1, ACCEPT) == 0
 
 
 def test_deleted_records_are_skipped_with_a_warning(queue, caplog):

@@ -24,16 +24,19 @@ from moldau.core.protocol.stored.share_groups import (
 TopicIdPartition: TypeAlias = tuple[bytes, int]
 StartOffsets: TypeAlias = dict[TopicIdPartition, int]
 
+DELETED_TOPICS_MAX = 100
+
 
 def missing(group: ShareGroup, image: MetadataImage, topics: Iterable[bytes] | None = None) -> StartOffsets:
     """The partitions without state, by default of the subscribed topics.
 
-    A partition that was added to one of the group's topics starts at 0. With `share.auto.offset.reset=latest`, the
-    group would skip what was produced to it before the first fetch.
+    A partition starts at 0 if it was added to one of the group's topics, or if that topic was deleted and created
+    again. With `share.auto.offset.reset=latest`, the group would skip what was produced to it before the first fetch.
     """
     initialized = group.initialized
+    known_names = {topic.topic_name for topic in group.topics.initialized_topics}
     return {
-        (topic_id, index): 0 if topic_id in initialized else UNSET
+        (topic_id, index): 0 if image.topics_by_id[topic_id].name in known_names else UNSET
         for topic_id in (topic_ids(group.subscribed_names(), image) if topics is None else topics)
         for index in range(len(image.topics_by_id[topic_id].partitions))
         if index not in initialized.get(topic_id, ())
@@ -84,7 +87,7 @@ def _write(
     initialized: set[TopicIdPartition],
     deleting: set[bytes],
 ) -> None:
-    """Deleted topics are left out: the share coordinators drop their state by themselves."""
+    """The share coordinators drop the state of deleted topics. Such a topic stays listed only for `missing`."""
     existing = image.topics_by_id
 
     def listed(partitions: set[TopicIdPartition]) -> list[TopicPartitionsInfo]:
@@ -95,6 +98,12 @@ def _write(
         return [TopicPartitionsInfo(topic_id, existing[topic_id].name, indexes) for topic_id, indexes in topics.items()]
 
     doomed = [TopicInfo(topic_id, existing[topic_id].name) for topic_id in sorted(deleting) if topic_id in existing]
-    value = ShareGroupStatePartitionMetadataValue(listed(initializing), listed(initialized), doomed)
+    topics = listed(initialized)
+    names, ids = {topic.topic_name for topic in topics}, {topic_id for topic_id, _ in initialized}
+    gone = [
+        topic for topic in draft.topics.initialized_topics if topic.topic_id in ids and topic.topic_name not in names
+    ]
+    topics += gone[:DELETED_TOPICS_MAX]  # the latest come first
+    value = ShareGroupStatePartitionMetadataValue(listed(initializing), topics, doomed)
     if value != draft.topics:
         draft.put(value)
