@@ -1,6 +1,7 @@
 """Ten share consumers on one partition. The rows follow the conventions of `rows.py`.
 
-The durability mode applies to `__share_group_state`, which every acknowledgement waits for.
+The durability mode applies to `__share_group_state`, which every acknowledgement waits for. A fetch asks for about as
+many bytes as its records have: Apache Kafka reads every batch within the limit, and is ten times slower with 1 MB.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from tests.support.wire.simple_requests import new_name, produce, wait_for_topic
 
 CONSUMERS = 10
 RECORD_BYTES = 100
+RECORD_OVERHEAD_BYTES = 70  # at most, with a batch's header
 BATCH_RECORDS_MAX = 100  # as produced
 FETCHES_PER_SECOND = 2500  # sizes a round
 
@@ -61,6 +63,7 @@ class ShareConsume:
             call(wire, FindCoordinatorRequest(coordinator_keys=[group]))
             wait_until("the group has its start offset", lambda: reset_offset(wire, group, topic, 0) == 0)
         options = {"topic-id": topic.id.hex(), "at-once": self.at_once, "records": self._records(scale)}
+        options["max-bytes"] = self.at_once * (RECORD_BYTES + RECORD_OVERHEAD_BYTES)
         with side.usage() as used:
             result = run_program(
                 "share_load", group=group, connections=CONSUMERS, seconds=scale.seconds, **address, **options

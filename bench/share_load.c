@@ -1,7 +1,7 @@
 /* Share consumers of partition 0 in a closed loop: each ShareFetch accepts what the one before it has acquired.
  *
  *   share_load --port P --topic-id HEX --group G --records N [--host 127.0.0.1] [--connections 10] [--at-once 500]
- *              [--seconds 5]
+ *              [--max-bytes 1048576] [--seconds 5]
  *
  * The group must have a start offset. It ends after N records or the time, and fails on any error or second delivery.
  * Prints one JSON object: the records, their rate, and the requests.
@@ -24,7 +24,7 @@ typedef struct {
 
 static const char *group;
 static uint8_t topic_id[16];
-static int at_once;
+static int at_once, max_bytes;
 
 static void fetch(Consumer *c) {
     static Buffer b;
@@ -35,7 +35,7 @@ static void fetch(Consumer *c) {
     put_int(&b, c->epoch++, 4);
     put_int(&b, 500, 4);     /* wait */
     put_int(&b, 1, 4);       /* min bytes */
-    put_int(&b, 1 << 20, 4); /* max bytes */
+    put_int(&b, max_bytes, 4);
     put_int(&b, at_once, 4);
     put_int(&b, at_once, 4);
     put_int(&b, 0, 2); /* whole batches; no renewal */
@@ -100,6 +100,7 @@ int main(int argc, char **argv) {
     long wanted = atol(option(argc, argv, "records", NULL)), records = 0, requests = 0;
     group = option(argc, argv, "group", NULL);
     at_once = atoi(option(argc, argv, "at-once", "500"));
+    max_bytes = atoi(option(argc, argv, "max-bytes", "1048576"));
     for (int i = 0; i < 16; i++)
         if (sscanf(hex + 2 * i, "%2hhx", &topic_id[i]) != 1) die("--topic-id");
 

@@ -54,5 +54,6 @@ class BackupTimes:
             else:
                 request = ReadShareGroupStateSummaryRequest(wants_backup_age=True)
                 peers.send(broker_id, PURPOSE, request, partial(responded, result), REQUEST_TIMEOUT_MS)
-        starts = gather_pending(list(results.values()))
+        waiting: list[int | Pending[int | None] | None] = list(results.values())
+        starts: list[int | None] | Pending[list[int | None]] = gather_pending(waiting)
         return map_pending(starts, lambda values: dict(zip(results, values, strict=True)))
