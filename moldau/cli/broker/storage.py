@@ -1,7 +1,8 @@
-"""`moldau storage`: inspect and format data directories, without a broker."""
+"""`moldau storage`: inspect, format and recover data directories, without a broker."""
 
 from __future__ import annotations
 
+import os
 from typing import Any
 
 import click
@@ -10,9 +11,13 @@ from moldau.cli.broker.serve import load_settings
 from moldau.cli.common.data_dir import data_dir_option
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import KEY_VALUE, option_group, output_option
-from moldau.cli.common.output import emit_rows, message
+from moldau.cli.common.output import confirm, emit_rows, message
 from moldau.cli.common.platform_defaults import platform_data_settings
 from moldau.cli.security.user import password_from
+from moldau.core.base.files import OsFiles
+from moldau.core.offline.quorum_recovery.probe import probe_peers
+from moldau.core.offline.quorum_recovery.report import refusal, report
+from moldau.core.offline.quorum_recovery.survivor import StoppedNode, stopped_node
 from moldau.core.offline.storage_tool import (
     COLUMNS,
     FORMATTED,
@@ -22,6 +27,7 @@ from moldau.core.offline.storage_tool import (
     format_directories,
     random_id,
 )
+from moldau.core.server.config.node_config import NodeConfig, parse_node_config
 
 settings_options = option_group(
     data_dir_option,
@@ -117,6 +123,78 @@ def format_command(
     emit_rows(output, COLUMNS, [describe(path) for path in paths])
 
 
+@storage.command("recover-quorum")
+@click.option("--dry-run", is_flag=True, help="Run the checks and show what may be lost, but change nothing.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option(
+    "--metadata-from",
+    type=click.Path(exists=True, file_okay=False),
+    metavar="DIR",
+    help="Use the longer metadata log of a stopped broker. DIR has its meta.properties and __cluster_metadata-0.",
+)
+@click.option("--rejoin", is_flag=True, help="On a node that stopped because it has metadata that a recovery dropped.")
+@click.option("--listener", "listeners", multiple=True, metavar="ADDRESS", help="As for `moldau serve`.")
+@settings_options
+def recover_quorum(dry_run: bool, yes: bool, metadata_from: str | None, rejoin: bool, **given: Any) -> None:
+    """Make this stopped controller the only voter, after a majority of the controllers is lost for good.
+
+    This can lose the latest metadata changes, so first try to bring a majority back. Run it on one node only, with the
+    options of its `moldau serve`. Leave the other surviving nodes running, so that their logs can be compared.
+
+    The command refuses if a quorum responds or could form, or if another node has a longer metadata log. Otherwise it
+    shows what may be lost and the next steps, and asks for confirmation. It keeps a copy of the metadata log, and is
+    safe to interrupt. A static quorum becomes dynamic.
+
+    A lost node that returns follows the new quorum. If it has metadata that the recovery dropped, it stops instead.
+    --rejoin lets it drop that metadata too. Partitions that it then no longer has are renamed to *-stray.
+
+    \b
+    Examples:
+      moldau storage recover-quorum -c server.properties --dry-run
+      moldau storage recover-quorum -c server.properties
+    """
+    if rejoin and metadata_from:
+        raise CliError("--rejoin and --metadata-from exclude each other", code=Exit.USAGE)
+    configs = parse_node_config(settings_of(**given))
+    with stopped_node(OsFiles(), configs) as node:
+        if rejoin:
+            _rejoin(node, dry_run=dry_run, yes=yes)
+        else:
+            _recover(node, configs, metadata_from, dry_run=dry_run, yes=yes)
+
+
+def _recover(node: StoppedNode, configs: NodeConfig, metadata_from: str | None, *, dry_run: bool, yes: bool) -> None:
+    source = node.source(metadata_from)
+
+    def checked_report() -> list[str]:
+        peers = probe_peers(configs, source)
+        if problem := refusal(node.key, source, peers):
+            raise CliError(problem, code=Exit.CHECK_FAILED)
+        return report(node.key, source, peers)
+
+    click.echo("\n".join(checked_report()))
+    if dry_run:
+        return
+    confirm(f"Make node {node.key.id} the only voter? This cannot be undone once it has started.", yes=yes)
+    if not yes:
+        checked_report()  # nodes may have returned while the question was open
+    copy = node.recover(source, os.urandom(16))
+    message(f"node {node.key.id} is now the only voter: start it. Its former metadata log is in {copy}")
+
+
+def _rejoin(node: StoppedNode, *, dry_run: bool, yes: bool) -> None:
+    node.check_rejoin()
+    click.echo(
+        f"Node {node.key.id} replaces its metadata, which ends at offset {node.own.end.offset}, with the cluster's.\n"
+        "Partitions that the cluster does not assign to it are renamed to *-stray. The others are truncated to match\n"
+        "their leaders, so copy them first if they may have records that the cluster has lost."
+    )
+    if not dry_run:
+        confirm(f"Let node {node.key.id} rejoin?", yes=yes)
+        copy = node.rejoin(os.urandom(16))
+        message(f"node {node.key.id} can rejoin: start it. Its former metadata log is in {copy}")
+
+
 @storage.command("random-uuid")
 def print_random_id() -> None:
     """Print a random UUID for use as a cluster id."""
@@ -132,10 +210,16 @@ def running_settings_of(
 
 
 def settings_of(
-    *, data_dir: str | None, files: tuple[str, ...], overrides: tuple[tuple[str, str], ...]
+    *,
+    data_dir: str | None,
+    files: tuple[str, ...],
+    overrides: tuple[tuple[str, str], ...],
+    listeners: tuple[str, ...] = (),
 ) -> dict[str, str]:
     """The broker settings that `settings_options` select, merged as `serve` does."""
-    settings = load_settings(data_dir=data_dir, listeners=(), files=files, overrides=overrides, dev=False, offline=True)
+    settings = load_settings(
+        data_dir=data_dir, listeners=listeners, files=files, overrides=overrides, dev=False, offline=True
+    )
     for warning in settings.warnings:
         message(f"warning: {warning}")
     return settings.values

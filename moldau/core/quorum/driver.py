@@ -25,6 +25,7 @@ from moldau.core.quorum.fetcher import QuorumFetcher
 from moldau.core.quorum.quorum_state import ElectionState
 from moldau.core.quorum.raft import NEVER_MS, RaftActions, RaftRequest, RaftRole
 from moldau.core.quorum.raft_messages import QuorumLeadership
+from moldau.core.quorum.recovery import recovery_of
 from moldau.core.quorum.replica import QuorumReplica, record_voters
 from moldau.core.quorum.request_handler import QuorumRequestHandler
 from moldau.core.quorum.snapshot import SnapshotId
@@ -452,8 +453,8 @@ class QuorumDriver(QuorumReplica):
                 content = self.snapshots.read(newest)
                 size = len(content)
                 self._note_snapshot(newest, content)
-                if self._is_superseded_by(newest) and not self.voters.is_alone(self.me) and self.host.renew:
-                    self.log = self.host.renew(newest.offset)  # a crash interrupted installing this snapshot
+                if self._is_superseded_by(newest) and self._came_from_outside(newest) and self.host.renew:
+                    self.log = self.host.renew(newest.offset)
                     self.oldest = newest
                     self._prepare_log()
             offset = newest.offset if newest is not None else 0
@@ -473,11 +474,17 @@ class QuorumDriver(QuorumReplica):
         own = self.log
         return own.end_offset < id.offset or (own.start_offset < own.end_offset and own.leader_epochs.latest < id.epoch)
 
+    def _came_from_outside(self, id: SnapshotId) -> bool:
+        """Whether a snapshot may be a recovery's, or the leader's whose installation a crash interrupted."""
+        recovery = self._snapshot_generator.recovery
+        return not self.voters.is_alone(self.me) or (recovery is not None and recovery.epoch == id.epoch)
+
     def _note_snapshot(self, id: SnapshotId, content: bytes) -> None:
-        """Read the voters from a snapshot's first batch."""
+        """Read the voters and the latest recovery from a snapshot's first batch."""
         header = next(_entries_of(id, content), None)
         if header is not None:
             record_voters(self.history, header, id.offset - 1)
+            self._snapshot_generator.recovery = recovery_of(header)
 
     def _stored_snapshot(self, id: SnapshotId) -> Iterator[LogEntry]:
         try:

@@ -290,6 +290,9 @@ class QuorumFetcher:
         asked.size = piece.size
         if asked.is_whole:
             whole = bytes(asked.content)
+            self._quorum.halt_if_ahead_of_recovery(id, whole)
+            if self._quorum.halted:
+                return
             self._quorum.host.worker.submit(
                 partial(self._store, id, whole), partial(self._written, self._round, id, whole)
             )

@@ -23,6 +23,7 @@ from typing import NamedTuple
 
 from moldau.core.quorum.leader_state import NEVER, LeaderState
 from moldau.core.quorum.quorum_state import NO_NODE, ElectionState
+from moldau.core.quorum.recovery import recovered_between
 from moldau.core.quorum.voters import ReplicaKey, Voter, VoterEndpoint, VoterSet
 
 log = logging.getLogger("moldau.quorum")
@@ -226,7 +227,7 @@ class Raft:
     def _on_timeout(self, now_ms: int) -> None:
         if self.role is RaftRole.RESIGNED:
             self._become_unattached(self.epoch + 1, now_ms)
-        elif not self.may_be_candidate:
+        elif not self.may_be_candidate or self._has_missed_recovery:
             self._deadline_ms = NEVER_MS
         elif self.role is RaftRole.PROSPECTIVE:
             self._lose_pre_vote(now_ms)
@@ -234,6 +235,11 @@ class Raft:
             self._become_candidate(now_ms)
         else:
             self._become_prospective(now_ms)
+
+    @property
+    def _has_missed_recovery(self) -> bool:
+        """Whether the quorum was recovered after this log's end. Its voters are then no longer the quorum."""
+        return recovered_between(self._log_end().epoch, self.epoch)
 
     def _send_again(self, now_ms: int) -> None:
         due = [id for id, retry_ms in self._retry_ms.items() if retry_ms <= now_ms]

@@ -14,7 +14,7 @@ from moldau.core.log.partition_log import PartitionLog
 from moldau.core.net.node_client import NodeAddress
 from moldau.core.protocol.batch import read_batches
 from moldau.core.protocol.stored.raft import KRaftVersionRecord, VotersRecord
-from moldau.core.quorum import self_formatted
+from moldau.core.quorum import recovery, self_formatted
 from moldau.core.quorum.committed_offset import CommittedOffsetFile
 from moldau.core.quorum.config import QuorumConfig
 from moldau.core.quorum.entries import ControlType, LogEntry, control_batch, read_entries
@@ -58,6 +58,7 @@ class QuorumReplica(ABC):
         self.log = metadata_log
         self._prepare_log()
         self._directory = directory
+        self._rejoin_path = f"{directory}/{recovery.REJOIN_FILE}"
         self.snapshots = SnapshotStore(host.files, directory)
         self.snapshot: SnapshotId | None = None  # the newest one
         self.oldest: SnapshotId | None = None  # where the log starts: older, if replicas still download that one
@@ -240,6 +241,27 @@ class QuorumReplica(ABC):
         except OSError as error:
             log.error("%s cannot be written: %s", self._directory, error)
         self._halt(self_formatted.claimed_message(self._directory, self.me.id, cluster_id))
+
+    def halt_if_ahead_of_recovery(self, id: SnapshotId, content: bytes) -> None:
+        """Stop if the leader's snapshot is of a recovered quorum that lacks some of this log. Raises CorruptData."""
+        end = self.log_end()
+        if not end.offset or not recovery.recovered_between(end.epoch, id.epoch):
+            return
+        header = next(read_entries(content), None)
+        latest = None if header is None else recovery.recovery_of(header)
+        if latest is None or latest.includes(*end):
+            return
+        if not self.rejoins or self.host.files.read_file(self._rejoin_path) != recovery.encode_rejoin(*end):
+            self._halt(recovery.ahead_message(self.me.id, *end))
+
+    @property
+    def rejoins(self) -> bool:
+        """Whether the operator has accepted that this node loses metadata to a recovery."""
+        return self.host.files.exists(self._rejoin_path)
+
+    def finish_rejoin(self) -> None:
+        """Forget that, once the partitions of the lost metadata are safe. Raises OSError."""
+        self.host.files.unlink(self._rejoin_path)
 
     def _halt(self, why: str) -> None:
         if not self.halted:

@@ -21,6 +21,7 @@ from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import Files, reading
 from moldau.core.protocol.stored.raft import KRaftVersionRecord, SnapshotFooterRecord, SnapshotHeaderRecord
 from moldau.core.quorum.entries import ControlType, LogEntry, control_batch, data_batch, read_entries
+from moldau.core.quorum.recovery import Recovery
 from moldau.core.quorum.voters import DYNAMIC_VOTERS, VoterSet, to_record
 
 log = logging.getLogger("moldau.quorum")
@@ -44,12 +45,18 @@ class SnapshotId(NamedTuple):
 
 
 def encode(
-    id: SnapshotId, voters: VoterSet, values: Iterable[bytes], timestamp_ms: int, now_ms: int
+    id: SnapshotId,
+    voters: VoterSet,
+    values: Iterable[bytes],
+    timestamp_ms: int,
+    now_ms: int,
+    recovery: Recovery | None = None,
 ) -> Iterator[bytes]:
     """The file's batches, one at a time. `timestamp_ms` is that of the last record of the log it holds."""
-    header: list[tuple[ControlType, object]] = [
-        (ControlType.SNAPSHOT_HEADER, SnapshotHeaderRecord(last_contained_log_timestamp=timestamp_ms))
-    ]
+    first = SnapshotHeaderRecord(last_contained_log_timestamp=timestamp_ms)
+    if recovery is not None:
+        first.recovery_epoch, first.recovered_last_epoch, first.recovered_end_offset = recovery
+    header: list[tuple[ControlType, object]] = [(ControlType.SNAPSHOT_HEADER, first)]
     if voters.kraft_version >= DYNAMIC_VOTERS:
         header.append((ControlType.KRAFT_VERSION, KRaftVersionRecord(kraft_version=voters.kraft_version)))
         header.append((ControlType.KRAFT_VOTERS, to_record(voters)))

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from moldau.core.base.options import KIB
 from moldau.core.quorum import snapshot
 from moldau.core.quorum.environment import QuorumEnvironment
+from moldau.core.quorum.recovery import Recovery
 from moldau.core.quorum.snapshot import SnapshotId, SnapshotStore
 from moldau.core.quorum.voters import VoterSet
 
@@ -30,6 +31,7 @@ class SnapshotGenerator:
         self._due_bytes = due_bytes
         self._on_taken = on_taken
         self.requested = False
+        self.recovery: Recovery | None = None  # each snapshot passes it on to the next
         self._running = False
 
     def replayed(self, snapshot_size: int) -> None:
@@ -47,7 +49,7 @@ class SnapshotGenerator:
         self.requested = False
         self.appended_bytes = 0
         # Use the last record's timestamp, so that loading the snapshot gives the same image as replaying the log.
-        self._encode_next_batch(id, snapshot.encode(id, voters, values, timestamp_ms, timestamp_ms), [])
+        self._encode_next_batch(id, snapshot.encode(id, voters, values, timestamp_ms, timestamp_ms, self.recovery), [])
 
     def _encode_next_batch(self, id: SnapshotId, batches: Iterator[bytes], done: list[bytes]) -> None:
         batch = next(batches, None)

@@ -11,6 +11,9 @@ brokers report their log ends in their heartbeats while a partition has no leade
 
 A replica that knows of damage comes last, because its followers could not copy past that.
 
+After a recovery of the quorum the eligible replicas may be outdated, so all replicas are awaited and the newest
+log leads.
+
 The reports are kept in memory only. Each heartbeat repeats them, so a new controller gets them too.
 """
 
@@ -29,6 +32,7 @@ from moldau.core.metadata.partitions.partition_change import (
     election_rules,
     reports_log_ends,
 )
+from moldau.core.metadata.quorum_recovery import awaits_first_leader
 from moldau.core.protocol.messages.broker_heartbeat import UNUSABLE_LOG, ReplicaLogEnd
 from moldau.core.protocol.stored.metadata import PartitionChangeRecord
 
@@ -56,6 +60,8 @@ def compare_logs(image: MetadataImage, partition: PartitionImage, ends: Mapping[
     """Choose the leader of a leaderless partition from the log ends that its replicas have reported."""
     candidates = LeaderCandidates(image)
     eligible = partition.isr or partition.eligible or partition.last_known_eligible[:1]
+    if recovered := awaits_first_leader(partition):
+        eligible = (*eligible, *partition.last_known_eligible)
     usable: dict[int, ReplicaLogEnd] = {}
     absent: list[int] = []
     for replica in partition.replicas:
@@ -78,6 +84,9 @@ def compare_logs(image: MetadataImage, partition: PartitionImage, ends: Mapping[
         if any(replica in eligible and candidates.may_lead(partition, replica) for replica in absent):
             return Comparison()  # its report is on the way
         return Comparison(unclean_leader=max(usable, key=last_position, default=NO_LEADER))
+    if recovered:
+        newest = max(usable, key=lambda replica: (last_position(replica), not usable[replica].damaged))
+        return Comparison(newest, tuple(absent), doubtful=bool(absent))
     present = [replica for replica in present if not usable[replica].damaged] or present
     if confirmed := [replica for replica in present if usable[replica].confirmed]:
         return Comparison(confirmed[0])
@@ -181,18 +190,20 @@ class LogComparisons:
     def _keeps_waiting(self, topic: TopicImage, index: int, comparison: Comparison, now_ms: int) -> bool:
         key, leader_epoch = (topic.id, index), topic.partitions[index].leader_epoch
         awaited = ", ".join(map(str, comparison.awaited))
+        recovered = awaits_first_leader(topic.partitions[index])
+        why = "has the newest log after the quorum's recovery" if recovered else "restarted after a crash"
         wait = self._waits.get(key)
         if wait is None or wait.leader_epoch != leader_epoch:
             wait = self._waits[key] = _Wait(leader_epoch, now_ms + self._wait_ms)
             log.info(
-                "%s-%d: broker %d restarted after a crash; waiting up to %d ms (%s) to compare its log with broker %s",
-                *(topic.name, index, comparison.leader, self._wait_ms, WAIT_CONFIG, awaited),
+                "%s-%d: broker %d %s; waiting up to %d ms (%s) to compare its log with broker %s",
+                *(topic.name, index, comparison.leader, why, self._wait_ms, WAIT_CONFIG, awaited),
             )
         if now_ms < wait.deadline_ms:
             return True
         log.warning(
-            "%s-%d: broker %s did not return within %d ms (%s). Broker %d restarted after a crash and now leads: if "
+            "%s-%d: broker %s did not return within %d ms (%s). Broker %d %s and now leads: if "
             "its disk lost records that only the absent replicas have, they may be lost",
-            *(topic.name, index, awaited, self._wait_ms, WAIT_CONFIG, comparison.leader),
+            *(topic.name, index, awaited, self._wait_ms, WAIT_CONFIG, comparison.leader, why),
         )
         return False

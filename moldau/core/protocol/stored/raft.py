@@ -2,7 +2,19 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import array, int16, int32, int64, message, nested, string, struct, uint16, uuid
+from moldau.core.protocol.schema import (
+    EXTENSION_TAGS_FROM,
+    array,
+    int16,
+    int32,
+    int64,
+    message,
+    nested,
+    string,
+    struct,
+    uint16,
+    uuid,
+)
 
 
 @struct(name="Voter")
@@ -82,6 +94,10 @@ class SnapshotHeaderRecord:
 
     version: int = int16()
     last_contained_log_timestamp: int = int64()
+    # Moldau only, after a recovery of the quorum: see `moldau.core.quorum.recovery`.
+    recovery_epoch: int = int32(tag=EXTENSION_TAGS_FROM)
+    recovered_last_epoch: int = int32(tag=EXTENSION_TAGS_FROM + 1)
+    recovered_end_offset: int = int64(tag=EXTENSION_TAGS_FROM + 2)
 
 
 @message("data", -1, "0", flexible="0+")

@@ -8,9 +8,11 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from moldau.core.base.errors import Refusal
+from moldau.core.base.ids import ZERO_UUID
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.pending_results import gather_pending, when_complete
 from moldau.core.log.cleaner.log_cleaner import LogCleaner
+from moldau.core.log.file_names import METADATA_TOPIC
 from moldau.core.log.log_dirs.replica_moves import AlterLogDirsManager
 from moldau.core.server.cluster.directory_assignments import DirectoryAssignmentReporter
 from moldau.core.server.cluster.disk_full_fencing import DiskFullFencing
@@ -19,6 +21,7 @@ from moldau.core.server.subprocesses.cleaner_process import CleanerProcess
 if TYPE_CHECKING:
     from moldau.core.log.log_dirs.log_directory import LogDirectory
     from moldau.core.log.log_dirs.log_manager import LogManager
+    from moldau.core.log.partition_log import PartitionLog
     from moldau.core.metadata.controller.quorum_controller import QuorumController
     from moldau.core.server.cluster.broker_lifecycle import BrokerLifecycleManager
     from moldau.core.server.config.dynamic_config import DynamicBrokerConfig
@@ -95,6 +98,21 @@ class NodeStorage:
         if now_ms >= self._housekeeping_due_ms:
             self._housekeeping_due_ms = now_ms + HOUSEKEEPING_MS
             self._directories.housekeeping()
+
+    def keep_unassigned_partitions(self) -> None:
+        """Set aside what would otherwise be deleted: after a recovery of the quorum it may be the only copy."""
+        image, node_id = self._controller.image, self._env.configs.broker.node_id
+
+        def is_assigned(stored: PartitionLog) -> bool:
+            partition = image.partition(stored.topic, stored.partition)
+            if partition is None:
+                return stored.topic == METADATA_TOPIC
+            same_topic = stored.topic_id in (image.topics_by_name[stored.topic].id, ZERO_UUID)
+            return same_topic and node_id in partition.replicas
+
+        self._directories.rename_strays(is_assigned)
+        for directory in self._directories.online:
+            directory.files.sync_directory(directory.path)
 
     def _is_on_full_disk(self, topic: str, index: int) -> bool:
         home = self._directories.directory_of(topic, index)

@@ -1,0 +1,52 @@
+"""The metadata with which a quorum continues after it was recovered from one survivor. Pure.
+
+The survivor may lack the last committed changes. So no number that the old quorum may have handed out is used again,
+and no leader or ISR is trusted: every broker is fenced, and `log_comparison` elects the leaders.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+
+from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage, PartitionImage
+
+PRODUCER_ID_JUMP = 1_000_000_000
+EPOCH_STEP = 1_000_000
+
+
+def recovered_image(image: MetadataImage) -> MetadataImage:
+    """The image for the recovered quorum's first snapshot."""
+    topics = [
+        topic._replace(partitions=tuple(map(_without_leader, topic.partitions)))
+        for topic in image.topics_by_id.values()
+    ]
+    return dataclasses.replace(
+        image,
+        brokers={id: dataclasses.replace(broker, fenced=True) for id, broker in image.brokers.items()},
+        topics_by_id={topic.id: topic for topic in topics},
+        topics_by_name={topic.name: topic for topic in topics},
+        next_producer_id=image.next_producer_id + PRODUCER_ID_JUMP,
+    )
+
+
+def complete_replicas(partition: PartitionImage) -> tuple[int, ...]:
+    """The replicas that had every committed record, as far as the metadata says."""
+    return tuple(dict.fromkeys((*partition.isr, *partition.eligible))) or partition.last_known_eligible
+
+
+def awaits_first_leader(partition: PartitionImage) -> bool:
+    """Whether a partition has had no leader since a recovery. Its round leader epoch tells."""
+    return partition.leader == NO_LEADER and partition.leader_epoch > 0 and partition.leader_epoch % EPOCH_STEP == 0
+
+
+def _without_leader(partition: PartitionImage) -> PartitionImage:
+    leaderless = partition._replace(
+        leader=NO_LEADER,
+        leader_epoch=(partition.leader_epoch // EPOCH_STEP + 2) * EPOCH_STEP,  # at least one whole step
+        partition_epoch=partition.partition_epoch + EPOCH_STEP,
+    )
+    if len(partition.replicas) == 1:
+        return leaderless
+    # Also as the last known ELR, which outlasts a crash of these brokers and does not need the ELR feature.
+    complete = complete_replicas(partition)
+    return leaderless._replace(isr=(), eligible=tuple(sorted(complete)), last_known_eligible=complete)

@@ -1,0 +1,1 @@
+"""Recovers a metadata quorum that has lost its majority, from one stopped node."""

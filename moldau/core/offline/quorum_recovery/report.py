@@ -1,0 +1,111 @@
+"""Whether a recovery is allowed, what it may lose, and what to do afterwards, as text for the operator. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from datetime import UTC, datetime
+
+from moldau.core.metadata.partitions.log_comparison import WAIT_CONFIG
+from moldau.core.metadata.partitions.partition_change import reports_log_ends
+from moldau.core.metadata.quorum_recovery import complete_replicas
+from moldau.core.offline.quorum_recovery.probe import Peer, PeerState
+from moldau.core.offline.quorum_recovery.stored_log import StoredLog
+from moldau.core.quorum.voters import STATIC_VOTERS, ReplicaKey
+from moldau.core.server.config.cluster_config import BOOTSTRAP, VOTERS
+
+
+def refusal(me: ReplicaKey, stored: StoredLog, peers: Sequence[Peer]) -> str | None:
+    """Why node `me` must not recover the quorum from this log; None if it may."""
+    by_state = {peer.state: peer for peer in reversed(peers)}
+    if peer := by_state.get(PeerState.HAS_LEADER):
+        return (
+            f"{peer} is or follows an active controller, so the cluster has a quorum: start this node as usual. If the "
+            "majority was lost only seconds ago, try again"
+        )
+    if peer := by_state.get(PeerState.UNKNOWN):
+        return f"{peer} runs, but cannot be asked ({peer.detail}): use all of this node's settings, or stop that node"
+    voters = {peer.id for peer in peers if peer.votes} | ({me.id} if stored.voters.includes(me) else set())
+    if stored.voters.is_majority(voters):
+        return f"nodes {_listed(voters)} are a majority of the voters, so nothing needs recovery: start this node"
+    if peer := by_state.get(PeerState.AHEAD):
+        return (
+            f"{peer} has a longer metadata log. Stop it and run this command there. If it is only a broker, copy its "
+            "meta.properties and __cluster_metadata-0 into a directory here, and pass that with --metadata-from"
+        )
+    return None
+
+
+def report(me: ReplicaKey, stored: StoredLog, peers: Sequence[Peer]) -> list[str]:
+    """The lines that the operator reads before confirming."""
+    present = {me.id} | {peer.id for peer in peers if peer.state is not PeerState.ABSENT}
+    absent = {*stored.voters.ids, *stored.image.brokers} - present
+    silent = [peer for peer in peers if peer.state is PeerState.ABSENT]
+    return [
+        f"Node {me.id} becomes the only voter of cluster {stored.meta.cluster_id}, "
+        f"in place of nodes {_listed(stored.voters.ids)}.",
+        *(f"No response from {peer}: {peer.detail}." for peer in silent),
+        "If one of those nodes still has its disk, start it and run this command again. If they only cannot be",
+        "reached from here, stop them first: otherwise there will be two clusters.",
+        "",
+        "What may be lost:",
+        *_metadata_losses(stored),
+        *_record_losses(stored, absent),
+        "",
+        "Afterwards:",
+        *_next_steps(me, stored, absent),
+    ]
+
+
+def _metadata_losses(stored: StoredLog) -> Iterator[str]:
+    written = datetime.fromtimestamp(stored.image.timestamp_ms / 1000, UTC)
+    yield (
+        f"- All metadata changes after offset {stored.end.offset - 1} (epoch {stored.end.epoch}), "
+        f"written at {written:%Y-%m-%d %H:%M:%S} UTC."
+    )
+    yield "  Topics and partitions created since then are unknown, and deleted ones return empty. Later reassignments"
+    yield "  and changes of configs, quotas, ACLs and passwords are undone: revoked access works again."
+    if stored.damage:
+        yield f"- The log cannot be read beyond that offset: {stored.damage}."
+
+
+def _record_losses(stored: StoredLog, absent: Collection[int]) -> Iterator[str]:
+    gone: dict[str, list[int]] = {}
+    stale: dict[str, list[int]] = {}
+    for name, topic in sorted(stored.image.topics_by_name.items()):
+        for index, partition in enumerate(topic.partitions):
+            if all(replica in absent for replica in partition.replicas):
+                gone.setdefault(name, []).append(index)
+            elif all(replica in absent for replica in complete_replicas(partition)):
+                stale.setdefault(name, []).append(index)
+    if gone:
+        yield "- All records of these partitions, whose replicas are all on nodes that do not respond:"
+        yield from (f"    {name}: {_listed(indexes)}" for name, indexes in gone.items())
+    if stale:
+        yield "- The newest records of these partitions, whose in-sync replicas are all on nodes that do not respond."
+        yield "  They have no leader until one returns, or until `moldau cluster elect --unclean`:"
+        yield from (f"    {name}: {_listed(indexes)}" for name, indexes in stale.items())
+    if not gone and not stale:
+        yield "- At that offset, every partition had an in-sync replica on a surviving node."
+    yield "- Records that were acknowledged after the surviving replicas left an ISR, if that was after that offset."
+
+
+def _next_steps(me: ReplicaKey, stored: StoredLog, absent: Collection[int]) -> Iterator[str]:
+    yield f"1. Start node {me.id} and all other surviving nodes. Running brokers find it without a restart, if it was a"
+    yield f"   voter or is in their {BOOTSTRAP}."
+    yield "2. Every partition elects a leader again: the replica with the newest records. A partition with a replica"
+    yield f"   on a lost node first waits for it, for {WAIT_CONFIG} (30 seconds by default)."
+    yield "   Writes with acks=all resume once it has min.insync.replicas in-sync replicas."
+    yield "3. Check ACLs, users and topics, and repeat the changes that are missing."
+    yield "4. Add controllers with `moldau cluster join --controller HOST:PORT`."
+    if lost := [id for id in absent if id in stored.image.brokers]:
+        yield f"5. Remove each lost broker with `moldau cluster leave ID`: {_listed(lost)}."
+    if stored.voters.kraft_version == STATIC_VOTERS:
+        yield f"The quorum becomes dynamic (kraft.version 1). On each node, replace {VOTERS} with"
+        yield f"{BOOTSTRAP} when you next restart it."
+    if foreign := [broker.id for broker in stored.image.brokers.values() if not reports_log_ends(broker)]:
+        yield f"Brokers {_listed(foreign)} run Apache Kafka or an earlier release. Their logs are not compared."
+        yield "They delete partitions that the recovered metadata lacks: stop them and copy their directories first."
+
+
+def _listed(numbers: Iterable[int]) -> str:
+    return ", ".join(map(str, sorted(numbers)))

@@ -1,0 +1,129 @@
+"""Changes a stopped node's metadata directory: makes it the only voter, or lets it rejoin a recovered quorum.
+
+    __cluster_metadata-0.<id>-stray/                    a copy of the directory as it was
+    __cluster_metadata-0/<offset>-<epoch>.checkpoint    the recovered metadata
+
+Crash safety: the copy is durable first. The recovery itself is one atomic write of a snapshot, which supersedes the log
+at the next start. After a crash before that write, the node is as it was, and the command can be repeated.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from moldau.core.base.errors import ConfigError, StorageError
+from moldau.core.base.files import Files
+from moldau.core.log.file_names import METADATA_TOPIC, stray_directory
+from moldau.core.log.log_dirs.startup import DirectoryInUse, lock_directory, read_meta
+from moldau.core.metadata import loader, record_serde
+from moldau.core.metadata.quorum_recovery import recovered_image
+from moldau.core.offline.quorum_recovery.stored_log import StoredLog, read_log
+from moldau.core.quorum import self_formatted, snapshot
+from moldau.core.quorum.recovery import (
+    EPOCH_JUMP,
+    OFFSET_JUMP,
+    REJOIN_FILE,
+    Recovery,
+    encode_rejoin,
+    recovered_between,
+)
+from moldau.core.quorum.voters import ReplicaKey, Voter, VoterSet
+from moldau.core.server.cluster.metadata_replica import known_nodes
+from moldau.core.server.config.broker_config import CONTROLLER
+from moldau.core.server.config.node_config import NodeConfig
+from moldau.core.server.node.log_directories import log_dir_paths
+
+
+@contextmanager
+def stopped_node(files: Files, configs: NodeConfig) -> Iterator[StoppedNode]:
+    """Lock and read a node's metadata directory. Raises ConfigError, StorageError, OSError."""
+    path = log_dir_paths(configs.broker)[1]
+    if read_meta(files, path) is None:
+        raise StorageError(f"{path} is not a data directory: pass the same options as to `moldau serve`")
+    try:
+        lock = lock_directory(files, path)
+    except DirectoryInUse:
+        raise StorageError(f"{path} is in use: stop the node first") from None
+    try:
+        yield StoppedNode(files, configs, path)
+    finally:
+        files.close(lock)
+
+
+class StoppedNode:
+    """A node whose directory is locked. `own` is its metadata log. Methods raise ConfigError, StorageError, OSError."""
+
+    def __init__(self, files: Files, configs: NodeConfig, path: str) -> None:
+        self._files = files
+        self._configs = configs
+        self._nodes = known_nodes(configs, "")
+        self.own = read_log(files, path, self._nodes.voters)
+        self.key = ReplicaKey(self.own.meta.node_id, self.own.meta.directory_id)
+        if self.key.id != configs.broker.node_id:
+            raise ConfigError(
+                f"{path} belongs to node {self.key.id}, but node.id is {configs.broker.node_id}: pass the same "
+                "options as to `moldau serve`"
+            )
+
+    @property
+    def has_missed_recovery(self) -> bool:
+        """Whether it has heard from a recovered quorum, but has not taken over its metadata."""
+        return recovered_between(self.own.end.epoch, self.own.epoch)
+
+    def source(self, other_path: str | None) -> StoredLog:
+        """The log to recover from: its own, or a longer one in a copy of another node's directory."""
+        own = self.own
+        if CONTROLLER not in self._configs.broker.process_roles or not self._nodes.endpoints:
+            raise ConfigError(
+                f"node {self.key.id} needs the controller role and a controller listener: pass the same options as to "
+                "`moldau serve`, or add them if no controller has survived"
+            )
+        if self.has_missed_recovery:
+            raise StorageError("the quorum was already recovered from another node: start this one, or use --rejoin")
+        source = own if other_path is None else read_log(self._files, os.path.abspath(other_path), self._nodes.voters)
+        if source.meta.cluster_id != own.meta.cluster_id:
+            raise StorageError(f"{source.path} belongs to cluster {source.meta.cluster_id}, not {own.meta.cluster_id}")
+        if source.end < own.end:
+            raise StorageError(f"the metadata log in {source.path} is shorter than this node's")
+        if not source.image.features:
+            raise StorageError(f"{source.path} has no metadata: use another node, or restore a backup")
+        if not source.voters.voters:
+            raise ConfigError("the quorum is static: pass the node's controller.quorum.voters")
+        if source.voters.is_alone(self.key):
+            raise StorageError(f"node {self.key.id} is already the only voter: start it")
+        return source
+
+    def recover(self, source: StoredLog, copy_id: bytes) -> str:
+        """Make this node the only voter, with the metadata of `source`. Returns the path of the copy."""
+        copy = self._keep_copy(copy_id)
+        marker = f"{self.own.directory}/{self_formatted.FILE}"
+        if self._files.exists(marker):  # or lost nodes that return empty, with another cluster id, would stop this one
+            self._files.unlink(marker)
+        id = snapshot.SnapshotId(source.end.offset + OFFSET_JUMP, max(source.epoch, self.own.epoch) + EPOCH_JUMP)
+        voters = VoterSet((Voter(self.key, self._nodes.endpoints),))
+        values = map(record_serde.encode, loader.dump(recovered_image(source.image)))
+        written_ms = source.image.timestamp_ms
+        batches = snapshot.encode(id, voters, values, written_ms, written_ms, Recovery(id.epoch, *source.end))
+        self._files.write_file(f"{self.own.directory}/{id.file}", b"".join(batches))
+        return copy
+
+    def check_rejoin(self) -> None:
+        if not self.has_missed_recovery:
+            raise StorageError(f"node {self.key.id} has not met a recovered quorum that it must rejoin: start it")
+
+    def rejoin(self, copy_id: bytes) -> str:
+        """Allow the node to replace its metadata with the recovered quorum's. Returns the path of the copy."""
+        copy = self._keep_copy(copy_id)
+        self._files.write_file(f"{self.own.directory}/{REJOIN_FILE}", encode_rejoin(*self.own.end))
+        return copy
+
+    def _keep_copy(self, copy_id: bytes) -> str:
+        files, directory = self._files, self.own.directory
+        copy = f"{self.own.path}/{stray_directory(METADATA_TOPIC, 0, copy_id)}"
+        files.make_directory(copy)
+        for name in files.list(directory):
+            files.write_file(f"{copy}/{name}", files.read_file(f"{directory}/{name}"))
+        files.sync_directory(self.own.path)
+        return copy

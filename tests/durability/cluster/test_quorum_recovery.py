@@ -1,0 +1,186 @@
+"""`moldau storage recover-quorum` on real processes, after two of three controllers are lost."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from confluent_kafka import Consumer, Producer, TopicPartition
+
+from moldau.cli.common.errors import Exit
+from moldau.client.admin.quorum import quorum
+from moldau.client.config import Connection
+from moldau.core.base.ids import uuid_text
+from tests.durability.cluster.test_cluster import LOGINS
+from tests.support.brokers.cluster import CLUSTER_ID, Cluster, Nodes
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.ports import free_port
+from tests.support.brokers.process import clean_environment
+from tests.support.clients.group_members import wait_until
+from tests.support.security.certificates import Site
+
+pytestmark = pytest.mark.slow
+
+TOPIC = "orders"
+FAST = {"moldau.leader.recovery.wait.ms": "1500", "broker.heartbeat.interval.ms": "300"}
+
+
+def moldau(*arguments: str, expected: int = Exit.OK, env: dict[str, str] | None = None) -> str:
+    command = [sys.executable, "-m", "moldau", *arguments]
+    env = env or clean_environment()
+    done = subprocess.run(command, capture_output=True, text=True, env=env, stdin=subprocess.DEVNULL)
+    assert done.returncode == expected, done.stdout + done.stderr
+    return done.stdout + done.stderr
+
+
+def options_of(node: MoldauBroker) -> list[str]:
+    command = node.command()
+    return command[command.index("serve") + 1 :]
+
+
+def recover(node: MoldauBroker, *flags: str, expected: int = Exit.OK) -> str:
+    """Run the command with the options of the node's `serve`."""
+    return moldau("storage", "recover-quorum", *options_of(node), *flags, expected=expected, env=node.environment())
+
+
+def produce(node: MoldauBroker, values: range, topic: str = TOPIC) -> None:
+    """Write with a new producer id, and require that everything is acknowledged."""
+    errors: list[object] = []
+    producer = Producer({"bootstrap.servers": node.bootstrap, "enable.idempotence": True})
+    for value in values:
+        producer.produce(topic, str(value).encode(), on_delivery=lambda error, _message: errors.append(error))
+    assert producer.flush(60) == 0
+    assert errors == [None] * len(values)
+
+
+def consume(node: MoldauBroker, count: int, topic: str = TOPIC) -> list[int]:
+    consumer = Consumer({"bootstrap.servers": node.bootstrap, "group.id": "unused", "enable.auto.commit": False})
+    consumer.assign([TopicPartition(topic, 0, 0)])
+    messages = consumer.consume(count, 30)
+    consumer.close()
+    return [int(message.value() or b"") for message in messages]
+
+
+def voters(node: MoldauBroker) -> list[int]:
+    return sorted(
+        voter.id for voter in quorum(Connection(node.bootstrap, {"bootstrap.servers": node.bootstrap})).voters
+    )
+
+
+def kill_all(cluster: Nodes[MoldauBroker]) -> None:
+    for node in cluster.running.values():
+        node.kill()
+
+
+def test_a_static_quorum_is_recovered_from_a_lagging_survivor_and_grows_back(tmp_path: Path) -> None:
+    with Cluster(tmp_path, FAST) as cluster:
+        survivor, second, third = cluster.nodes.values()
+        produce(survivor, range(100))
+        cluster.wait_in_sync(TOPIC)
+        assert "is in use" in recover(survivor, "--yes", expected=Exit.ERROR)
+        survivor.kill()
+        produce(second, range(5), "unknown")  # the survivor misses a topic, and perhaps a block of producer ids
+        assert "has a quorum" in recover(survivor, "--yes", expected=Exit.CHECK_FAILED)
+        second.kill()
+        third.kill()
+
+        assert "All metadata changes after offset" in recover(survivor, "--dry-run")
+        assert "pass --yes" in recover(survivor, expected=Exit.USAGE)
+        assert not list(survivor.data_dir.glob("*-stray"))
+        recover(survivor, "--yes")
+        assert "already the only voter" in recover(survivor, "--yes", expected=Exit.ERROR)
+        survivor.start()
+        produce(survivor, range(100, 200))
+        assert consume(survivor, 200) == list(range(200))
+
+        # The old majority returns. It stops, and cannot undo the recovery.
+        for node in (second, third):
+            node.launch()
+        for node in (second, third):
+            assert node.wait(30) != 0
+            assert "was recovered without node" in node.log_tail()
+        assert voters(survivor) == [1]
+
+        recover(second, "--rejoin", "--yes")
+        second.configs["controller.quorum.auto.join.enable"] = "true"
+        second.start()
+        assert list(second.data_dir.glob("unknown-0.*-stray/*.log"))
+
+        controller = f"127.0.0.1:{free_port()}"
+        saved = tmp_path / "node-4.properties"
+        moldau("cluster", "join", "-b", survivor.bootstrap, "--controller", controller, "--save", str(saved))
+        settings = dict(line.split("=", 1) for line in saved.read_text().splitlines() if not line.startswith("#"))
+        fourth = cluster.nodes[4] = MoldauBroker(tmp_path / "node-4", {**settings, **FAST})
+        fourth.more_listeners.append(f"CONTROLLER://{controller}")
+        fourth.start()
+        wait_until("there are three voters", lambda: voters(survivor) == [1, 2, 4])
+        assert "has left" in moldau("cluster", "leave", "3", "--yes", "-b", survivor.bootstrap)
+        cluster.wait_in_sync(TOPIC)
+        survivor.kill()
+        produce(fourth, range(200, 300))
+        assert consume(fourth, 300) == list(range(300))
+        kill_all(cluster)
+
+
+def separate_roles(directory: Path) -> Nodes[MoldauBroker]:
+    """A dynamic quorum of the controllers 1 to 3, and the brokers 4 and 5."""
+    addresses = {id: f"127.0.0.1:{free_port()}" for id in (1, 2, 3)}
+    initial = ",".join(f"{id}@{address}:{uuid_text(bytes([id]) * 16)}" for id, address in addresses.items())
+    common = {
+        "controller.listener.names": "CONTROLLER",
+        "controller.quorum.bootstrap.servers": ",".join(addresses.values()),
+        "moldau.cluster.id": CLUSTER_ID,
+        "default.replication.factor": "2",
+        **FAST,
+    }
+    nodes: dict[int, MoldauBroker] = {}
+    for id, address in addresses.items():
+        own = {"node.id": str(id), "process.roles": "controller", "listeners": f"CONTROLLER://{address}"}
+        node = nodes[id] = Controller(directory / f"node-{id}", {**common, **own})
+        moldau("storage", "format", "--initial-controllers", initial, *options_of(node))
+    for id in (4, 5):
+        nodes[id] = MoldauBroker(directory / f"node-{id}", {**common, "node.id": str(id), "process.roles": "broker"})
+    return Nodes(nodes)
+
+
+class Controller(MoldauBroker):
+    def command(self) -> list[str]:
+        command = super().command()
+        at = command.index("--listener")
+        return command[:at] + command[at + 2 :]
+
+
+def test_a_controller_recovers_with_the_longer_log_of_a_broker_and_running_brokers_follow(tmp_path: Path) -> None:
+    with separate_roles(tmp_path) as cluster:
+        survivor, second, third, running, stopped = cluster.nodes.values()
+        survivor.kill()
+        produce(running, range(100))  # the survivor knows neither the topic nor the producer id
+        Nodes({4: running, 5: stopped}).wait_in_sync(TOPIC)
+        second.kill()
+        third.kill()
+        assert "has a longer metadata log" in recover(survivor, "--yes", expected=Exit.CHECK_FAILED)
+
+        stopped.kill()
+        recover(survivor, "--yes", "--metadata-from", str(stopped.data_dir))
+        survivor.start()
+        stopped.start()
+        produce(running, range(100, 200))
+        assert consume(running, 200) == list(range(200))
+        assert voters(running) == [1]
+        kill_all(cluster)
+
+
+def test_the_other_controllers_are_asked_with_the_nodes_login(tmp_path: Path) -> None:
+    with Cluster(tmp_path, {**LOGINS, **Site(tmp_path / "site").keys(), **FAST}) as cluster:
+        survivor, second, _ = cluster.nodes.values()
+        kill_all(cluster)
+        second.launch()
+        wait_until("its controller listens", lambda: "could not register" in second.log_tail(3))
+        assert "nodes 1, 2 are a majority" in recover(survivor, "--yes", expected=Exit.CHECK_FAILED)
+        second.kill()
+        recover(survivor, "--yes")
+        survivor.start()
+        survivor.restart()
+        kill_all(cluster)
