@@ -18,21 +18,17 @@ from moldau.cli.cluster.reassign_throttle import (
     wait,
     wait_and_release,
 )
-from moldau.cli.common.errors import CliError, Exit, usage_errors
+from moldau.cli.common.errors import usage_errors
 from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import confirm, emit_rows, message
-from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
-from moldau.client.reassignment.planner import PlacementImpossible, copied_bytes, plan
+from moldau.client.reassignment.planning import PlacementImpossible, read_layout
 from moldau.client.reassignment.reassignments import (
-    constrained_topics,
     decode_plan,
     encode_plan,
     list_reassignments,
     names_log_dirs,
-    partition_sizes,
     reassign,
-    target_replicas,
 )
 from moldau.core.base.errors import MoldauError
 
@@ -59,43 +55,39 @@ def make_plan(
 ) -> None:
     """Plan a reassignment that balances the brokers. It changes nothing.
 
-    Prints each partition's old and new replicas, and the bytes to copy. The plan moves all replicas off a broker that
-    is not running, with a warning. For a reassignment in progress, it starts from the target replicas.
+    In this order, the plan respects racks and cordons, relieves full disks, and evens out each topic's replicas, the
+    bytes, the traffic and the leaders. It uses the balancer's tolerances, and gives a reason for each move.
+
+    It moves all replicas off a broker that is not running, with a warning. For a reassignment in progress, it starts
+    from the target replicas.
 
     \b
     Example: retire broker 3
       moldau reassign plan --without 3 --save plan.json
       moldau reassign apply plan.json
     """
-    admin = Admin(connection)
-    moving = list_reassignments(connection)  # read first, so that a reassignment that finishes meanwhile is not missed
-    now = {(topic.name, part.id): part.replicas for topic in admin.topics() for part in topic.partitions}
-    every = target_replicas(now, moving)
-    partitions = {key: replicas for key, replicas in every.items() if not topics or key[0] in topics}
-    names = sorted({name for name, _ in partitions})
-    missing = set(topics) - set(names)
-    if missing:
-        hint = "`moldau topic list` lists the topics"
-        raise CliError(f"topic {min(missing)} does not exist", code=Exit.NOT_FOUND, hint=hint)
-    brokers = admin.description().brokers
-    racks = {broker.id: broker.rack or "" for broker in brokers if broker.id not in without}
-    unknown = set(without).difference((broker.id for broker in brokers), *now.values())
-    if unknown:
-        hint = "`moldau cluster brokers` lists them"
-        raise CliError(f"broker {min(unknown)} was not found", code=Exit.NOT_FOUND, hint=hint)
-    for away in sorted({id for replicas in partitions.values() for id in replicas}.difference(racks, without)):
-        message(f"warning: broker {away} is not running: the plan moves all replicas off it")
-    besides = [replicas for key, replicas in every.items() if key not in partitions]
-    confined = constrained_topics(connection, names)
+    layout = read_layout(connection)
     with usage_errors(hint="add brokers, or lower the replication factor", caught=PlacementImpossible):
-        moves = plan(partitions, racks, factor=factor, confined=confined, besides=besides)
+        plan = layout.plan(topics=topics, without=without, factor=factor)
+    moves = plan.moves
+    selected = [replicas for (topic, _), replicas in layout.replicas.items() if not topics or topic in topics]
+    for away in sorted({id for replicas in selected for id in replicas}.difference(layout.state.alive, without)):
+        message(f"warning: broker {away} is not running: the plan moves all replicas off it")
+    for warning in plan.warnings:
+        message(f"warning: {warning}")
     rows = [
-        {"topic": move.topic, "partition": move.partition, "from": list(move.before), "to": list(move.after)}
-        for move in moves
+        {
+            "topic": move.topic,
+            "partition": move.partition,
+            "from": list(move.before),
+            "to": list(move.after),
+            "bytes": move.copied_bytes,
+            "reason": move.reason,
+        }
+        for move in sorted(moves, key=lambda move: (move.topic, move.partition))
     ]
-    emit_rows(output, ("topic", "partition", "from", "to"), rows)
-    copied = copied_bytes(moves, partition_sizes(connection))
-    message(f"{len(moves)} of {len(partitions)} partitions change; {copied:,} bytes have to be copied")
+    emit_rows(output, ("topic", "partition", "from", "to", "bytes", "reason"), rows)
+    message(f"{len(moves)} of {len(selected)} partitions change; {plan.copied_bytes:,} bytes have to be copied")
     if save is not None:  # also without moves: `apply` must not find an earlier plan there
         save.write(encode_plan({(move.topic, move.partition): move.after for move in moves}) + "\n")
 

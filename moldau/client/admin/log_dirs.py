@@ -49,14 +49,14 @@ def fenced_log_directories(connection: Connection) -> dict[int, list[LogDirDescr
             if broker.is_fenced:
                 try:
                     link = brokers.at((broker.host, broker.port))
-                    directories[broker.broker_id] = _directories(broker.broker_id, _describe(link))
+                    directories[broker.broker_id] = _directories(broker.broker_id, describe_log_dirs(link))
                 except (MoldauError, OSError):
                     directories[broker.broker_id] = None
     return directories
 
 
 def broker_directories(brokers: BrokerPool, node_id: int) -> list[LogDirDescription]:
-    return _directories(node_id, _describe(brokers.node(node_id)))
+    return _directories(node_id, describe_log_dirs(brokers.node(node_id)))
 
 
 def _directories(node_id: int, results: list[DescribeLogDirsResult]) -> list[LogDirDescription]:
@@ -76,14 +76,15 @@ def _directories(node_id: int, results: list[DescribeLogDirsResult]) -> list[Log
 def replica_sizes(brokers: BrokerPool) -> Iterator[tuple[PartitionKey, int]]:
     """The bytes of each replica on all brokers. Future replicas are skipped."""
     for node_id in sorted(brokers.nodes()):
-        for result in _describe(brokers.node(node_id)):
+        for result in describe_log_dirs(brokers.node(node_id)):
             for topic in result.topics:
                 for part in topic.partitions:
                     if not part.is_future_key:
                         yield (topic.name, part.partition_index), part.partition_size
 
 
-def _describe(broker: BrokerConnection) -> list[DescribeLogDirsResult]:
+def describe_log_dirs(broker: BrokerConnection) -> list[DescribeLogDirsResult]:
+    """With all replicas. Raises KafkaError."""
     response = broker.ask(DescribeLogDirsRequest(topics=None), DescribeLogDirsResponse)
     raise_for_error(response.error_code)
     return response.results

@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from typing import Any
 
 from moldau.client.admin.configs import BROKER_RESOURCE, TOPIC_RESOURCE, TOPIC_SOURCE, describe_configs
-from moldau.client.admin.log_dirs import replica_sizes
 from moldau.client.config import Connection
 from moldau.client.errors import raise_for_error
 from moldau.client.model import PartitionKey
@@ -130,15 +129,6 @@ def list_reassignments(connection: Connection) -> list[PartitionReassignment]:
         for topic in response.topics
         for part in topic.partitions
     ]
-
-
-def partition_sizes(connection: Connection) -> dict[PartitionKey, int]:
-    """Bytes of each partition, by its largest replica."""
-    sizes: dict[PartitionKey, int] = {}
-    with BrokerPool(connection) as brokers:
-        for key, size in replica_sizes(brokers):
-            sizes[key] = max(sizes.get(key, 0), size)
-    return sizes
 
 
 def constrained_topics(connection: Connection, names: Sequence[str]) -> dict[str, list[int]]:

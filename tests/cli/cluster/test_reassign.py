@@ -10,18 +10,19 @@ import pytest
 from moldau.cli.cluster import reassign as commands
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
+from moldau.client.admin.metadata import ClusterState
 from moldau.client.model import PartitionInfo, TopicDescription
-from moldau.client.reassignment.reassignments import PartitionReassignment
+from moldau.client.reassignment.planning import ClusterLayout
+from moldau.client.reassignment.reassignments import PartitionReassignment, target_replicas
 from tests.support.cli.fake_cluster import FakeCluster
 
 
 def cluster_with(monkeypatch: pytest.MonkeyPatch, replicas: tuple[int, ...], *moving: PartitionReassignment) -> None:
     """Brokers 1 and 2 run, and there is one partition."""
     topic = TopicDescription("t", "id", False, (PartitionInfo(0, replicas[0], replicas, replicas),))
-    monkeypatch.setattr(commands, "Admin", FakeCluster({"t": topic}))
-    monkeypatch.setattr(commands, "list_reassignments", lambda _: list(moving))
-    monkeypatch.setattr(commands, "constrained_topics", lambda *_: {})
-    monkeypatch.setattr(commands, "partition_sizes", lambda _: {})
+    state = ClusterState("id", 1, tuple(FakeCluster().description().brokers), (topic,))
+    layout = ClusterLayout(state, target_replicas({("t", 0): replicas}, moving))
+    monkeypatch.setattr(commands, "read_layout", lambda _: layout)
 
 
 def test_a_partition_that_moves_keeps_its_number_of_replicas(

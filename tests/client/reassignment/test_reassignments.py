@@ -15,7 +15,6 @@ from moldau.client.reassignment.reassignments import (
     decode_plan,
     encode_plan,
     list_reassignments,
-    partition_sizes,
     reassign,
 )
 from moldau.core.base.errors import KafkaError
@@ -28,12 +27,6 @@ from moldau.core.protocol.messages.describe_configs import (
     DescribeConfigsResourceResult,
     DescribeConfigsResponse,
     DescribeConfigsResult,
-)
-from moldau.core.protocol.messages.describe_log_dirs import (
-    DescribeLogDirsPartition,
-    DescribeLogDirsResponse,
-    DescribeLogDirsResult,
-    DescribeLogDirsTopic,
 )
 from moldau.core.protocol.messages.list_partition_reassignments import (
     ListPartitionReassignmentsResponse,
@@ -102,12 +95,6 @@ def test_ongoing_reassignments_are_listed(monkeypatch: pytest.MonkeyPatch) -> No
     ongoing = OngoingTopicReassignment("t", [OngoingPartitionReassignment(0, [3, 1], [3], [1])])
     answering(monkeypatch, ListPartitionReassignmentsResponse(topics=[ongoing]))
     assert list_reassignments(NOWHERE) == [reassignments.PartitionReassignment("t", 0, (3, 1), (3,), (1,))]
-
-
-def test_the_largest_replica_says_how_large_a_partition_is(monkeypatch: pytest.MonkeyPatch) -> None:
-    topics = [DescribeLogDirsTopic("t", [DescribeLogDirsPartition(0, 5), DescribeLogDirsPartition(0, 7)])]
-    answering(monkeypatch, DescribeLogDirsResponse(results=[DescribeLogDirsResult(0, "/d", topics)]))
-    assert partition_sizes(NOWHERE) == {("t", 0): 7}
 
 
 def test_topics_with_settings_of_moldau_stay_on_its_brokers(monkeypatch: pytest.MonkeyPatch) -> None:

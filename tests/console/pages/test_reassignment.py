@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from moldau.client.reassignment import planning
 from moldau.client.reassignment.reassignments import PartitionReassignment
-from moldau.console.pages import reassignment
 from tests.console.pages.conftest import Full
 
 
@@ -20,11 +20,9 @@ def test_a_single_broker_gets_no_reassignment_plan(full: Full) -> None:
 def test_a_plan_starts_from_the_targets_of_running_reassignments(full: Full, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patch:
         patch.setattr(
-            reassignment, "list_reassignments", lambda _: [PartitionReassignment("orders", 0, (7, 8, 1), (7, 8), (1,))]
+            planning, "list_reassignments", lambda _: [PartitionReassignment("orders", 0, (7, 8, 1), (7, 8), (1,))]
         )
-        full.web.post("/brokers/moves/cancel", {})  # fills the cache anew
         page = full.web.get("/brokers/moves?plan=1&topic=orders").text
-    full.web.post("/brokers/moves/cancel", {})
     assert "orders-0 needs 2 brokers" in page
 
 

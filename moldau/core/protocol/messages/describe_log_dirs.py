@@ -2,7 +2,17 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import array, boolean, int16, int32, int64, message, string, struct
+from moldau.core.protocol.schema import (
+    EXTENSION_TAGS_FROM,
+    array,
+    boolean,
+    int16,
+    int32,
+    int64,
+    message,
+    string,
+    struct,
+)
 
 
 @struct
@@ -24,6 +34,7 @@ class DescribeLogDirsPartition:
     partition_size: int = int64()
     offset_lag: int = int64()
     is_future_key: bool = boolean()
+    traffic: int = int64("2+", tag=EXTENSION_TAGS_FROM, ignorable=True)  # Moldau's: produced bytes per second
 
 
 @struct

@@ -1,0 +1,92 @@
+"""Moves all replicas off a broker that leaves the cluster."""
+
+from __future__ import annotations
+
+import time
+
+from moldau.cli.cluster.reassign_throttle import release_idle, throttle_plan
+from moldau.cli.common.errors import CliError
+from moldau.cli.common.output import confirm, message
+from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.configs import alter_broker_configs
+from moldau.client.config import Connection
+from moldau.client.errors import error_text
+from moldau.client.model import PartitionInfo, PartitionKey
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.reassignment.planning import PlacementImpossible, read_layout
+from moldau.client.reassignment.reassignments import list_reassignments, reassign
+from moldau.core.base.errors import MoldauError
+
+CORDONED = "cordoned.log.dirs"
+LOOK_S = 0.5
+IDLE_LOOKS = 10  # a broker learns slightly later than the controller that a reassignment has finished
+
+
+def drain(connection: Connection, admin: Admin, node: int, *, yes: bool, rate: int | None = None) -> None:
+    """Cordon a node, reassign all its replicas to other brokers at up to `rate`, and wait until that is done."""
+    held = _replicas_on(admin, node)
+    only_there = [f"{topic}-{index}" for (topic, index), part in held.items() if part.leader < 0]
+    if only_there:
+        raise CliError(
+            f"no other broker has all records of {', '.join(sorted(only_there)[:5])}",
+            hint=f"restart node {node}, delete the topic, or accept the loss with `moldau cluster elect --unclean`",
+        )
+    if held and (targets := _targets(connection, node)):
+        confirm(f"Reassign the {len(targets)} partitions of node {node} to other brokers?", yes=yes)
+    if any(broker.id == node for broker in admin.description().brokers):
+        _cordon(connection, node)
+    # It may have got partitions until the cordon took effect.
+    held = _replicas_on(admin, node)
+    if held and (targets := _targets(connection, node)):
+        if rate is not None:
+            throttle_plan(connection, targets, rate)
+        reassign(connection, targets)
+    _wait_until_empty(connection, admin, node)
+    if rate is not None:
+        release_idle(connection, lambda _: True)  # also that of an interrupted run
+
+
+def _targets(connection: Connection, node: int) -> dict[PartitionKey, tuple[int, ...]]:
+    try:
+        moves = read_layout(connection).plan(without=[node], only_drains=True).moves
+    except PlacementImpossible as error:
+        hint = "add a broker, or lower the replication factor: `moldau reassign plan --replication-factor`"
+        raise CliError(str(error), hint=hint) from None
+    return {(move.topic, move.partition): move.after for move in moves}
+
+
+def _cordon(connection: Connection, node: int) -> None:
+    """Keep new partitions and the balancer's moves off the node."""
+    try:
+        with BrokerPool(connection) as brokers:
+            alter_broker_configs(brokers, node, {CORDONED: "*"})
+    except MoldauError as error:
+        message(
+            f"warning: node {node} can still get new partitions, because it cannot be cordoned: {error_text(error)}"
+        )
+        return
+    message(f"node {node} gets no new partitions; to keep it, run: moldau cluster alter {node} --reset {CORDONED}")
+    time.sleep(LOOK_S)  # the broker tells the controller in a heartbeat
+
+
+def _wait_until_empty(connection: Connection, admin: Admin, node: int) -> None:
+    """Wait until the node has no replicas. Raises CliError if some are not being reassigned."""
+    said = idle = 0
+    while held := _replicas_on(admin, node):
+        idle = 0 if any(node in each.removing for each in list_reassignments(connection)) else idle + 1
+        if idle >= IDLE_LOOKS:
+            names = ", ".join(f"{topic}-{index}" for topic, index in sorted(held)[:5])
+            raise CliError(
+                f"node {node} still has {names}: they are new, or their reassignment was cancelled",
+                hint="run this command again",
+            )
+        if len(held) != said:
+            said = len(held)
+            message(f"{said} partitions are still being copied")
+        time.sleep(LOOK_S)
+
+
+def _replicas_on(admin: Admin, node: int) -> dict[tuple[str, int], PartitionInfo]:
+    return {
+        (topic.name, part.id): part for topic in admin.topics() for part in topic.partitions if node in part.replicas
+    }

@@ -1,0 +1,141 @@
+"""Reads what the planner needs from a running cluster, which may also be Apache Kafka, and plans."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+from moldau.client.admin.configs import BROKER_RESOURCE, describe_configs
+from moldau.client.admin.log_dirs import describe_log_dirs
+from moldau.client.admin.metadata import ClusterState, cluster_state
+from moldau.client.config import Connection
+from moldau.client.errors import NotFound
+from moldau.client.model import PartitionKey
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.reassignment.reassignments import constrained_topics, list_reassignments, target_replicas
+from moldau.core.base.errors import ConfigError
+from moldau.core.base.options import parse, table
+from moldau.core.placement.config import BalancerConfig
+from moldau.core.placement.model import Broker, BrokerState, Mobility, Partition, Plan, disk_usage
+from moldau.core.placement.planner import plan
+from moldau.core.protocol.messages.describe_log_dirs import DescribeLogDirsResult
+
+AUDIT_TOPIC = "moldau.audit.topic"
+
+
+class PlacementImpossible(ValueError):
+    """The replicas cannot be placed; the message says why."""
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterLayout:
+    """`replicas` are those after the reassignments in progress. `directories` are by running broker.
+
+    `confined`: topics that only some brokers can host. `audit_topics` must stay with their brokers.
+    """
+
+    state: ClusterState
+    replicas: Mapping[PartitionKey, tuple[int, ...]]
+    directories: Mapping[int, list[DescribeLogDirsResult]] = field(default_factory=dict)
+    confined: Mapping[str, list[int]] = field(default_factory=dict)
+    audit_topics: Collection[str] = ()
+    config: BalancerConfig = field(default_factory=BalancerConfig)
+
+    def plan(
+        self,
+        *,
+        topics: Collection[str] = (),
+        without: Collection[int] = (),
+        factor: int | None = None,
+        only_drains: bool = False,
+    ) -> Plan:
+        """Plan for these topics, or for all. Brokers in `without` and those that are down lose their replicas.
+
+        With `only_drains`, just the partitions of `without` change, and brokers that are down keep theirs.
+        Raises NotFound, PlacementImpossible.
+        """
+        if missing := set(topics).difference(topic.name for topic in self.state.topics):
+            raise NotFound(f"topic {min(missing)} does not exist")
+        if unknown := set(without) - self.state.alive - self.state.missing:
+            raise NotFound(f"broker {min(unknown)} was not found")
+        loads = self._loads()
+        partitions = []
+        for (topic, index), replicas in self.replicas.items():
+            mobility = Mobility.REQUIRED if only_drains or topic in self.audit_topics else Mobility.LOAD
+            if topics and topic not in topics:
+                mobility = Mobility.NONE
+            hosts = tuple(self.confined[topic]) if topic in self.confined else None
+            size, traffic = (
+                max(values) for values in zip((0, 0), *loads.get((topic, index), {}).values(), strict=True)
+            )
+            partitions.append(Partition(topic, index, replicas, size, traffic, mobility, factor or 0, hosts))
+        brokers = self._brokers(partitions, loads, without, BrokerState.DOWN if only_drains else BrokerState.GONE)
+        result = plan(brokers, partitions, self.config.tolerances())
+        if result.impossible:
+            raise PlacementImpossible(result.impossible[0])
+        return Plan(result.moves) if only_drains else result
+
+    def _loads(self) -> dict[PartitionKey, dict[int, tuple[int, int]]]:
+        """The size and traffic of each replica."""
+        loads: dict[PartitionKey, dict[int, tuple[int, int]]] = {}
+        for broker_id, directories in self.directories.items():
+            for topic in (topic for directory in directories for topic in directory.topics):
+                for part in topic.partitions:
+                    if not part.is_future_key:
+                        copies = loads.setdefault((topic.name, part.partition_index), {})
+                        copies[broker_id] = (part.partition_size, part.traffic)
+        return loads
+
+    def _brokers(
+        self,
+        partitions: list[Partition],
+        loads: Mapping[PartitionKey, Mapping[int, tuple[int, int]]],
+        without: Collection[int],
+        absent: BrokerState,
+    ) -> list[Broker]:
+        arriving: Counter[int] = Counter()
+        releasing: Counter[int] = Counter()
+        for partition in partitions:
+            sizes = {id: size for id, (size, _) in loads.get((partition.topic, partition.index), {}).items()}
+            arriving.update({id: partition.size - sizes.pop(id, 0) for id in partition.replicas})
+            releasing.update(sizes)
+        brokers = [Broker(id, state=BrokerState.LEAVING if id in without else absent) for id in self.state.missing]
+        for node in self.state.brokers:
+            online = [directory for directory in self.directories.get(node.id, ()) if not directory.error_code]
+            is_cordoned = bool(online) and all(directory.is_cordoned for directory in online)
+            state = (
+                BrokerState.LEAVING
+                if node.id in without
+                else BrokerState.CORDONED
+                if is_cordoned
+                else BrokerState.ACTIVE
+            )
+            total, used = disk_usage((directory.total_bytes, directory.usable_bytes) for directory in online)
+            brokers.append(Broker(node.id, node.rack or "", state, total, used + arriving[node.id], releasing[node.id]))
+        return brokers
+
+
+def read_layout(connection: Connection) -> ClusterLayout:
+    """Raises KafkaError, Unreachable."""
+    moving = list_reassignments(connection)  # first, so that a reassignment that finishes meanwhile is not missed
+    with BrokerPool(connection) as brokers:
+        state = cluster_state(brokers)
+        directories = {id: describe_log_dirs(brokers.node(id)) for id in sorted(state.alive)}
+        settings = [_settings(brokers, id) for id in sorted(state.alive)]
+    now = {(name, part.id): part.replicas for name, part in state.partitions()}
+    replicas = {key: tuple(ids) for key, ids in target_replicas(now, moving).items()}
+    confined = constrained_topics(connection, [topic.name for topic in state.topics])
+    config = BalancerConfig()
+    with suppress(ConfigError):  # Apache Kafka stores any text
+        own = next(filter(None, settings), {})
+        config = parse(BalancerConfig, {key: own[key] for key in table(BalancerConfig) if key in own})
+    return ClusterLayout(state, replicas, directories, confined, {own.get(AUDIT_TOPIC, "") for own in settings}, config)
+
+
+def _settings(brokers: BrokerPool, broker_id: int) -> dict[str, str]:
+    """Empty without the right to read them."""
+    names = [AUDIT_TOPIC, *table(BalancerConfig)]
+    (result,) = describe_configs(brokers.node(broker_id), BROKER_RESOURCE, [str(broker_id)], names)
+    return {config.name: config.value for config in result.configs if config.value is not None}

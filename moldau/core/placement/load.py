@@ -1,0 +1,213 @@
+"""Evens out the brokers' bytes, then their traffic, then their numbers of replicas.
+
+A measure is evened out once a broker is beyond the tolerance, and then to within half of it, so that noise causes no
+moves. Each step lowers the squared excess of its measure and raises that of no earlier one. So plans come to an end.
+The search is bounded: in a large cluster it may leave an imbalance that some combination of moves would fix.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, insort
+from collections.abc import Callable, Iterator, Sequence
+from math import ceil, floor
+from typing import NamedTuple
+
+from moldau.core.placement.layout import Layout
+from moldau.core.placement.model import Goal, Mobility, size_text
+
+TRAFFIC_SECONDS = 10  # `min_bytes` in this time is the least traffic that matters
+# How many replicas are examined in vain: for each measure, for all pairs of brokers, and at least for one pair.
+FAILURES_MAX, FAILURES_PER_SWEEP, FAILURES_PER_PAIR = 150_000, 200_000, 16
+SWAP_PARTNERS = 4  # that are tried for one replica
+MIN_WEIGHT = 0.05  # of the giver's mean replica: lighter ones would mostly upset the counts
+MIN_GAIN = 0.1  # of the weight that moves
+
+Candidate = tuple[int, int, int]  # a partition's weight, negated size, and number
+
+
+class Measure(NamedTuple):
+    """`weights` are by partition and `totals` by broker. The aim is `low` to `high`."""
+
+    goal: Goal
+    weights: Sequence[int]
+    totals: dict[int, int]
+    text: Callable[[float], str]
+    mean: float
+    low: float
+    high: float
+    min_gap: float  # between two brokers, for a move
+    is_uneven: bool
+
+    def change(self, giver: int, taker: int, weight: int) -> float:
+        """Of the squared excess."""
+        given, taken = self.totals[giver], self.totals[taker]
+        return self._excess(given - weight) + self._excess(taken + weight) - self._excess(given) - self._excess(taken)
+
+    def _excess(self, total: int) -> float:
+        return (total - self.high) ** 2 if total > self.high else (self.low - total) ** 2 if total < self.low else 0
+
+
+def even_out_load(layout: Layout) -> None:
+    measures: list[Measure] = []
+    for make in (_bytes, _traffic, _counts) if len(layout.active) > 1 else ():
+        measure = make(layout)
+        if measure.is_uneven:
+            _Search(layout, measure, measures).run()
+        measures.append(measure)
+
+
+def _bytes(layout: Layout) -> Measure:
+    weights = [partition.size for partition in layout.partitions]
+    return _continuous(layout, Goal.BYTES, weights, layout.bytes, layout.tolerances.min_bytes)
+
+
+def _traffic(layout: Layout) -> Measure:
+    weights = [partition.traffic for partition in layout.partitions]
+    measure = _continuous(layout, Goal.TRAFFIC, weights, layout.traffic, layout.tolerances.min_bytes / TRAFFIC_SECONDS)
+    return measure._replace(text=lambda total: f"{size_text(total)}/s")
+
+
+def _continuous(layout: Layout, goal: Goal, weights: list[int], totals: dict[int, int], least: float) -> Measure:
+    mean = sum(totals[id] for id in layout.active) / len(layout.active)
+    allowed = max(layout.tolerances.load * mean, least)
+    is_uneven = any(abs(totals[id] - mean) > allowed for id in layout.active)
+    return Measure(
+        goal, weights, totals, size_text, mean, mean - allowed / 2, mean + allowed / 2, allowed / 2, is_uneven
+    )
+
+
+def _counts(layout: Layout) -> Measure:
+    totals = layout.counts
+    mean = sum(totals[id] for id in layout.active) / len(layout.active)
+    allowed = layout.tolerances.load * mean
+
+    def bounds(distance: float) -> tuple[int, int]:
+        return min(floor(mean), ceil(mean - distance)), max(ceil(mean), floor(mean + distance))
+
+    low, high = bounds(allowed)
+    is_uneven = any(not low <= totals[id] <= high for id in layout.active)
+    weights = [1] * len(layout.partitions)
+    return Measure(Goal.COUNT, weights, totals, "{:.0f} replicas".format, mean, *bounds(allowed / 2), 1, is_uneven)
+
+
+class _Search:
+    """Sweeps over pairs of brokers. Where the counts of a topic forbid a move, two of its replicas are swapped."""
+
+    def __init__(self, layout: Layout, measure: Measure, earlier: Sequence[Measure]) -> None:
+        self._layout = layout
+        self._measure = measure
+        self._earlier = earlier
+        self._initial = dict(measure.totals)
+        self._failures_left = FAILURES_MAX
+        self._failures_per_pair = max(FAILURES_PER_PAIR, FAILURES_PER_SWEEP // len(layout.active) ** 2)
+        self._candidates: dict[int, list[Candidate]] = {}
+        self._of_topic: dict[tuple[int, str], list[Candidate]] = {}
+
+    def run(self) -> None:
+        layout, changes = self._layout, -1
+        while layout.changes != changes:
+            changes = layout.changes
+            order = sorted(layout.active, key=self._measure.totals.__getitem__)
+            for giver in reversed(order):
+                for taker in order:
+                    if self._failures_left > 0 and self._need(giver, taker) > 0 and layout.room(giver, taker) >= 0:
+                        self._give(giver, taker)
+
+    def _need(self, giver: int, taker: int) -> float:
+        """The weight that should move between two brokers."""
+        measure = self._measure
+        given, taken = measure.totals[giver], measure.totals[taker]
+        if given - taken <= measure.min_gap:
+            return 0
+        to_mean = min(given - measure.mean, measure.mean - taken)
+        most = to_mean if to_mean > measure.min_gap / 4 else (given - taken) / 2
+        return min(max(given - measure.high, measure.low - taken), most)
+
+    def _give(self, giver: int, taker: int) -> None:
+        candidates = self._candidates_of(giver)
+        lightest = max(1, MIN_WEIGHT * self._measure.totals[giver] / max(1, self._layout.counts[giver]))
+        start = bisect_left(candidates, (lightest,))
+        middle = max(start, bisect_left(candidates, (max(1, self._need(giver, taker)) + 0.5,)))
+        lighter, heavier = candidates[start:middle], candidates[middle:]
+        # The heaviest replicas are the best ones to swap.
+        for group in (reversed(lighter), heavier, heavier[: -SWAP_PARTNERS - 1 : -1]):
+            failures = 0
+            for _, _, number in group:
+                if self._need(giver, taker) <= 0:
+                    return
+                if giver in self._layout.replicas[number] and not self._try(number, giver, taker):
+                    failures += 1
+                    if failures >= self._failures_per_pair:
+                        break
+            self._failures_left -= failures
+
+    def _try(self, number: int, giver: int, taker: int) -> bool:
+        layout = self._layout
+        if not layout.may_move(number, giver, taker):
+            return False
+        if self._keeps_topic_counts(number, giver, taker) and self._helps(giver, taker, number):
+            self._move(number, giver, taker, (giver, taker))
+            return True
+        for partner in self._partners(number, giver, taker):
+            if self._helps(giver, taker, number, partner) and layout.may_move(partner, taker, giver):
+                self._move(number, giver, taker, (giver, taker))
+                self._move(partner, taker, giver, (giver, taker))
+                return True
+        return False
+
+    def _partners(self, number: int, giver: int, taker: int) -> Iterator[int]:
+        """The taker's lighter replicas of the same topic, around the weight that would be ideal for a swap."""
+        self._candidates_of(taker)
+        partners = self._of_topic.get((taker, self._layout.partitions[number].topic), [])
+        weight = self._measure.weights[number]
+        middle = bisect_left(partners, (weight - self._need(giver, taker),))
+        for other, _, partner in partners[max(0, middle - SWAP_PARTNERS // 2) : middle + SWAP_PARTNERS // 2]:
+            if other < weight:
+                yield partner
+
+    def _keeps_topic_counts(self, number: int, giver: int, taker: int) -> bool:
+        layout = self._layout
+        counts, tolerance = layout.topic_counts[layout.partitions[number].topic], layout.tolerances.replicas
+        if counts[giver] > counts[taker]:
+            return True
+        if tolerance < 2:
+            return False
+        levels = [counts[id] - (id == giver) + (id == taker) for id in layout.active]
+        return max(levels) - min(levels) <= tolerance
+
+    def _helps(self, giver: int, taker: int, number: int, partner: int | None = None) -> bool:
+        def net(measure: Measure) -> int:
+            return measure.weights[number] - (0 if partner is None else measure.weights[partner])
+
+        measure = self._measure
+        weight, gap = net(measure), measure.totals[giver] - measure.totals[taker]
+        moved = 2 * measure.weights[number] - weight
+        return (
+            min(weight, gap - weight) >= MIN_GAIN * moved
+            and measure.change(giver, taker, weight) < 0
+            and all(earlier.change(giver, taker, net(earlier)) <= 0 for earlier in self._earlier)
+        )
+
+    def _move(self, number: int, giver: int, taker: int, pair: tuple[int, int]) -> None:
+        heavy, light = (self._measure.text(self._initial[id]) for id in pair)
+        reason = f"broker {pair[0]} has {heavy}, and broker {pair[1]} has {light}"
+        candidate, topic = self._candidate(number), self._layout.partitions[number].topic
+        for candidates in (self._candidates_of(giver), self._of_topic[giver, topic]):
+            del candidates[bisect_left(candidates, candidate)]
+        insort(self._candidates_of(taker), candidate)
+        insort(self._of_topic.setdefault((taker, topic), []), candidate)
+        self._layout.replace(number, giver, taker, self._measure.goal, reason)
+
+    def _candidate(self, number: int) -> Candidate:
+        return self._measure.weights[number], -self._layout.partitions[number].size, number
+
+    def _candidates_of(self, broker_id: int) -> list[Candidate]:
+        if broker_id not in self._candidates:
+            partitions = self._layout.partitions
+            movable = (
+                number for number in self._layout.held[broker_id] if partitions[number].mobility is Mobility.LOAD
+            )
+            self._candidates[broker_id] = sorted(map(self._candidate, movable))
+            for candidate in self._candidates[broker_id]:
+                self._of_topic.setdefault((broker_id, partitions[candidate[2]].topic), []).append(candidate)
+        return self._candidates[broker_id]

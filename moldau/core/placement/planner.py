@@ -1,0 +1,38 @@
+"""Plans the moves that make a cluster safe and even. The goals are those of `Goal`, and no goal undoes an earlier one.
+
+Each goal copies as little as it can, and brokers that are cordoned or down get nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from moldau.core.placement.layout import Layout
+from moldau.core.placement.leaders import even_out_leaders
+from moldau.core.placement.load import even_out_load
+from moldau.core.placement.model import Broker, Partition, Plan, Tolerances
+from moldau.core.placement.safety import place_required, relieve_disks, spread_over_racks
+from moldau.core.placement.topic_counts import even_out_topics
+
+DEFAULT_TOLERANCES = Tolerances()
+# A later goal's moves can make room for an earlier one. Large clusters leave that to the next plan.
+ROUNDS_MAX, REPEATED_PARTITIONS_MAX = 5, 10_000
+
+
+def plan(
+    brokers: Sequence[Broker], partitions: Sequence[Partition], tolerances: Tolerances = DEFAULT_TOLERANCES
+) -> Plan:
+    """The same input always gives the same plan. A replica on a broker that is not listed counts as gone."""
+    layout = Layout(brokers, partitions, tolerances)
+    impossible = place_required(layout)
+    spread_over_racks(layout)
+    warnings = relieve_disks(layout)
+    if tolerances.evens_out:
+        for _ in range(ROUNDS_MAX if len(partitions) <= REPEATED_PARTITIONS_MAX else 1):
+            changes = layout.changes
+            even_out_topics(layout)
+            even_out_load(layout)
+            if layout.changes == changes:
+                break
+        even_out_leaders(layout)
+    return Plan(layout.moves(), impossible, warnings)

@@ -1,0 +1,139 @@
+"""The goals that keep data safe: replication factors, brokers that leave or are gone, racks, and full disks."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Iterable
+
+from moldau.core.placement.layout import DISK_FULL, DISK_HEADROOM, Layout
+from moldau.core.placement.model import BrokerState, Goal, Mobility, size_text
+
+
+def place_required(layout: Layout) -> list[str]:
+    """Give each partition its replication factor on brokers that stay. Returns why that is impossible for some."""
+    leaving = {id for id, broker in layout.brokers.items() if broker.state >= BrokerState.LEAVING}
+    affected = [
+        number
+        for number, partition in enumerate(layout.partitions)
+        if partition.mobility >= Mobility.REQUIRED
+        and (partition.factor not in (0, len(partition.replicas)) or not leaving.isdisjoint(partition.replicas))
+    ]
+    affected.sort(key=lambda number: -layout.partitions[number].size)  # small ones fill the gaps
+    return [problem for number in affected if (problem := _place(layout, number, leaving))]
+
+
+def _place(layout: Layout, number: int, leaving: set[int]) -> str | None:
+    partition, replicas = layout.partitions[number], layout.replicas[number]
+    factor = partition.factor or len(replicas)
+    change = f"the replication factor changes from {len(replicas)} to {factor}"
+    while len(replicas) > factor:
+        racks, counts = _rack_counts(layout, replicas), layout.topic_counts[partition.topic]
+        surplus = max(reversed(replicas), key=lambda id: (id in leaving, racks[layout.racks[id]], counts[id]))
+        layout.replace(number, surplus, None, Goal.FACTOR, change)
+    for giver in [*(id for id in replicas if id in leaving), *[None] * (factor - len(replicas))]:
+        able = [id for id in layout.active if layout.may_host(number, id)]
+        taker = _best_taker(layout, number, _with_room(layout, able, partition.size), leaving)
+        if taker is None:
+            return _why_impossible(layout, number, factor, able)
+        if giver is None:
+            layout.replace(number, None, taker, Goal.FACTOR, change)
+        else:
+            state = "is leaving" if layout.brokers[giver].state is BrokerState.LEAVING else "is gone"
+            layout.replace(number, giver, taker, Goal.EVACUATION, f"broker {giver} {state}")
+    return None
+
+
+def _with_room(layout: Layout, brokers: list[int], size: int) -> list[int]:
+    """For a required move. Even a nearly full disk takes a replica that needs little of what is left."""
+    return [id for id in brokers if size <= layout.room_below(id, DISK_FULL) or size <= layout.room_below(id, 1) / 10]
+
+
+def _best_taker(layout: Layout, number: int, brokers: list[int], ignored: Iterable[int]) -> int | None:
+    partition, limit = layout.partitions[number], layout.tolerances.disk - DISK_HEADROOM
+    racks = _rack_counts(layout, set(layout.replicas[number]).difference(ignored))
+    counts, home = layout.topic_counts[partition.topic], layout.racks
+    totals = layout.bytes if partition.size >= layout.tolerances.min_bytes // 100 else layout.counts
+
+    def cost(id: int) -> tuple[float, ...]:
+        usage = layout.peak_usage(id, partition.size)
+        # Disks that are about equally full are no reason to prefer one of them.
+        fullness = 0 if usage <= limit else 1 + usage // DISK_HEADROOM
+        return racks.get(home[id], 0), fullness, counts.get(id, 0), totals[id]
+
+    return min(brokers, key=cost, default=None)
+
+
+def _why_impossible(layout: Layout, number: int, factor: int, able: list[int]) -> str:
+    partition = layout.partitions[number]
+    name = f"{partition.topic}-{partition.index}"
+    if able:
+        return f"{name} has {size_text(partition.size)}, and no broker that could host it has room: {_listed(able)}"
+    hosts = [id for id in layout.replicas[number] if layout.brokers[id].state < BrokerState.LEAVING]
+    why = "" if partition.hosts is None else " (only these support its configs)"
+    if cordoned := [id for id, broker in layout.brokers.items() if broker.state is BrokerState.CORDONED]:
+        why += f" (cordoned: {_listed(cordoned)})"
+    return f"{name} needs {factor} brokers, but only these can host it: {_listed(hosts) or 'none'}{why}"
+
+
+def _listed(brokers: Iterable[int]) -> str:
+    return ", ".join(map(str, sorted(brokers)))
+
+
+def _rack_counts(layout: Layout, replicas: Iterable[int]) -> Counter[str]:
+    return Counter(layout.racks[replica] for replica in replicas)
+
+
+def spread_over_racks(layout: Layout) -> None:
+    """Move a replica where its rack has two more of the partition than another rack."""
+    members: dict[str, list[int]] = {}
+    for broker_id in layout.active:
+        members.setdefault(layout.racks[broker_id], []).append(broker_id)
+    if len(set(layout.racks.values())) < 2:
+        return
+    for number, partition in enumerate(layout.partitions):
+        replicas = layout.replicas[number]
+        while partition.mobility >= Mobility.COUNTS and len({layout.racks[id] for id in replicas}) < len(replicas):
+            racks = _rack_counts(layout, replicas)
+            crowded, most = racks.most_common(1)[0]
+            able = [
+                id
+                for rack, ids in members.items()
+                if racks[rack] <= most - 2
+                for id in ids
+                if layout.may_host(number, id)
+            ]
+            taker = _best_taker(layout, number, _with_room(layout, able, partition.size), ())
+            if taker is None:
+                break
+            counts = layout.topic_counts[partition.topic]
+            givers = [id for id in replicas if layout.racks[id] == crowded]
+            giver = max(givers, key=lambda id: (counts[id], layout.bytes[id]))
+            layout.replace(number, giver, taker, Goal.RACKS, f"rack {crowded!r} has {most} of its replicas")
+
+
+def relieve_disks(layout: Layout) -> list[str]:
+    """Move replicas off disks above the limit. Returns a warning for each disk that stays above it."""
+    limit, warnings = layout.tolerances.disk, []
+    for giver, broker in sorted(layout.brokers.items()):
+        allowed = limit * broker.disk_bytes
+        if broker.state > BrokerState.CORDONED or not broker.disk_bytes or layout.final_used_bytes(giver) <= allowed:
+            continue
+        reason = f"the disk of broker {giver} is {100 * broker.used_bytes / broker.disk_bytes:.0f} % full"
+        partitions = ((number, layout.partitions[number]) for number in layout.held[giver])
+        candidates = sorted(
+            (part.size, number) for number, part in partitions if part.size and part.mobility >= Mobility.COUNTS
+        )
+        while candidates and (excess := layout.final_used_bytes(giver) - allowed) > 0:
+            # The smallest one that is enough, or else the largest.
+            size, number = candidates.pop(min(bisect_left(candidates, (excess,)), len(candidates) - 1))
+            able = [
+                id
+                for id in layout.active
+                if size <= layout.room_below(id, limit - DISK_HEADROOM) and layout.may_move(number, giver, id)
+            ]
+            if (taker := _best_taker(layout, number, able, (giver,))) is not None:
+                layout.replace(number, giver, taker, Goal.DISK, reason)
+        if layout.final_used_bytes(giver) > allowed:
+            warnings.append(f"{reason}, and not enough of its replicas can move to a broker with room")
+    return warnings

@@ -1,0 +1,86 @@
+"""Draining a broker, with a cluster in memory."""
+
+from __future__ import annotations
+
+import pytest
+
+from moldau.cli.cluster import drain as draining
+from moldau.cli.common.errors import CliError
+from moldau.client.admin.metadata import ClusterState
+from moldau.client.config import Connection
+from moldau.client.model import PartitionInfo, TopicDescription
+from moldau.client.reassignment.planning import ClusterLayout
+from moldau.client.reassignment.reassignments import PartitionReassignment, target_replicas
+from tests.support.cli.fake_cluster import FakeCluster
+
+
+class Rig:
+    """The reassignments that were asked for. Partitions move at once."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.cluster = FakeCluster()
+        self.moves: list[dict[tuple[str, int], tuple[int, ...]]] = []
+        monkeypatch.setattr(draining, "LOOK_S", 0)
+        monkeypatch.setattr(draining, "list_reassignments", lambda _: [])
+        monkeypatch.setattr(draining, "read_layout", self.layout)
+        monkeypatch.setattr(draining, "_cordon", lambda *_: None)
+        monkeypatch.setattr(draining, "reassign", self.reassign)
+
+    def layout(self, connection):
+        state = ClusterState("id", 1, tuple(self.cluster.description().brokers), tuple(self.cluster.topics()))
+        now = {(name, part.id): part.replicas for name, part in state.partitions()}
+        return ClusterLayout(state, target_replicas(now, draining.list_reassignments(connection)))
+
+    def hold(self, *replicas: int, leader: int = 1) -> None:
+        self.cluster.held["t"] = TopicDescription("t", "id", False, (PartitionInfo(0, leader, replicas, replicas),))
+
+    def reassign(self, _connection: object, targets: dict[tuple[str, int], tuple[int, ...]]) -> None:
+        self.moves.append(targets)
+        for replicas in targets.values():
+            self.hold(*replicas)
+
+    def drain(self, node: int) -> None:
+        draining.drain(Connection.build("here:9092", ""), self.cluster, node, yes=True)  # type: ignore[arg-type]
+
+
+@pytest.fixture
+def rig(monkeypatch: pytest.MonkeyPatch) -> Rig:
+    return Rig(monkeypatch)
+
+
+def test_replicas_move_to_other_brokers(rig: Rig) -> None:
+    rig.hold(1, 3)
+    rig.drain(3)
+    assert [set(targets["t", 0]) for targets in rig.moves] == [{1, 2}]
+
+
+def test_a_second_call_waits_for_the_moves_of_the_first(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The partition has two replicas while it moves, and is to have one."""
+    rig.hold(1, 3)
+    looks = iter(range(2 * draining.IDLE_LOOKS, -1, -1))
+
+    def under_way(_connection: object) -> list[PartitionReassignment]:
+        if not next(looks):
+            rig.hold(1)
+        return [PartitionReassignment("t", 0, (1, 3), (1,), (3,))]
+
+    monkeypatch.setattr(draining, "list_reassignments", under_way)
+    rig.drain(3)
+    assert rig.moves == []
+
+
+def test_a_partition_that_is_not_being_moved_fails_the_wait(
+    rig: Rig, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rig.hold(2)
+    monkeypatch.setattr(draining, "reassign", lambda *_: None)
+    with pytest.raises(CliError, match="node 2 still has t-0: they are new, or their reassignment was cancelled"):
+        rig.drain(2)
+    assert capsys.readouterr().err.count("still being copied") == 1
+
+
+def test_nothing_moves_if_no_other_broker_has_all_records(rig: Rig) -> None:
+    rig.hold(3, leader=-1)
+    with pytest.raises(CliError, match="no other broker has all records of t-0"):
+        rig.drain(3)
+    assert rig.moves == []
