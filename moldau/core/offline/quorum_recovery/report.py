@@ -84,9 +84,9 @@ def _record_losses(stored: StoredLog, absent: Collection[int]) -> Iterator[str]:
         yield "- The newest records of these partitions, whose in-sync replicas are all on nodes that do not respond."
         yield "  They have no leader until one returns, or until `moldau cluster elect --unclean`:"
         yield from (f"    {name}: {_listed(indexes)}" for name, indexes in stale.items())
+    yield "- The newest records of any partition whose surviving replicas left the ISR after that offset."
     if not gone and not stale:
-        yield "- At that offset, every partition had an in-sync replica on a surviving node."
-    yield "- Records that were acknowledged after the surviving replicas left an ISR, if that was after that offset."
+        yield "  At that offset, every partition had an in-sync replica on a surviving node."
 
 
 def _next_steps(me: ReplicaKey, stored: StoredLog, absent: Collection[int]) -> Iterator[str]:
