@@ -21,6 +21,7 @@ import pytest
 from confluent_kafka import KafkaException
 
 from bench import conditions, jit, report
+from bench.balancer import balancer_rows
 from bench.capture import capture_rows
 from bench.cluster import cluster_rows, started_clusters, started_kafka_controlled
 from bench.connect import connect_rows
@@ -86,6 +87,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         *tenant_rows(),
         TenantFlood(),
         PlatformStart(),
+        *balancer_rows(),
     ]
     by_start = {
         started: wanted(of_one_broker, options.rows),

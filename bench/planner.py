@@ -5,10 +5,12 @@ Each case runs in a process of its own. The targets are 10 s and 500 MB.
 
 from __future__ import annotations
 
+import json
 import resource
 import subprocess
 import sys
 import time
+from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
@@ -25,6 +27,12 @@ class Case(NamedTuple):
     topic_partitions: int
     filled: int
     gone: int = 0
+
+
+class Cost(NamedTuple):
+    moves: int
+    seconds: float
+    megabytes: float
 
 
 CASES = {
@@ -57,18 +65,38 @@ def cluster(case: Case) -> tuple[list[Broker], list[Partition]]:
     return brokers, partitions
 
 
-def measure(name: str) -> bool:
+def measure(name: str) -> Cost:
+    """In a new process, so that the peak memory is that of this case."""
+    command = [sys.executable, "-m", "bench.planner", name]
+    return Cost(*json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout))
+
+
+def _plan_here(name: str) -> Cost:
     brokers, partitions = cluster(CASES[name])
     start = time.process_time()
     moves = plan(brokers, partitions).moves
     seconds = time.process_time() - start
-    megabytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / (1e6 if sys.platform == "darwin" else 1e3)
-    print(f"{name:<45}{len(moves):>7} moves {seconds:5.1f} s {megabytes:5.0f} MB")
-    return seconds < SECONDS_MAX and megabytes < MEGABYTES_MAX
+    return Cost(len(moves), seconds, _peak_megabytes())
+
+
+def _peak_megabytes() -> float:
+    """On Linux, `ru_maxrss` starts at the peak of the parent process."""
+    if sys.platform == "darwin":
+        return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1e6
+    return int(Path("/proc/self/status").read_text().partition("VmHWM:")[2].split()[0]) * 1024 / 1e6
+
+
+def main() -> int:
+    is_met = True
+    for name in CASES:
+        cost = measure(name)
+        print(f"{name:<45}{cost.moves:>7} moves {cost.seconds:5.1f} s {cost.megabytes:5.0f} MB")
+        is_met &= cost.seconds < SECONDS_MAX and cost.megabytes < MEGABYTES_MAX
+    return 0 if is_met else 1
 
 
 if __name__ == "__main__":
     if sys.argv[1:]:
-        sys.exit(not measure(sys.argv[1]))
-    codes = [subprocess.run([sys.executable, "-m", "bench.planner", name], check=False).returncode for name in CASES]
-    sys.exit(any(codes))
+        print(json.dumps(_plan_here(sys.argv[1])))
+    else:
+        sys.exit(main())

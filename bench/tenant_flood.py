@@ -175,7 +175,7 @@ def _flooding(site: Site) -> Iterator[None]:
 # -- the other tenant
 
 
-def _latencies_ms(wire: Wire, topic: Topic, seconds: float) -> list[float]:
+def latencies_ms(wire: Wire, topic: Topic, seconds: float) -> list[float]:
     """Sorted."""
     request = produce_request(topic, batches.build([bytes(100)]))
     began, found = time.perf_counter(), []
@@ -190,7 +190,7 @@ def _latencies_ms(wire: Wire, topic: Topic, seconds: float) -> list[float]:
     return sorted(found)
 
 
-def _p99(latencies: list[float]) -> float:
+def p99(latencies: list[float]) -> float:
     return latencies[len(latencies) * 99 // 100]
 
 
@@ -209,14 +209,14 @@ def measure(mode: str = "synced", seconds: float = 20.0) -> FloodResult:
         with site.wire("red/admin") as red:
             new_topic(red, name=FLOODED.name)
         topic = new_topic(wire)
-        _latencies_ms(wire, topic, min(WARM_UP_S, seconds))
-        quiet = _latencies_ms(wire, topic, seconds / 2)
+        latencies_ms(wire, topic, min(WARM_UP_S, seconds))
+        quiet = latencies_ms(wire, topic, seconds / 2)
         with _flooding(site):
             cpu_s, began = broker.cpu_seconds(), time.perf_counter()
-            flooded = _latencies_ms(wire, topic, seconds)
+            flooded = latencies_ms(wire, topic, seconds)
             cores = (broker.cpu_seconds() - cpu_s) / (time.perf_counter() - began)
             usage = tenants.describe_tenant(site.root, "red").usage
-    return FloodResult(_p99(quiet), _p99(flooded), flooded[-1], cores, usage)
+    return FloodResult(p99(quiet), p99(flooded), flooded[-1], cores, usage)
 
 
 @dataclass(slots=True)
