@@ -132,6 +132,31 @@ groups:
           summary: "{{ $value }} logs of {{ $labels.instance }} cannot be compacted"
           action: "The broker's log names them and the reason."
 
+  - name: moldau-balancer
+    # Only the active controller exports these. `max_over_time` bridges an election, and the wait for a new plan.
+    rules:
+      - alert: MoldauBalancerPaused
+        expr: max by (job) (max_over_time(moldau_balancer_state{state="paused"}[5m])) > 0
+        for: 4h
+        labels: {severity: warning}
+        annotations:
+          summary: "the balancer of {{ $labels.job }} is paused, and replaces no lost replica"
+          action: "`moldau cluster balancer` says why. `moldau cluster maintenance ID --end` removes a forgotten mark."
+      - alert: MoldauBalancerProblems
+        expr: max by (job) (max_over_time(moldau_balancer_problems[5m])) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "the balancer of {{ $labels.job }} has {{ $value }} problems that it cannot solve"
+          action: "`moldau cluster balancer` lists them. The cluster may need another broker, or larger disks."
+      - alert: MoldauBalancerMovesStalled
+        expr: max by (job) (max_over_time(moldau_balancer_stalled_moves[5m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} moves of the balancer of {{ $labels.job }} make no progress"
+          action: "`moldau cluster balancer` names them. Check their brokers, or raise moldau.balancer.throttle.bytes.per.second."
+
   - name: moldau-certificates
     rules:
       - alert: MoldauCertificateEndsSoon

@@ -122,6 +122,20 @@ CASES: dict[str, Case] = {
         *(70, {"kafka_controller_controllerstats_uncleanleaderelections_total": "_x65 1x10"}),
         {"long ago": {"kafka_controller_controllerstats_uncleanleaderelections_total": "1x80"}},
     ),
+    "MoldauBalancerPaused": Case(
+        *(250, {'moldau_balancer_state{state="paused"}': "1x100 0 1x150"}),
+        {
+            "two hours of maintenance": {'moldau_balancer_state{state="paused"}': "0x130 1x120"},
+            "it is off": {'moldau_balancer_state{state="off"}': "1x250"},
+        },
+    ),
+    "MoldauBalancerProblems": Case(
+        *(65, {"moldau_balancer_problems": "2x30 0 2x35"}), {"solved": {"moldau_balancer_problems": "1x30 0x35"}}
+    ),
+    "MoldauBalancerMovesStalled": Case(
+        *(20, {"moldau_balancer_stalled_moves": "3x20"}),
+        {"a broker restarted": {"moldau_balancer_stalled_moves": "0x12 3x3 0x5"}},
+    ),
     "MoldauCertificateEndsSoon": Case(
         *(15, {'moldau_tls_certificate_end_seconds{listener="OUTSIDE"}': f"{10 * DAY_S}x20"}),
         {"a month is left": {'moldau_tls_certificate_end_seconds{listener="OUTSIDE"}': f"{30 * DAY_S}x20"}},

@@ -43,7 +43,7 @@ PARTITION_COUNT = gauge("kafka_server_replicamanager_partitioncount", "Partition
 LEADER_COUNT = gauge("kafka_server_replicamanager_leadercount", "Partitions this broker leads.")
 UNDER_REPLICATED = gauge(
     "kafka_server_replicamanager_underreplicatedpartitions",
-    "Partitions led by this broker with replicas that are not in sync.",
+    "Partitions led by this broker with replicas that are not in sync, other than those that the balancer is adding.",
 )
 UNDER_MIN_ISR = gauge(
     "kafka_server_replicamanager_underminisrpartitioncount",
@@ -356,6 +356,22 @@ TENANT_REJECTIONS = counter("moldau_tenant_rejections_total", "Rejections by thi
 TENANT_THROTTLE = counter(
     "moldau_tenant_throttle_seconds_total", "Throttle time that this broker imposed because of a limit.", _NL
 )
+
+# -- the balancer
+
+BALANCER_STATE = gauge(
+    "moldau_balancer_state",
+    "1 for the balancer's state: off, planning, paused, moving or idle. Only the active controller exports the "
+    "balancer's metrics.",
+    ("state",),
+)
+BALANCER_RUNNING = gauge("moldau_balancer_running_moves", "Partitions that the balancer is moving.")
+BALANCER_PLANNED = gauge("moldau_balancer_planned_moves", "Moves that wait for their turn; 0 while it is off.")
+BALANCER_STALLED = gauge("moldau_balancer_stalled_moves", "Running moves that have made no progress for five minutes.")
+BALANCER_BYTES_LEFT = gauge("moldau_balancer_remaining_bytes", "Bytes that the running and planned moves have to copy.")
+BALANCER_ENDED = counter("moldau_balancer_moves_total", "Moves that have ended: done or cancelled.", ("outcome",))
+BALANCER_PROBLEMS = gauge("moldau_balancer_problems", "Problems that need an operator; 0 while it is off.")
+BALANCER_MAINTENANCE = gauge("moldau_balancer_maintenance_nodes", "Nodes that are marked for maintenance.")
 
 # -- the process
 

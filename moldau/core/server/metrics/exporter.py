@@ -19,8 +19,15 @@ from moldau.core.metadata.image.metadata_image import NO_LEADER, PartitionImage
 from moldau.core.quorum.raft import RaftRole
 from moldau.core.replication.append.conditional_log import ConditionalLog
 from moldau.core.replication.partition import Partition
+from moldau.core.server.metrics import (
+    balancer_metrics,
+    disk_metrics,
+    group_metrics,
+    process_metrics,
+    quota_metrics,
+    tenant_metrics,
+)
 from moldau.core.server.metrics import definitions as names
-from moldau.core.server.metrics import disk_metrics, group_metrics, process_metrics, quota_metrics, tenant_metrics
 from moldau.core.server.metrics.counters import EventLoopMeter, FetchCounters, TopicFetchCounters, quantiles
 from moldau.core.server.metrics.lag_seconds import LagSecondsMetrics
 from moldau.core.server.metrics.leader_offsets import LeaderOffsets
@@ -138,6 +145,7 @@ class MetricsExporter:
         yield from clients.pieces()
         yield names.SERIES_LEFT_OUT.alone(left_out + groups.left_out + clients.left_out + tenants.left_out)
         yield from self._transactions()
+        yield from balancer_metrics.pieces(services.balancer)
         yield from self._sources.disk.pieces()
         yield from self._sources.process.pieces()
         yield from self.more()
@@ -327,12 +335,16 @@ def _failures(partition: Partition) -> int:
 
 
 def under_replicated(each: PartitionWithImage) -> bool:
-    return len(each[1].isr) < len(each[1].replicas)
+    """A replica that the balancer is adding is no fault."""
+    state = each[1]
+    if state.is_balancing:
+        return any(id not in state.isr and id not in state.adding for id in state.replicas)
+    return len(state.isr) < len(state.replicas)
 
 
 def _min_isr(each: PartitionWithImage) -> int:
     """The effective minimum, capped at the replication factor."""
-    return min(each[0].log.config.min_insync_replicas, len(each[1].replicas))
+    return min(each[0].log.config.min_insync_replicas, each[1].min_isr_cap)
 
 
 def under_min_isr(each: PartitionWithImage) -> bool:

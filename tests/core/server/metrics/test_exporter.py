@@ -11,7 +11,8 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.log.config import LogConfig
-from moldau.core.metadata.image.metadata_image import PartitionImage
+from moldau.core.metadata.image.metadata_image import OPERATOR, LastMove, MoveState, PartitionImage
+from moldau.core.placement.model import Goal
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse
 from moldau.core.protocol.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 from moldau.core.server.metrics import definitions, exporter
@@ -186,3 +187,15 @@ def test_no_more_replicas_are_missed_than_a_partition_has() -> None:
     assert (under_min_isr((partition, alone)), at_min_isr((partition, alone))) == (False, True)
     two = alone._replace(replicas=(1, 2))
     assert (under_min_isr((partition, two)), at_min_isr((partition, two))) == (True, False)
+
+
+@pytest.mark.parametrize(
+    ("goal", "isr", "expected"), [(Goal.DISK, (1, 2), False), (Goal.DISK, (1, 3), True), (OPERATOR, (1, 2), True)]
+)
+def test_only_a_replica_that_the_balancer_adds_may_be_out_of_sync(
+    goal: int, isr: tuple[int, ...], expected: bool
+) -> None:
+    move = LastMove(goal, "", 0, (1, 2), (1, 3), 0, 0, False, MoveState.RUNNING)
+    state = PartitionImage(1, 0, 0, (1, 3, 2), isr, adding=(3,), removing=(2,), last_move=move)
+    partition: Any = None
+    assert exporter.under_replicated((partition, state)) is expected

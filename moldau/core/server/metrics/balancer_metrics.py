@@ -1,0 +1,48 @@
+"""The balancer's metrics. They read its moves, never all partitions. Only the active controller has samples."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import get_args
+
+from moldau.core.base.prometheus import Metric
+from moldau.core.placement.status import BalancerState
+from moldau.core.server.balancer.balancer import Balancer, Findings
+from moldau.core.server.balancer.moves import bytes_left
+from moldau.core.server.balancer.report import current_state
+from moldau.core.server.metrics import definitions as names
+
+
+def pieces(balancer: Balancer) -> Iterator[str]:
+    for metric, samples in _samples(balancer).items():
+        lines = (metric.line(value, *[label] * len(metric.labels)) for label, value in samples.items())
+        yield metric.head() + ("".join(lines) if balancer.is_active else "")
+
+
+def _samples(balancer: Balancer) -> dict[Metric, dict[str, int]]:
+    """The values of each metric by its label, which is empty if it has none."""
+    moves, state = balancer.moves, current_state(balancer)
+    # While it is off, the plan is as old as the last request for its status.
+    is_on = balancer.config.enabled
+    findings = balancer.findings if is_on and balancer.findings else Findings()
+    planned = moves.planned if is_on else ()
+    planned_bytes = sum(move.copied_bytes for move in planned) + sum(findings.result.omitted_bytes.values())
+    return {
+        names.BALANCER_STATE: {name: int(name == state) for name in get_args(BalancerState)},
+        names.BALANCER_RUNNING: {"": len(moves.running)},
+        names.BALANCER_PLANNED: {"": len(planned) + findings.result.omitted},
+        names.BALANCER_STALLED: {"": len(moves.stalled())},
+        names.BALANCER_BYTES_LEFT: {"": _running_bytes(balancer) + planned_bytes},
+        names.BALANCER_ENDED: {"done": moves.counters["done"], "cancelled": moves.counters["cancelled"]},
+        names.BALANCER_PROBLEMS: {"": len(findings.problems)},
+        names.BALANCER_MAINTENANCE: {"": len(balancer.config.maintenance_nodes)},
+    }
+
+
+def _running_bytes(balancer: Balancer) -> int:
+    image, sizes = balancer.controller.latest, balancer.moves.sizes()
+    return sum(
+        sum(bytes_left(state, sizes.get((image.topics_by_name[topic].id, index), {})).values())
+        for topic, index in balancer.moves.running
+        if (state := image.partition(topic, index)) is not None
+    )
