@@ -111,6 +111,8 @@ def _events(files: Iterable[tuple[str, Iterable[bytes]]]) -> Iterator[dict[str, 
                 event = json.loads(line)
                 data = event["data"]
                 what = [data.get(key) for key in ("request", "mechanism", "result", "reason")]
+                if "partition" in data:
+                    what.insert(0, "{topic}-{partition} from {before} to {after}".format(**data))
                 denials = ("denied {operation} on {resource} {name}".format(**one) for one in data.get("denied", ()))
                 what.append("; ".join(denials))
                 row = {

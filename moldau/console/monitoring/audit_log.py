@@ -106,6 +106,8 @@ def _action(kind: str, data: Mapping[str, Any]) -> str:
         return str(data.get("request") or "")
     if kind == "limit":
         return f"tenant {data.get('tenant')} reached {data.get('limit')}"
+    if kind == "move":
+        return f"balancer: move of {data.get('topic')}-{data.get('partition')} {data.get('result')}"
     return {
         "opened": "the log was opened",
         "closed": "the broker shut down cleanly",

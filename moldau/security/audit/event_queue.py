@@ -82,6 +82,10 @@ class AuditEventQueue:
         """The caller limits the rate. Like denials, these leave room for other events."""
         self._add(AuditEventType.LIMIT, data, self._config.queue_bytes_max // 2)
 
+    def moved(self, data: Mapping[str, Any]) -> None:
+        """Log a move of the balancer. A large plan must leave room for other events."""
+        self._add(AuditEventType.MOVE, data, self._config.queue_bytes_max // 2)
+
     def closed(self) -> None:
         """The last event of this run."""
         self._log_suppressed()

@@ -6,6 +6,7 @@
 | `moldau.audit.authorization` | a denied request: user, address, operation and resource |
 | `moldau.audit.administration` | an administrative request, its content and its errors |
 | `moldau.audit.limit` | a rejection by a tenant's limit, and the number of rejections so far |
+| `moldau.audit.move` | a move of the balancer that is `started`, `done` or `cancelled`: partition, replicas, reason |
 | `moldau.audit.opened`, `moldau.audit.closed` | the beginning of a file, and an orderly shutdown |
 | `moldau.audit.lost` | the number of events that were dropped because the queue was full |
 | `moldau.audit.suppressed` | the number of an address's denials and failed logins that were not logged |
@@ -41,6 +42,7 @@ class AuditEventType(Enum):
     AUTHORIZATION = "authorization"
     ADMINISTRATION = "administration"
     LIMIT = "limit"  # a tenant's request was rejected by one of its limits
+    MOVE = "move"  # logged by the active controller
     OPENED = "opened"  # a file begins
     CLOSED = "closed"  # the broker shut down cleanly
     LOST = "lost"  # events were dropped

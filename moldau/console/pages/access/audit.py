@@ -15,7 +15,7 @@ from moldau.core.base.errors import KafkaError
 
 PAGE = ConsolePage("/audit", "Audit log", audience=Audience.OPERATORS)
 COUNT = 500
-KINDS = ("authentication", "authorization", "administration", "limit")
+KINDS = ("authentication", "authorization", "administration", "limit", "move")
 
 
 def _topic(brokers: BrokerPool) -> str | None:

@@ -18,6 +18,7 @@ from moldau.core.base.files import Files
 from moldau.core.base.pending import Pending
 from moldau.core.protocol.batch import Record, build_batch
 from moldau.core.replication.partition import Partition
+from moldau.core.server.audit.move_events import move_event
 from moldau.core.server.audit.request_events import install_audit
 from moldau.security.audit.config import AuditConfig
 from moldau.security.audit.event_queue import AuditEventQueue
@@ -210,5 +211,8 @@ def create_auditor(
                 "reason": reached.message[:REASON_MAX],
             }
         )
+    services.balancer.moves.on_event = lambda event, place, move: auditor.trail.moved(
+        move_event(event, place, move, services.controller.image.tenants)
+    )
     install_audit(table, auditor.trail, configs)
     return auditor
