@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from moldau.cli.cluster.balancer import balancer, maintenance
 from moldau.cli.cluster.broker_configs import alter, cluster_defaults
 from moldau.cli.cluster.feature_levels import downgrade, features, upgrade
 from moldau.cli.cluster.leader_election import elect
@@ -23,6 +24,7 @@ from moldau.client.admin.quorum import NO_CONTROLLER, QuorumInfo, unregister_bro
 from moldau.client.admin.quorum import quorum as describe_quorum
 from moldau.client.config import Connection
 from moldau.client.diagnostics import replica_health
+from moldau.client.diagnostics.balancer_copies import lagging_replicas, read_copies
 from moldau.client.errors import NoQuorum, UnsupportedApi
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 
@@ -34,9 +36,9 @@ LEADERLESS = QuorumInfo(-1, -1, -1, ())
 def cluster() -> None:
     """Show and manage brokers, controllers, configs and features.
 
-    logdirs, quorum, apis, elect, alter, features, upgrade and downgrade do not use librdkafka. They need TLS keys as
-    PEM files, and support the SASL mechanisms PLAIN, SCRAM and OAUTHBEARER. The same holds for the commands reassign,
-    txn, quota, user, acl and `group delete-offsets`.
+    logdirs, quorum, apis, elect, alter, balancer, maintenance, features, upgrade and downgrade do not use librdkafka.
+    They need TLS keys as PEM files, and support the SASL mechanisms PLAIN, SCRAM and OAUTHBEARER. The same holds for
+    the commands reassign, txn, quota, user, acl and `group delete-offsets`.
     """
 
 
@@ -74,6 +76,7 @@ def health(connection: Connection, output: str, watch: bool, exit_when_healthy: 
     """Check the health of partitions and controllers.
 
     Exits with 6 if a partition is leaderless or under-replicated, a replica is damaged, or a controller is unreachable.
+    A replica that the balancer is adding does not count as under-replicated.
 
     \b
     Example:
@@ -180,6 +183,8 @@ def unregister(connection: Connection, node: int, yes: bool) -> None:
 
 cluster.add_command(join)
 cluster.add_command(leave)
+cluster.add_command(balancer)
+cluster.add_command(maintenance)
 cluster.add_command(elect)
 cluster.add_command(alter)
 cluster.add_command(features)
@@ -237,6 +242,8 @@ def _health(connection: Connection) -> dict[str, Any]:
                     not_eligible.append({"topic": topic.name, "partition": part.id})
             elif len(part.isr) < len(part.replicas):
                 under_replicated.append(name)
+    if under_replicated and controller >= 0:
+        under_replicated = _without_balancer_copies(connection, admin, under_replicated)
     return {
         "healthy": not leaderless and not under_replicated and not damaged and not silent and controller >= 0,
         "brokers": len(alive),
@@ -248,6 +255,18 @@ def _health(connection: Connection) -> dict[str, Any]:
         "damaged": [asdict(each) for each in damaged],
         "no_eligible_leader": not_eligible,
     }
+
+
+def _without_balancer_copies(connection: Connection, admin: Admin, names: list[str]) -> list[str]:
+    """The metadata is read again, because a move may have ended before the balancer was asked."""
+    copies = read_copies(connection)
+    lagging = {
+        f"{topic.name}-{part.id}"
+        for topic in admin.topics()
+        for part in topic.partitions
+        if lagging_replicas((topic.name, part.id), part.replicas, part.isr, copies)
+    }
+    return [name for name in names if name in lagging]
 
 
 def _controller_label(controller: int) -> str:

@@ -10,6 +10,7 @@ The most common problem is an advertised address that clients cannot reach, so e
 | Replication | | A topic has one replica, or `__consumer_offsets` fewer than three, despite enough brokers |
 | Log directories | A disk is full or has failed | A broker is fenced |
 | Quorum | | Two voters; a voter does not fetch |
+| Balancer | | It has a problem or is paused; a node is in maintenance |
 | With `--write` | The record does not arrive; the clocks differ by a minute | The clocks differ by a second |
 """
 
@@ -23,11 +24,13 @@ from typing import Any, NamedTuple
 from confluent_kafka import KafkaException, TopicPartition
 
 from moldau import __version__
+from moldau.cli.diagnostics.doctor_balancer import balancer
 from moldau.cli.diagnostics.doctor_findings import CheckResult, CheckStatus, check_result
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.log_dirs import LogDirDescription, fenced_log_directories, log_directories
 from moldau.client.admin.quorum import QuorumNodeInfo, quorum
 from moldau.client.config import Connection, split_address
+from moldau.client.diagnostics.balancer_copies import NO_COPIES, Copies, lagging_replicas, read_copies
 from moldau.client.diagnostics.connectivity import PROBE_TIMEOUT_S, check_log_dirs, connect, tls_problem
 from moldau.client.diagnostics.replica_health import (
     DamagedReplica,
@@ -38,6 +41,7 @@ from moldau.client.diagnostics.replica_health import (
 from moldau.client.errors import Unreachable, error_text
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import MoldauError, some_of
+from moldau.core.placement.config import ENABLE
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from moldau.worker.listener import is_loopback
 
@@ -96,13 +100,15 @@ def cluster(connection: Connection, *, write: bool) -> Iterator[CheckResult]:
     )
     yield protocol(connection)
     yield from addresses(brokers, connection.bootstrap, connection.timeout_s, settings=connection.settings)
-    yield from partitions(metadata.topics, len(brokers), {broker.id for broker in brokers})
+    copies = read_copies(connection) if out_of_sync(metadata.topics) else NO_COPIES
+    yield from partitions(metadata.topics, len(brokers), {broker.id for broker in brokers}, copies)
     yield from single_replicas(metadata.topics, len(brokers))
     yield from damage(damaged_replicas(connection))
-    lagging = out_of_sync(metadata.topics)
+    lagging = out_of_sync(metadata.topics, copies)
     yield from compaction(lagging, compacted_topics(connection, lagging))
     yield log_dirs(connection)
     yield from controllers(connection)
+    yield from balancer(connection)
     if write:
         yield from round_trip(connection)
 
@@ -164,11 +170,13 @@ def is_local(host: str) -> bool:
 # -- partitions
 
 
-def partitions(topics: Any, brokers: int, running: Set[int] = frozenset()) -> Iterator[CheckResult]:
+def partitions(
+    topics: Any, brokers: int, running: Set[int] = frozenset(), copies: Copies = NO_COPIES
+) -> Iterator[CheckResult]:
     """Check leaders and ISRs in the cluster's metadata. `topics`: confluent-kafka's TopicMetadata by name."""
     every = [(name, part) for name, topic in topics.items() for part in topic.partitions.values()]
     leaderless = [f"{name}-{part.id}" for name, part in every if part.leader < 0]
-    behind = [f"{name}-{part.id}" for name, part in every if len(part.isrs) < len(part.replicas)]
+    behind = [f"{name}-{part.id}" for name, part in every if _lagging(name, part, copies)]
     if leaderless:
         stuck = [(name, part.id) for name, part in every if part.leader < 0 and not running.isdisjoint(part.replicas)]
         hint = "start the brokers that host them"
@@ -192,7 +200,8 @@ def partitions(topics: Any, brokers: int, running: Set[int] = frozenset()) -> It
             "replication",
             f"{name} has {fewest} replicas on {brokers} brokers",
             None if fewest >= REPLICAS_WANTED else CheckStatus.WARN,
-            f"one broker failure can stop {groups}: raise the topic's replication factor",
+            f"one broker failure can stop {groups}: run `moldau reassign plan --topic {name} --replication-factor "
+            f"{REPLICAS_WANTED}`, or turn Moldau's balancer on with {ENABLE}",
         )
 
 
@@ -202,7 +211,10 @@ def single_replicas(topics: Any, brokers: int) -> Iterator[CheckResult]:
         name for name, topic in topics.items() if any(len(part.replicas) == 1 for part in topic.partitions.values())
     ]
     if single and brokers > 1:
-        hint = "they go offline with their broker and are lost with its disk: add replicas with `moldau reassign`"
+        hint = (
+            "they go offline with their broker and are lost with its disk: add replicas with "
+            f"`moldau reassign plan --topic NAME --replication-factor {min(brokers, REPLICAS_WANTED)}`"
+        )
         yield CheckResult(
             "replication",
             CheckStatus.WARN,
@@ -221,10 +233,14 @@ def damage(replicas: Sequence[DamagedReplica]) -> Iterator[CheckResult]:
         yield CheckResult("damaged replicas", CheckStatus.FAIL, some_of(sorted(map(str, replicas))), hint)
 
 
-def out_of_sync(topics: Any) -> dict[str, set[int]]:
+def _lagging(topic: str, part: Any, copies: Copies) -> set[int]:
+    return lagging_replicas((topic, part.id), part.replicas, part.isrs, copies)
+
+
+def out_of_sync(topics: Any, copies: Copies = NO_COPIES) -> dict[str, set[int]]:
     """The brokers with a replica that is out of sync, by topic."""
     found = {
-        name: {id for part in topic.partitions.values() for id in part.replicas if id not in part.isrs}
+        name: {id for part in topic.partitions.values() for id in _lagging(name, part, copies)}
         for name, topic in topics.items()
     }
     return {name: ids for name, ids in found.items() if ids}
@@ -253,9 +269,8 @@ def log_dirs(connection: Connection) -> CheckResult:
     directories += [directory for of_broker in fenced.values() for directory in of_broker or ()]
     trouble = check_log_dirs(directories)
     if trouble is not None:
-        return CheckResult(
-            check, CheckStatus.FAIL, str(trouble), "free disk space, delete topics, or shorten retention"
-        )
+        hint = "free disk space, delete topics, shorten retention, or move replicas away with `moldau reassign plan`"
+        return CheckResult(check, CheckStatus.FAIL, str(trouble), hint)
     if fenced:
         # Its threshold for a full disk may be higher than ours, so even one that reports some space is not well.
         states = [f"broker {id} is fenced, {_free_space(of_broker)}" for id, of_broker in sorted(fenced.items())]

@@ -23,7 +23,7 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
 )
 
 TOPIC_RESOURCE, BROKER_RESOURCE, GROUP_RESOURCE = 2, 4, 32
-_SET, _DELETE = 0, 1
+_SET, _DELETE, _APPEND, _SUBTRACT = range(4)
 TOPIC_SOURCE, GROUP_SOURCE = 1, 8
 _SOURCES = {
     TOPIC_SOURCE: "DYNAMIC_TOPIC_CONFIG",
@@ -87,7 +87,17 @@ def alter_configs(
     """Set some configs of a resource and delete others."""
     changes = [AlterableConfig(key, _SET, value) for key, value in setting.items()]
     changes += [AlterableConfig(key, _DELETE, None) for key in removing]
-    request = IncrementalAlterConfigsRequest([AlterConfigsResource(resource_type, name, changes)], validate_only)
+    _alter(link, AlterConfigsResource(resource_type, name, changes), validate_only=validate_only)
+
+
+def alter_default_list(brokers: BrokerPool, key: str, item: str, *, is_listed: bool) -> None:
+    """Add an item to a cluster-wide default of type LIST, or remove it. Concurrent changes of other items are kept."""
+    change = AlterableConfig(key, _APPEND if is_listed else _SUBTRACT, item)
+    _alter(brokers.any, AlterConfigsResource(BROKER_RESOURCE, "", [change]), validate_only=False)
+
+
+def _alter(link: BrokerConnection, resource: AlterConfigsResource, *, validate_only: bool) -> None:
+    request = IncrementalAlterConfigsRequest([resource], validate_only)
     (result,) = link.ask(request, IncrementalAlterConfigsResponse).responses
     raise_for_error(result.error_code, result.error_message)
 

@@ -65,3 +65,4 @@ class BalancerStatus(Struct, frozen=True):
     past: list[MoveStatus]
     problems: list[str]
     notes: list[str]
+    maintenance_nodes: list[int] = []  # also controllers, and nodes that have left

@@ -30,6 +30,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     monkeypatch.setattr(commands, "Admin", made)
     monkeypatch.setattr(commands, "describe_quorum", lambda _: quorum_of(0))
     monkeypatch.setattr(replica_health, "damaged_replicas", lambda _: [])
+    monkeypatch.setattr(commands, "read_copies", lambda _: {})
     return made
 
 
@@ -61,6 +62,17 @@ def test_health_fails_for_offline_and_under_replicated_partitions(
         "with `moldau cluster elect --unclean --topic t --partition 0`",
         "  under-replicated: t-1",
     ]
+
+
+def test_health_ignores_only_the_replicas_that_the_balancer_is_adding(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(commands, "read_copies", lambda _: {("t", 0): {2}})
+    cluster.held["t"] = topic(PartitionInfo(0, 1, (1, 2), (1,)))
+    assert run(["cluster", "health"]) == Exit.OK
+    cluster.held["t"] = topic(PartitionInfo(0, 1, (1, 2, 3), (1,)))
+    assert run(["cluster", "health"]) == Exit.CHECK_FAILED
+    assert "under-replicated: t-0" in capsys.readouterr().out
 
 
 def test_no_unclean_election_is_suggested_while_no_replica_runs(

@@ -10,6 +10,7 @@ from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
+from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.process import BrokerProcess
 from tests.support.clients.group_members import wait_until
 
@@ -32,3 +33,12 @@ def test_a_healthy_broker_passes_and_the_test_topic_is_removed(
         return not any(topic.name.startswith("moldau-doctor-") for topic in cluster.topics())
 
     wait_until("the doctor's topic is gone", nothing_is_left)  # only ever waits on the oracle
+
+
+def test_the_balancer_commands_work_or_say_that_the_cluster_has_none(
+    broker: BrokerProcess, capsys: pytest.CaptureFixture[str]
+) -> None:
+    is_moldau = isinstance(broker, MoldauBroker)
+    for command in ("balancer", "maintenance"):
+        assert run(["cluster", command, "-b", broker.bootstrap]) == (Exit.OK if is_moldau else Exit.ERROR)
+        assert ("runs Apache Kafka" in capsys.readouterr().err) != is_moldau
