@@ -13,7 +13,8 @@
 - **Event stores** shows streams, subscriptions and parked events.
 - **Schemas** shows versions, their differences, and references. You can check, register and delete schemas, and set
   compatibility levels.
-- **Brokers** shows disks, controllers and settings. You can change dynamic settings and reassign partitions.
+- **Brokers** shows disks, controllers, settings and the balancer. You can change dynamic settings and reassign
+  partitions.
 - **Tenants** and **Limits** show the usage, limits and shared topics of tenants.
 - **Users**, **ACLs** and **Quotas** show who may do what, and which ACL allows it. You can change all three.
 - **Audit log** shows logins, denials and changes, from the topic that `moldau.audit.topic` names.
@@ -23,6 +24,7 @@ from __future__ import annotations
 
 from moldau.console.page import ConsolePage
 from moldau.console.pages import (
+    balancer,
     brokers,
     connectors,
     group,
@@ -73,6 +75,7 @@ PAGES: tuple[ConsolePage, ...] = (
     schemas.PAGE,
     brokers.PAGE,
     reassignment.PAGE,
+    balancer.PAGE,
     tenants.PAGE,
     tenants.OWN_PAGE,
     users.PAGE,

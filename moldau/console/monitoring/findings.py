@@ -14,12 +14,14 @@ from moldau.client.admin.log_dirs import LogDirDescription
 from moldau.client.admin.metadata import ClusterState
 from moldau.client.admin.quorum import QuorumInfo
 from moldau.client.connect_rest import ConnectorStatus
+from moldau.client.diagnostics.balancer_copies import NO_COPIES, Copies, copies_of, lagging_replicas
 from moldau.client.diagnostics.connectivity import FULL_BYTES
 from moldau.client.groups.lag import GroupLag
 from moldau.console.monitoring.cluster_monitor import ClusterSnapshot, disk_name
 from moldau.console.monitoring.in_flight import InFlight
 from moldau.console.monitoring.trends import TrendDirection, Trends
 from moldau.core.base.errors import ErrorCode, some_of
+from moldau.core.placement.status import BalancerStatus
 
 BEHIND_S = 60.0  # a group is reported if its next record is older than this and it is not catching up
 DISK_LOW = 0.1  # of the disk
@@ -44,10 +46,13 @@ class HealthFinding:
     query: Mapping[str, str] = field(default_factory=dict)
 
 
-def findings(seen: ClusterSnapshot, lags: Trends, disks: Trends) -> list[HealthFinding]:
+def findings(
+    seen: ClusterSnapshot, lags: Trends, disks: Trends, balancer: BalancerStatus | None = None
+) -> list[HealthFinding]:
     """All findings, the most severe first."""
     found = [
-        *partition_findings(seen.state),
+        *partition_findings(seen.state, copies_of(balancer)),
+        *balancer_findings(balancer),
         *quorum_findings(seen.quorum),
         *disk_findings(seen.directories or (), disks),
         *group_findings(seen.groups.values(), lags, seen.at_ms),
@@ -62,7 +67,7 @@ def findings(seen: ClusterSnapshot, lags: Trends, disks: Trends) -> list[HealthF
     return sorted(found, key=lambda each: -each.severity)
 
 
-def partition_findings(state: ClusterState) -> Iterator[HealthFinding]:
+def partition_findings(state: ClusterState, copies: Copies = NO_COPIES) -> Iterator[HealthFinding]:
     """Brokers that are down, offline and under-replicated partitions, and a missing controller."""
     offline: dict[str, str] = {}  # the topic of each partition
     last: dict[str, str] = {}
@@ -71,7 +76,7 @@ def partition_findings(state: ClusterState) -> Iterator[HealthFinding]:
         name = f"{topic}-{part.id}"
         if part.leader not in state.alive:
             offline[name] = topic
-        elif len(part.isr) < len(part.replicas):
+        elif len(part.isr) < len(part.replicas) and lagging_replicas((topic, part.id), part.replicas, part.isr, copies):
             (last if len(part.isr) == 1 else behind)[name] = topic
     missing = sorted(state.missing)
     who = f"broker{'' if len(missing) == 1 else 's'} {', '.join(map(str, missing))}"
@@ -96,6 +101,20 @@ def partition_findings(state: ClusterState) -> Iterator[HealthFinding]:
     if state.controller not in state.alive:
         step = "Start the controllers again: topics, settings and users cannot be changed without them."
         yield HealthFinding(Severity.PROBLEM, "The cluster has no active controller", step, ("brokers",))
+
+
+def balancer_findings(status: BalancerStatus | None) -> Iterator[HealthFinding]:
+    """A pause of the balancer, and its problems."""
+    if status is None:
+        return
+    page = ("brokers", "balancer")
+    if status.state == "paused":
+        step = "It replaces no lost replica and relieves no disk meanwhile. Its page has the reason."
+        yield HealthFinding(Severity.WARNING, "The balancer is paused", step, page)
+    if status.problems:
+        text = f"The balancer has {_count(status.problems, 'problem')}"
+        first = status.problems[0].replace("`", "")
+        yield HealthFinding(Severity.WARNING, text, f"{first[:1].upper()}{first[1:]}.", page)
 
 
 def quorum_findings(quorum: QuorumInfo | None) -> Iterator[HealthFinding]:

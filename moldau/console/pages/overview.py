@@ -7,6 +7,7 @@ from starlette.responses import JSONResponse, Response
 from moldau.console.monitoring.cluster_monitor import latest_snapshot, monitor_of
 from moldau.console.monitoring.findings import HealthFinding, Severity, connector_findings, findings, service_findings
 from moldau.console.page import ConsolePage, PageContext
+from moldau.console.pages.balancer import status_while_on
 from moldau.console.pages.groups import group_row
 from moldau.console.pages.schemas import subjects
 from moldau.console.services import cached_connectors
@@ -51,7 +52,8 @@ def all_findings(context: PageContext) -> list[HealthFinding]:
     away = {
         page: why for page, why in (("connectors", connect_problem), ("schemas", _registry_problem(context))) if why
     }
-    wrong = [*findings(found, watch.groups, watch.disks), *connector_findings(connectors), *service_findings(away)]
+    of_cluster = findings(found, watch.groups, watch.disks, status_while_on(context))
+    wrong = [*of_cluster, *connector_findings(connectors), *service_findings(away)]
     return sorted(wrong, key=lambda each: -each.severity)
 
 

@@ -72,6 +72,7 @@ def test_a_tenant_sees_only_its_own_on_every_page(site: Site) -> None:
             assert program in web.get("/programs").text
         log_in(web, "crimson/admin")
         more = ["/topics/orders", "/topics/theirs", "/brokers/show?id=1&all=1", "/brokers/moves", "/tenants/azure"]
+        more.append("/brokers/balancer")
         for path in (*SECTIONS, *more):
             page = web.get(path)
             assert page.status == (403 if path == "/audit" else 200), path
