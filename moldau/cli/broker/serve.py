@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import gc
 import os
+from collections.abc import Mapping
+from functools import partial
 from typing import Any
 
 import click
@@ -51,12 +53,23 @@ DEVELOPMENT = {"group.initial.rebalance.delay.ms": "0"}
     metavar="N",
     help="Run a cluster of N brokers on this machine, to use several cores.",
 )
+@click.option("--join", metavar="HOST:PORT", help="Add this node to the cluster of these brokers.")
+@click.option("--profile", metavar="NAME", help="With --join: a connection profile for TLS and login.")
+@click.option("--command-config", metavar="FILE", help="With --join: a file with client settings for TLS and login.")
 @click.option("--dev", is_flag=True, help="Development mode: consumer groups start without the initial delay.")
 @click.option(
     "--container", is_flag=True, help="Behave like Apache Kafka's container image, and listen on all addresses."
 )
 @click.option("--list-settings", is_flag=True, help="Print every setting with its default and description, then exit.")
-def serve(*, list_settings: bool, brokers: int | None, **given: Any) -> int:
+def serve(
+    *,
+    list_settings: bool,
+    brokers: int | None,
+    join: str | None,
+    profile: str | None,
+    command_config: str | None,
+    **given: Any,
+) -> int:
     """Run a broker until SIGTERM or Ctrl-C.
 
     It prints a line with the word `ready` to standard error when it accepts connections.
@@ -77,11 +90,20 @@ def serve(*, list_settings: bool, brokers: int | None, **given: Any) -> int:
     config.providers takes values from other files and variables, as in Kafka. In TOML, quote a key if another key is
     its prefix, as with "max.connections.per.ip" beside max.connections.
 
+    --join takes a free node id, the cluster id, the controllers and the security settings from a running cluster. Your
+    own settings win. They are stored in the data directory, so the same command restarts the node without asking again.
+    A --listener without a name is the one that brokers use. With the controllers' listener the node becomes a voter.
+
+    Brokers do not reveal secrets, and --join stores none. Give them as settings at each start. Without a JAAS setting,
+    the node logs in to the others with the login of --profile or --command-config. Key and trust stores are expected
+    at the same paths as on the other nodes, unless you set them.
+
     \b
     Examples:
       moldau serve
       moldau serve --data-dir /var/lib/moldau --listener 0.0.0.0:9092 -X advertised.listeners=PLAINTEXT://host:9092
       KAFKA_NUM_PARTITIONS=4 moldau serve -c server.properties
+      moldau serve --join a:9092 --data-dir /var/lib/moldau --listener d:9092 --listener CONTROLLER://d:9093
     """
     if list_settings:
         _show_settings()
@@ -90,14 +112,67 @@ def serve(*, list_settings: bool, brokers: int | None, **given: Any) -> int:
     from moldau.core.server.process import runner
 
     gc.enable()
+    if join is not None:
+        if brokers is not None or not join:
+            raise CliError("--join needs HOST:PORT, and cannot be combined with --brokers", code=Exit.USAGE)
+        return _serve_joined(join, profile, command_config, given)
+    if profile or command_config:
+        raise CliError("--profile and --command-config need --join", code=Exit.USAGE)
     settings = load_settings(**given)
-    as_json = settings.values.get("moldau.log.format") == "json"
-    for warning in settings.warnings:
-        message(json_line("WARN", warning) if as_json else f"warning: {warning}")
+    _warn(settings, *settings.warnings)
     return runner.serve(settings.values) if brokers is None else runner.serve_multi_broker(settings.values, brokers)
 
 
-def load_settings(
+def _serve_joined(bootstrap: str, profile: str | None, command_config: str | None, given: Mapping[str, Any]) -> int:
+    """Run a node of an existing cluster. If another new node takes its id first, it starts again with the next one."""
+    from moldau.cli.broker.serve_join import JoiningNode, join_connection
+    from moldau.core.server.cluster.join_state import NodeIdTaken
+    from moldau.core.server.process import runner
+
+    own = _merge_sources(**given)
+    node = JoiningNode(join_connection(bootstrap, profile, command_config), own.values, partial(_warn, own))
+    environment = dict(os.environ)
+    while True:
+        settings = load_settings(**given, derived=node.settings())
+        _warn(settings, *settings.warnings)
+        node.prepare()
+        try:
+            return runner.serve(settings.values)
+        except NodeIdTaken as error:
+            if "node.id" in own.values:
+                raise
+            _warn(settings, f"{error}: choosing another one")
+            node.give_up_id(int(settings.values["node.id"]))
+            os.environ.update(environment)  # a start removes systemd's variables
+
+
+def _warn(settings: LoadedSettings, *warnings: str) -> None:
+    as_json = settings.values.get("moldau.log.format") == "json"
+    for warning in warnings:
+        message(json_line("WARN", warning) if as_json else f"warning: {warning}")
+
+
+def load_settings(**sources: Any) -> LoadedSettings:
+    """Merge all sources of settings, and check them together. Raises ConfigError."""
+    from moldau.core.server.config.node_config import config_warnings, parse_node_config
+
+    settings = _merge_sources(**sources)
+    settings.warnings.extend(config_warnings(parse_node_config(settings.values)))
+    return settings
+
+
+def stored_join_settings(**sources: Any) -> dict[str, str]:
+    """The settings that an earlier `serve --join` has stored in this node's directory; empty if there are none."""
+    from moldau.core.base.files import OsFiles
+    from moldau.core.server.cluster.join_state import read_joined
+
+    own = _merge_sources(**sources).values
+    directory = own.get("metadata.log.dir") or own["log.dirs"].split(",")[0].strip()
+    state = read_joined(OsFiles(), directory)
+    return {} if state is None else state.settings
+
+
+def _merge_sources(
     *,
     data_dir: str | None,
     listeners: tuple[str, ...],
@@ -106,18 +181,21 @@ def load_settings(
     dev: bool,
     container: bool = False,
     offline: bool = False,
+    derived: Mapping[str, str] = {},
 ) -> LoadedSettings:
-    """Merge all sources of settings. Raises ConfigError."""
-    from moldau.core.server.config.node_config import config_warnings, options, parse_node_config
+    """`derived`: the settings of --join, which all other sources override. Raises ConfigError."""
+    from moldau.core.server.cluster.join_security import inter_broker_name
+    from moldau.core.server.config.node_config import options
 
     flags = {key: RawSetting(text, f"-X {key}") for key, text in overrides}
     if listeners:
-        flags["listeners"] = RawSetting(",".join(_endpoint(text) for text in listeners), "--listener")
+        name = inter_broker_name(derived)
+        flags["listeners"] = RawSetting(",".join(_endpoint(text, name) for text in listeners), "--listener")
     # -X takes precedence, because this value may come from MOLDAU_DATA_DIR.
     if data_dir is not None and "log.dirs" not in flags:
         check_data_dir(data_dir)
         flags["log.dirs"] = RawSetting(data_dir, "--data-dir")
-    mode = dict(DEVELOPMENT) if dev else {}
+    mode = {**derived, **DEVELOPMENT} if dev else dict(derived)
     if container:
         mode |= container_mode.defaults(os.environ)
         files = container_mode.files(files)
@@ -125,7 +203,6 @@ def load_settings(
     if "log.dirs" not in settings.values:
         check_data_dir(default_data_dir())
         settings.values["log.dirs"] = default_data_dir()
-    settings.warnings.extend(config_warnings(parse_node_config(settings.values)))
     return settings
 
 
@@ -142,10 +219,10 @@ def _show_settings() -> None:
             click.echo(f"    {option.doc}" + ("" if option.acted_on else " (Accepted, not acted on yet.)"))
 
 
-def _endpoint(text: str) -> str:
+def _endpoint(text: str, default_name: str) -> str:
     name, separator, address = text.rpartition("://")
     if not address.rpartition(":")[2].isdecimal():
         raise CliError(f"--listener {text}: expected HOST:PORT or NAME://HOST:PORT", code=Exit.USAGE)
     if ":" not in address:  # a port alone listens on loopback, like the default
         address = f"127.0.0.1:{address}"
-    return f"{name if separator else 'PLAINTEXT'}://{address}"
+    return f"{name if separator else default_name}://{address}"

@@ -3,31 +3,45 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import click
 from confluent_kafka import KafkaException
 
+from moldau.cli.cluster.drain import drain
+from moldau.cli.cluster.reassign_throttle import RATE
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import connection_options
-from moldau.cli.common.output import confirm, message
+from moldau.cli.common.output import message
 from moldau.client.admin.admin_client import Admin
-from moldau.client.admin.quorum import nodes, quorum, remove_voter, unregister_broker
+from moldau.client.admin.configs import alter_broker_configs, describe_broker_configs
+from moldau.client.admin.propagation import read_until
+from moldau.client.admin.quorum import (
+    NO_CONTROLLER,
+    ClusterNodes,
+    QuorumInfo,
+    nodes,
+    quorum,
+    remove_voter,
+    unregister_broker,
+)
 from moldau.client.config import Connection
 from moldau.client.errors import error_text
-from moldau.client.model import PartitionInfo
-from moldau.client.reassignment.planner import PlacementImpossible, plan
-from moldau.client.reassignment.reassignments import constrained_topics, list_reassignments, reassign, target_replicas
-from moldau.core.base.errors import ConfigError, MoldauError
+from moldau.client.model import Address
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, MoldauError
 from moldau.core.base.options import INT_MAX
 
 if TYPE_CHECKING:
     from moldau.core.server.cluster.join_security import JoinSecurity
+    from moldau.core.server.cluster.join_settings import ExistingCluster
 
+LEAVE_REQUESTED = "moldau.leave.requested.ms"
+AGAIN = "run this command again"
 AUTO_JOIN = "controller.quorum.auto.join.enable"
 LOOK_S = 0.5
-IDLE_LOOKS = 10  # a broker learns slightly later than the controller that a reassignment has finished
 ELECTION_LOOKS = 20
 NODE_ID = click.IntRange(0, INT_MAX)
 
@@ -42,24 +56,31 @@ NODE_ID = click.IntRange(0, INT_MAX)
 def join(connection: Connection, node_id: int | None, controller: str, save: click.utils.LazyFile | None) -> None:
     """Print the settings for a new node to join the cluster.
 
-    They include a running broker's security settings, except secrets. If the node cannot join, the error says why.
-    An id counts as free until its node runs, so use --id when you prepare several nodes.
+    `moldau serve --join` does this and starts the node, in one step.
+
+    The settings include a running broker's security settings, except secrets. If the node cannot join, the error says
+    why. An id counts as free until its node runs, so use --id when you prepare several nodes.
 
     \b
     Example: add a broker
       moldau cluster join --save node-2.properties
       moldau serve -c node-2.properties --data-dir node-2 --listener 9094
     """
-    from moldau.core.server.cluster.join_settings import ExistingCluster, next_node_id, settings_to_join
+    from moldau.core.server.cluster.join_security import JoinSecurity
+    from moldau.core.server.cluster.join_settings import next_node_id, settings_to_join
 
     found = nodes(connection)
-    cluster = ExistingCluster(found.cluster_id, found.levels, found.brokers, found.controllers, found.listener)
+    cluster = existing_cluster(found)
     node_id = next_node_id(cluster) if node_id is None else node_id
     try:
         settings = settings_to_join(cluster, node_id, controller)
     except ConfigError as error:
         raise CliError(str(error)) from None
-    security = _security_settings(connection, sorted(found.brokers.keys() - found.away), found.listener)
+    try:
+        security = security_of_cluster(connection, found)
+    except CliError as error:
+        message(f"warning: {error}; copy them from another node")
+        security = JoinSecurity({}, [], [])
     lines = [f"{name}={_escaped(value)}" for name, value in {**settings, **security.settings}.items()]
     if security.secrets:
         lines += ["# Brokers do not reveal secrets. Copy these from another node:"]
@@ -80,18 +101,27 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
         message(f"the node needs {' and '.join(stores)}; its certificate must contain its host name")
 
 
-def _security_settings(connection: Connection, running: list[int], controller_listener: str) -> JoinSecurity:
-    """Those of the first running broker. Warns if they cannot be read."""
+def existing_cluster(found: ClusterNodes) -> ExistingCluster:
+    """What a joining node needs to know of the cluster."""
+    from moldau.core.server.cluster.join_settings import ExistingCluster
+
+    return ExistingCluster(found.cluster_id, found.levels, found.brokers, found.controllers, found.listener)
+
+
+def security_of_cluster(connection: Connection, found: ClusterNodes) -> JoinSecurity:
+    """The security settings of the first running broker. Raises CliError if they cannot be read."""
     from moldau.core.server.cluster.join_security import security_to_join
 
-    try:
-        entries = Admin(connection).broker_configs(running[0]) if running else []
-    except (KafkaException, MoldauError) as error:
-        reason = error_text(error)
-        message(f"warning: copy the security settings from another node, because they cannot be read: {reason}")
-        entries = []
-    configured = {entry.name: entry.value for entry in entries if entry.source != "DEFAULT_CONFIG"}
-    return security_to_join(configured, controller_listener)
+    problem = "no broker is running"
+    for node in sorted(found.brokers.keys() - found.away):
+        try:
+            entries = Admin(connection).broker_configs(node)
+        except (KafkaException, MoldauError) as error:
+            problem = error_text(error)
+        else:
+            configured = {entry.name: entry.value for entry in entries if entry.source != "DEFAULT_CONFIG"}
+            return security_to_join(configured, found.listener)
+    raise CliError(f"the cluster's security settings cannot be read: {problem}")
 
 
 def _escaped(value: str) -> str:
@@ -101,51 +131,121 @@ def _escaped(value: str) -> str:
 
 @click.command()
 @click.argument("node", metavar="ID", type=NODE_ID)
+@click.option("--throttle", "rate", type=RATE, help="Limit the copying to this many bytes per second, such as 50MB.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @connection_options
-def leave(connection: Connection, node: int, yes: bool) -> None:
+def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> None:
     """Remove node ID from the cluster.
 
-    First reassigns its partitions to other brokers. If the node is running, stop it afterwards and run the command
-    again to unregister it. Also works for a node that is permanently gone. It is safe to interrupt and repeat.
-    If one of its partitions has no leader, the command reports that and changes nothing.
+    Reassigns its partitions to other brokers, removes it from the voters, and unregisters it. A running node then exits
+    with code 0, and does so at every start until you delete the file `left-cluster` in its data directory.
+
+    It is safe to interrupt and repeat, and succeeds if the node has left already. If one of the node's partitions has
+    no leader, the command reports that and changes nothing. A node that is down is removed too, but it would join again
+    if it were started.
+
+    Some nodes cannot end by themselves: those of Apache Kafka, of earlier releases, and of `serve --brokers`.
+    Stop such a node when it has been drained, and run the command again. Stop a controller-only node first.
     """
     from moldau.core.server.cluster.join_settings import static_quorum_problem
 
-    found = nodes(connection)
-    voters = {each.id: each.directory_id for each in quorum(connection).voters}
+    found, state = nodes(connection), quorum(connection)
+    voters = {each.id: each.directory_id for each in state.voters}
     if node not in found.brokers and node not in voters:
-        raise CliError(f"node {node} was not found", code=Exit.NOT_FOUND, hint="`moldau cluster brokers` lists them")
-    runs = node in found.brokers and node not in found.away
+        message(f"node {node} is not in the cluster: it has left, or never joined; `moldau cluster brokers` lists them")
+        return
+    running = found.brokers.keys() - found.away
     admin = Admin(connection)
+    settings = _settings_of(admin, node) if node in running else {}
+    others = running - {node}  # the last steps need one of them
+    ends_itself = LEAVE_REQUESTED in settings and not settings.get("moldau.shared.listeners") and bool(others)
+    stays_voter = not ends_itself and settings.get(AUTO_JOIN) == "true"
     if node in voters:
         if problem := static_quorum_problem(found.levels):
             raise CliError(problem, hint="replace a lost controller with a node that has its id and address")
-        _check_voter_removal(admin, node, len(voters), runs=runs)
-    _drain(connection, admin, node, yes=yes)
-    if runs:
-        if node in voters and not _auto_joins(admin, node):
-            remove_voter(connection, node, voters[node])
+        _check_voter_removal(state, node, stays_voter=stays_voter)
+    drain(connection, admin, node, yes=yes, rate=rate)
+    if node in running and not ends_itself:
+        if node in voters and not stays_voter:
+            _remove_voter(connection, node)
             _wait_until_observer(connection, node)
         message(f"node {node} has been drained: stop it, then run this command again")
         return
-    if node in voters:
-        remove_voter(connection, node, voters[node])
+    message(f"node {node} has been drained")
+    if ends_itself:
+        _request_departure(connection, node)
+        servers = ",".join(_address_text(found.brokers[id]) for id in sorted(others))
+        connection = connection.with_settings({"bootstrap.servers": servers})
+    if _remove_voter(connection, node) and ends_itself:
+        _wait_until_observer(connection, node)
     if node in found.brokers:
-        unregister_broker(connection, node)
-    message(f"node {node} has left the cluster")
+        _unregister(connection, node)
+        _warn_about_cordon(connection, node, others)
+    outlook = "it shuts down by itself" if ends_itself else "keep it stopped, or it may join again"
+    message(f"node {node} has left the cluster: {outlook}")
 
 
-def _check_voter_removal(admin: Admin, node: int, voters: int, *, runs: bool) -> None:
-    """Raise CliError if the remaining controllers would have no majority."""
-    if voters == 1:
-        hint = "`moldau cluster join --controller HOST:PORT` adds another one"
+def _check_voter_removal(state: QuorumInfo, node: int, *, stays_voter: bool = False) -> None:
+    """Raise CliError if the remaining controllers would have no majority. `stays_voter`: until it is stopped."""
+    others = {each.id for each in state.voters} - {node}
+    if not others:
+        hint = "`moldau serve --join` with a CONTROLLER listener adds another one"
         raise CliError(f"node {node} is the only controller", hint=hint)
-    if voters == 2 and runs and _auto_joins(admin, node):
+    if len(others) == 1 and stays_voter:
         raise CliError(
             f"with only two controllers, the other one would lose its majority when node {node} stops",
             hint=f"add a third one, or restart node {node} with -X {AUTO_JOIN}=false first",
         )
+    down = sorted(others.intersection(state.silent_voters))
+    if 2 * len(down) >= len(others):
+        raise CliError(
+            f"without node {node} the controllers would have no majority, because node {down[0]} does not respond",
+            hint=f"start node {down[0]}, or remove it first",
+        )
+
+
+def _request_departure(connection: Connection, node: int) -> None:
+    """Tell a running node that it is about to be removed, and wait until it knows."""
+    now_ms = str(time.time_ns() // 1_000_000)
+    with BrokerPool(connection) as brokers:
+        alter_broker_configs(brokers, node, {LEAVE_REQUESTED: now_ms})
+
+        def knows() -> bool:
+            return any(each.value == now_ms for each in describe_broker_configs(brokers, node, [LEAVE_REQUESTED]))
+
+        if not read_until(knows, bool, connection.timeout_s):
+            raise CliError(f"node {node} does not follow the metadata", code=Exit.TIMEOUT, hint=AGAIN)
+
+
+def _remove_voter(connection: Connection, node: int) -> bool:
+    """Remove the node from the voters; False if it is none. The quorum may have changed during the drain."""
+    state = quorum(connection)
+    voter = next((each for each in state.voters if each.id == node), None)
+    if voter is not None:
+        _check_voter_removal(state, node)
+        _despite_election(lambda: remove_voter(connection, node, voter.directory_id), ErrorCode.VOTER_NOT_FOUND)
+    return voter is not None
+
+
+def _unregister(connection: Connection, node: int) -> None:
+    """Unregister the broker, and wait until the next command would see that."""
+    _despite_election(lambda: unregister_broker(connection, node), ErrorCode.BROKER_ID_NOT_REGISTERED)
+    if node in read_until(lambda: nodes(connection).brokers, lambda known: node not in known, connection.timeout_s):
+        raise CliError(f"node {node} has registered again", hint=AGAIN)
+
+
+def _despite_election(change: Callable[[], None], done: ErrorCode) -> None:
+    """Repeat a change while no controller is active. `done`: the error if an earlier attempt has succeeded."""
+    for attempts_left in reversed(range(ELECTION_LOOKS)):
+        try:
+            return change()
+        except KafkaError as error:
+            if error.code == done:
+                break
+            if error.code not in NO_CONTROLLER or not attempts_left:
+                raise
+        time.sleep(LOOK_S)
+    return None
 
 
 def _wait_until_observer(connection: Connection, node: int) -> None:
@@ -160,59 +260,20 @@ def _wait_until_observer(connection: Connection, node: int) -> None:
         time.sleep(LOOK_S)
 
 
-def _auto_joins(admin: Admin, node: int) -> bool:
-    """Whether the controller automatically becomes a voter again while it runs."""
-    return any(entry.name == AUTO_JOIN and entry.value == "true" for entry in admin.broker_configs(node))
-
-
-def _drain(connection: Connection, admin: Admin, node: int, *, yes: bool) -> None:
-    """Reassign all of a node's replicas to other brokers, and wait until that is done."""
-    held = _replicas_on(admin, node)
-    if not held:
-        return
-    only_there = [f"{topic}-{index}" for (topic, index), part in held.items() if part.leader < 0]
-    if only_there:
-        raise CliError(
-            f"no other broker has all records of {', '.join(sorted(only_there)[:5])}",
-            hint=f"restart node {node}, delete the topic, or accept the loss with `moldau cluster elect --unclean`",
+def _warn_about_cordon(connection: Connection, node: int, running: set[int]) -> None:
+    """A controller of Apache Kafka or of an earlier release keeps the configs of a broker that it unregisters."""
+    leader = quorum(connection).leader
+    if leader in running and LEAVE_REQUESTED not in _settings_of(Admin(connection), leader):
+        message(
+            f"warning: a later node {node} may be cordoned; once it runs, undo that with "
+            f"`moldau cluster alter {node} --reset cordoned.log.dirs`"
         )
-    racks = {broker.id: broker.rack or "" for broker in admin.description().brokers if broker.id != node}
-    moving = list_reassignments(connection)  # for example from an earlier run of this command
-    now = {(topic.name, part.id): part.replicas for topic in admin.topics() for part in topic.partitions}
-    every = target_replicas(now, moving)
-    mine = {key: replicas for key, replicas in every.items() if node in replicas}
-    others = [replicas for key, replicas in every.items() if key not in mine]
-    try:
-        moves = plan(
-            mine, racks, confined=constrained_topics(connection, sorted({key[0] for key in mine})), besides=others
-        )
-    except PlacementImpossible as error:
-        hint = "add a broker, or lower the replication factor: `moldau reassign plan --replication-factor`"
-        raise CliError(str(error), hint=hint) from None
-    if moves:
-        confirm(f"Reassign the {len(mine)} partitions of node {node} to other brokers?", yes=yes)
-        reassign(connection, {(move.topic, move.partition): move.after for move in moves})
-    _wait_until_empty(connection, admin, node)
 
 
-def _wait_until_empty(connection: Connection, admin: Admin, node: int) -> None:
-    """Wait until the node has no replicas. Raises CliError if some are not being reassigned."""
-    said = idle = 0
-    while held := _replicas_on(admin, node):
-        idle = 0 if any(node in each.removing for each in list_reassignments(connection)) else idle + 1
-        if idle >= IDLE_LOOKS:
-            names = ", ".join(f"{topic}-{index}" for topic, index in sorted(held)[:5])
-            raise CliError(
-                f"node {node} still has {names}: they are new, or their reassignment was cancelled",
-                hint="run this command again",
-            )
-        if len(held) != said:
-            said = len(held)
-            message(f"{said} partitions are still being copied")
-        time.sleep(LOOK_S)
+def _settings_of(admin: Admin, node: int) -> dict[str, str | None]:
+    return {entry.name: entry.value for entry in admin.broker_configs(node)}
 
 
-def _replicas_on(admin: Admin, node: int) -> dict[tuple[str, int], PartitionInfo]:
-    return {
-        (topic.name, part.id): part for topic in admin.topics() for part in topic.partitions if node in part.replicas
-    }
+def _address_text(address: Address) -> str:
+    host, port = address
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -46,11 +46,13 @@ from moldau.core.quorum.voters import STATIC_VOTERS, ReplicaKey, Voter, VoterEnd
 log = logging.getLogger("moldau.metadata")
 
 BOOTSTRAP_FILE = "bootstrap.checkpoint"
+JOIN_PENDING_FILE = "join.pending"  # `moldau serve --join` writes it before the directory is formatted
 METADATA_DIRECTORY = partition_directory(CLUSTER_METADATA, 0)
 
 _START = SnapshotId(0, 0)
 # Files allowed in an unformatted directory; the quickstart keeps the broker's log and its own state there.
 _IGNORED = frozenset((LOCK_FILE, "lost+found", "broker.log", "broker.log.1", "quickstart.json"))
+_IGNORED |= {JOIN_PENDING_FILE, f"{JOIN_PENDING_FILE}.tmp"}
 
 
 class StorageIdentity(NamedTuple):

@@ -13,8 +13,7 @@ from moldau.cli.main import run
 from moldau.client.admin import quorum as admin_quorum
 from moldau.client.admin.quorum import ClusterNodes, QuorumInfo, QuorumNodeInfo
 from moldau.client.config import Connection
-from moldau.client.model import ConfigDescription, PartitionInfo, TopicDescription
-from moldau.client.reassignment.reassignments import PartitionReassignment
+from moldau.client.model import ConfigDescription
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.base.properties import parse_properties
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
@@ -29,18 +28,17 @@ KNOWN = ClusterNodes("its-id", {"kraft.version": 1}, ADDRESSES, frozenset({3}), 
 
 
 class Rig:
-    """What was asked for, in order. Partitions move at once."""
+    """What was asked for, in order."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.cluster = FakeCluster()
         self.asked: list[tuple[object, ...]] = []
         self.voters: tuple[int, ...] = (1, 2, 3)
         monkeypatch.setattr(commands, "LOOK_S", 0)
-        monkeypatch.setattr(commands, "list_reassignments", lambda _: [])
         monkeypatch.setattr(commands, "Admin", self.cluster)
-        monkeypatch.setattr(commands, "constrained_topics", lambda *_: {})
-        monkeypatch.setattr(commands, "reassign", self.reassign)
-        monkeypatch.setattr(commands, "nodes", lambda _: KNOWN)
+        monkeypatch.setattr(commands, "drain", lambda _, __, id, yes, rate: self.asked.append(("drain", id, rate)))
+        monkeypatch.setattr(commands, "nodes", lambda _: self.nodes())
+        monkeypatch.setattr(commands, "_request_departure", lambda _, id: self.asked.append(("tell", id)))
         monkeypatch.setattr(commands, "remove_voter", lambda _, *who: self.asked.append(("take vote", *who)))
         monkeypatch.setattr(commands, "unregister_broker", lambda _, id: self.asked.append(("forget", id)))
         monkeypatch.setattr(commands, "quorum", lambda _: self.quorum())
@@ -48,13 +46,12 @@ class Rig:
     def quorum(self) -> QuorumInfo:
         return QuorumInfo(1, 5, 9, tuple(QuorumNodeInfo(id, f"dir-{id}", "voter", 9, 0) for id in self.voters))
 
-    def hold(self, *replicas: int, leader: int = 1) -> None:
-        self.cluster.held["t"] = TopicDescription("t", "id", False, (PartitionInfo(0, leader, replicas, replicas),))
+    def nodes(self) -> ClusterNodes:
+        return replace(KNOWN, brokers={id: at for id, at in ADDRESSES.items() if ("forget", id) not in self.asked})
 
-    def reassign(self, _connection: object, targets: dict[tuple[str, int], tuple[int, ...]]) -> None:
-        self.asked.append(("move", targets))
-        for replicas in targets.values():
-            self.hold(*replicas)
+    def configure(self, settings: dict[str, str]) -> None:
+        entries = [ConfigDescription(name, value, "STATIC_BROKER_CONFIG") for name, value in settings.items()]
+        self.cluster.broker_configs = lambda node_id: entries  # type: ignore[method-assign]
 
 
 @pytest.fixture
@@ -76,12 +73,11 @@ def test_settings_are_printed_or_saved(rig: Rig, tmp_path: Path, capsys: pytest.
     assert run(["cluster", "join", "--id", "2147483648"]) == Exit.USAGE
 
 
-def test_a_running_node_is_emptied_and_the_user_is_told_to_stop_it(
+def test_a_node_that_cannot_end_itself_is_drained_and_the_user_is_told_to_stop_it(
     rig: Rig, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    rig.hold(2)
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.OK
-    assert rig.asked == [("move", {("t", 0): (1,)}), ("take vote", 2, "dir-2")]
+    assert rig.asked == [("drain", 2, None), ("take vote", 2, "dir-2")]
     assert "stop it, then run this command again" in capsys.readouterr().err
 
 
@@ -91,7 +87,7 @@ def test_leave_waits_until_the_active_controller_has_found_its_successor(
     voters = rig.quorum()
     others = replace(voters, leader=2, replicas=voters.replicas[1:])
     found = replace(others, replicas=(*others.replicas, QuorumNodeInfo(1, "dir-1", "observer", 9, 0)))
-    answers = [voters, None, others, found, found]
+    answers = [voters, voters, None, others, found, found]
 
     def quorum(_connection: object) -> QuorumInfo:
         if answer := answers.pop(0):
@@ -103,55 +99,68 @@ def test_leave_waits_until_the_active_controller_has_found_its_successor(
     assert answers == [found]
 
 
-def test_a_stopped_node_is_emptied_and_unregistered(rig: Rig) -> None:
-    rig.hold(1, 3)
+def test_a_stopped_node_is_emptied_and_unregistered(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["cluster", "leave", "3", "--yes"]) == Exit.OK
-    assert rig.asked == [("move", {("t", 0): (1, 2)}), ("take vote", 3, "dir-3"), ("forget", 3)]
+    assert rig.asked == [("drain", 3, None), ("take vote", 3, "dir-3"), ("forget", 3)]
+    assert "a later node 3 may be cordoned" in capsys.readouterr().err  # the controller is of an earlier release
 
 
-def test_a_second_call_waits_for_the_moves_of_the_first(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The partition has two replicas while it moves, and is to have one."""
-    rig.hold(1, 3)
-    looks = iter(range(2 * commands.IDLE_LOOKS, -1, -1))
+def test_a_running_node_is_told_before_it_loses_its_vote(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
+    rig.configure({commands.LEAVE_REQUESTED: "-1", commands.AUTO_JOIN: "true"})
+    assert run(["cluster", "leave", "2", "--yes", "--throttle", "5MB"]) == Exit.OK
+    assert rig.asked == [("drain", 2, 5_000_000), ("tell", 2), ("take vote", 2, "dir-2"), ("forget", 2)]
+    assert capsys.readouterr().err.splitlines() == [
+        "node 2 has been drained",
+        "node 2 has left the cluster: it shuts down by itself",
+    ]
 
-    def under_way(_connection: object) -> list[PartitionReassignment]:
-        if not next(looks):
-            rig.hold(1)
-        return [PartitionReassignment("t", 0, (1, 3), (1,), (3,))]
 
-    monkeypatch.setattr(commands, "list_reassignments", under_way)
+def test_a_supervised_broker_is_not_told_to_end_itself(rig: Rig) -> None:
+    rig.voters = (1,)
+    rig.configure({commands.LEAVE_REQUESTED: "-1", "moldau.shared.listeners": "PLAINTEXT://here:9092"})
+    assert run(["cluster", "leave", "2", "--yes"]) == Exit.OK
+    assert rig.asked == [("drain", 2, None)]
+
+
+def test_unregistering_is_repeated_during_an_election(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    errors = [ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT, ErrorCode.BROKER_ID_NOT_REGISTERED]
+
+    def unregister(_connection: object, id: int) -> None:
+        rig.asked.append(("forget", id))
+        raise KafkaError(errors.pop(0))
+
+    monkeypatch.setattr(commands, "unregister_broker", unregister)
     assert run(["cluster", "leave", "3", "--yes"]) == Exit.OK
-    assert rig.asked == [("take vote", 3, "dir-3"), ("forget", 3)]
+    assert errors == []
 
 
-def test_a_partition_that_is_not_being_moved_fails_the_wait(
+def test_a_voter_stays_while_the_majority_needs_it(
     rig: Rig, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    rig.hold(2)
-    monkeypatch.setattr(commands, "reassign", lambda *_: None)
+    *running, gone = rig.quorum().replicas
+    state = replace(rig.quorum(), replicas=(*running, replace(gone, silent_ms=60_000)))
+    monkeypatch.setattr(commands, "quorum", lambda _: state)
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.ERROR
-    said = capsys.readouterr().err
-    assert "node 2 still has t-0: they are new, or their reassignment was cancelled" in said
-    assert said.count("still being copied") == 1
+    assert "no majority, because node 3 does not respond" in capsys.readouterr().err
+    assert rig.asked == []
+    assert run(["cluster", "leave", "3", "--yes"]) == Exit.OK
+
+
+def test_leave_succeeds_for_a_node_that_has_left(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(["cluster", "leave", "7"]) == Exit.OK
+    assert "node 7 is not in the cluster: it has left, or never joined" in capsys.readouterr().err
+    assert rig.asked == []
 
 
 def test_nothing_is_moved_from_a_controller_that_cannot_leave(
     rig: Rig, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    rig.hold(2)
     monkeypatch.setattr(commands, "nodes", lambda _: replace(KNOWN, levels={}))
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.ERROR
     assert "upgrade --feature kraft.version=1" in capsys.readouterr().err
     assert rig.asked == []
     rig.voters = (1,)
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.OK  # a broker only
-
-
-def test_leave_is_rejected_if_no_other_broker_has_all_records(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
-    rig.hold(3, leader=-1)
-    assert run(["cluster", "leave", "3", "--yes"]) == Exit.ERROR
-    assert "no other broker has all records of t-0" in capsys.readouterr().err
-    assert rig.asked == []
 
 
 def test_leave_is_rejected_if_the_remaining_controllers_would_lack_a_majority(
@@ -166,11 +175,6 @@ def test_leave_is_rejected_if_the_remaining_controllers_would_lack_a_majority(
     monkeypatch.setattr(rig.cluster, "broker_configs", lambda _: joins, raising=False)
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.ERROR  # it would get it back
     assert "the other one would lose its majority" in capsys.readouterr().err
-
-
-def test_an_unknown_node_cannot_leave(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
-    assert run(["cluster", "leave", "7", "--yes"]) == Exit.NOT_FOUND
-    assert "node 7 was not found" in capsys.readouterr().err
 
 
 @pytest.mark.slow

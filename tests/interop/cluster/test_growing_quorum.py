@@ -179,8 +179,7 @@ def test_nodes_join_leave_and_restart_under_load(tmp_path: Path) -> None:
 
             cluster.one_more()
             cluster.moldau("cluster", "leave", "1", "--yes")
-            assert cluster.nodes[1].stop() == 0
-            cluster.wait_until_all_know(lambda known: 1 in known.away)
+            assert cluster.nodes[1].wait(60) == 0
             cluster.moldau("cluster", "leave", "1", "--yes")
             assert cluster.voters() == {2, 4, 5}
             cluster.wait_until_all_know(lambda known: set(known.brokers) == {2, 4, 5})

@@ -1,6 +1,7 @@
 """Registers this node's controller, with its listeners and supported features, at the active controller.
 
-It does so whenever the metadata lacks this incarnation. A single-node cluster skips it.
+It does so whenever the metadata lacks this incarnation. It waits while `is_deferred`: in a single-node cluster,
+and while the id of a joining node is only a proposal.
 """
 
 from __future__ import annotations
@@ -24,12 +25,12 @@ class ControllerRegistrationManager:
         request: ControllerRegistrationRequest,
         channel: ControllerChannel,
         later: Callable[[int, Callable[[], None]], None],
-        is_alone: Callable[[], bool],
+        is_deferred: Callable[[], bool],
     ) -> None:
         self._request = request
         self._channel = channel
         self._later = later
-        self._is_alone = is_alone
+        self._is_deferred = is_deferred
         self._in_flight = False
         self._known = False
 
@@ -39,7 +40,7 @@ class ControllerRegistrationManager:
         self._register()
 
     def _register(self) -> None:
-        if self._known or self._in_flight or self._is_alone():
+        if self._known or self._in_flight or self._is_deferred():
             return
         self._in_flight = True
         self._channel.ask(self._request, self._on_response, WAIT_MS)

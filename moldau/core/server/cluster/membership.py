@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from moldau.core.base.errors import ConfigError
+from moldau.core.base.executors import do_nothing
 from moldau.core.metadata.brokers.broker_records import LocalRegistration
 from moldau.core.metadata.brokers.liveness_probe import LivenessProbe
 from moldau.core.metadata.controller.quorum_controller import QuorumController
@@ -30,9 +31,11 @@ from moldau.core.protocol.messages.controller_registration import Listener as Co
 from moldau.core.protocol.schema import schema_of
 from moldau.core.replication.leader_lease import LeaderLease, lease_duration_ms
 from moldau.core.server.authorization.guards import install_guards
+from moldau.core.server.cluster import join_state
 from moldau.core.server.cluster.broker_lifecycle import BrokerLifecycleManager
 from moldau.core.server.cluster.controller_channel import ControllerLocator, LocalController, NodeToControllerChannel
 from moldau.core.server.cluster.controller_registration import ControllerRegistrationManager
+from moldau.core.server.cluster.departure import Departure
 from moldau.core.server.config.broker_config import BROKER, CONTROLLER, WILDCARDS, security_protocol_id
 from moldau.core.server.config.cluster_config import (
     advertised_controllers,
@@ -44,6 +47,7 @@ from moldau.core.server.dispatch.api_registry import DispatchTable
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.network.connections import ConnectionManager
 from moldau.core.server.node.environment import NodeEnvironment, wait_for_pending
+from moldau.core.server.node.log_directories import log_dir_paths
 from moldau.core.server.quotas.client_quotas import ClientQuotaManager
 
 if TYPE_CHECKING:
@@ -85,6 +89,10 @@ class ClusterMembership:
         self._directories: frozenset[bytes] = frozenset()  # likewise
         self._vote_warning_logged = False  # the warning about not becoming a voter was logged
         controller.quorum.may_join = self._may_vote
+        _, self._directory = log_dir_paths(configs.broker)
+        self._is_id_proposed = join_state.is_pending(env.files, self._directory)
+        self.departure = Departure(configs.broker.node_id, self.lifecycle, env.files, self._directory)
+        controller.on_image.append(self.departure.image_changed)
 
     def channel(self, purpose: str) -> NodeToControllerChannel:
         """A channel to the active controller. Responses for one purpose arrive in order."""
@@ -127,6 +135,8 @@ class ClusterMembership:
 
     def _may_vote(self) -> bool:
         """Whether this node may become a voter: it supports the cluster's features and its broker is registered."""
+        if self._is_id_proposed or self.departure.is_requested:
+            return False
         levels = self._controller.image.features
         if unsupported_features(levels):
             if not self._vote_warning_logged:
@@ -191,7 +201,9 @@ class ClusterMembership:
             ],
             features=[ControllerFeature(name, *levels) for name, levels in supported.items()],
         )
-        introduction = ControllerRegistrationManager(request, self.channel("introduction"), self._later, self._is_alone)
+        introduction = ControllerRegistrationManager(
+            request, self.channel("introduction"), self._later, lambda: self._is_id_proposed or self._is_alone()
+        )
         self._controller.on_image.append(introduction.image_changed)
 
     def enable_local_requests(self, services: BrokerServices) -> None:
@@ -243,8 +255,10 @@ class ClusterMembership:
         )
 
     async def register_broker(self, directories: LogManager) -> None:
-        """Register with the active controller. Raises ConfigError if that takes too long."""
+        """Register with the active controller. Raises ConfigError if that takes too long, and NodeIdTaken."""
         registration = self.local_registration(directories)
+        if self._is_id_proposed:
+            self.lifecycle.on_duplicate = self._give_up_id
         self.lifecycle.register(self.registration_request(registration, directories.metadata.last_broker_epoch))
         timeout_ms = self._configs.cluster.registration_timeout_ms
         try:
@@ -254,6 +268,22 @@ class ClusterMembership:
                 f"this broker could not register with a controller in {timeout_ms} ms "
                 "(initial.broker.registration.timeout.ms): see the log for the cause"
             ) from None
+        if self._is_id_proposed:
+            await self._confirm_id()
+
+    def _give_up_id(self) -> None:
+        """End the waits of `register_broker` with False."""
+        self.lifecycle.stop()
+        self.lifecycle.registered.complete(False)
+        self.lifecycle.caught_up.complete(False)
+
+    async def _confirm_id(self) -> None:
+        """Wait for accepted heartbeats: until then, another node with the same id can replace the registration."""
+        if not await wait_for_pending(self.lifecycle.caught_up):
+            raise join_state.NodeIdTaken(f"another node has just joined with the id {self._configs.broker.node_id}")
+        join_state.confirm(self._env.files, self._directory)
+        self._is_id_proposed = False
+        self.lifecycle.on_duplicate = do_nothing
 
     async def leave(self, allowed_ms: int) -> None:
         """Controlled shutdown: move this broker's leaderships to other brokers, then stop taking part in the quorum."""

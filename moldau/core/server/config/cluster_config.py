@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from moldau.core.base.errors import ConfigError
-from moldau.core.base.options import int32_option, option
+from moldau.core.base.options import PER_BROKER, int32_option, option
 from moldau.core.server.config.broker_config import (
     BROKER,
     CONTROLLER,
@@ -24,6 +24,7 @@ from moldau.core.server.config.broker_config import (
 )
 
 VOTERS, BOOTSTRAP = "controller.quorum.voters", "controller.quorum.bootstrap.servers"
+LEAVE_REQUESTED = "moldau.leave.requested.ms"
 _ADDRESS = re.compile(r"(?:\[([^\[\]]+)\]|([^\[\]:/\s]+)):(\d+)")
 
 
@@ -89,6 +90,13 @@ class ClusterConfig:
         "controlled.shutdown.enable",
         True,
         doc="Whether a stopping broker hands over its partitions first.",
+    )
+    leave_requested_ms: int = option(
+        LEAVE_REQUESTED,
+        -1,
+        update=PER_BROKER,
+        doc="Set by `moldau cluster leave`, to the current time. The broker then does not join the voters, and shuts "
+        "down for good when it is unregistered. A restart cancels the request.",
     )
 
 

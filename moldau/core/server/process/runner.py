@@ -16,11 +16,13 @@ from moldau.core.base.errors import ConfigError, StorageError
 from moldau.core.base.file_descriptors import raise_open_files_limit
 from moldau.core.base.memory import keep_freed_memory, reduce_gc_frequency
 from moldau.core.server.broker import BrokerServer
+from moldau.core.server.cluster.departure import LEFT_FILE, left_notice
 from moldau.core.server.config.broker_config import BrokerConfig
 from moldau.core.server.config.node_config import NodeConfig, parse_node_config
 from moldau.core.server.monitoring import log_format
 from moldau.core.server.monitoring.control_socket import ControlSocket
 from moldau.core.server.node.environment import NodeEnvironment
+from moldau.core.server.node.log_directories import log_dir_paths
 from moldau.core.server.process.container_init import is_pid_1, with_init
 from moldau.core.server.process.systemd_notify import READY, STOPPING, failed_start, notifier
 from moldau.core.server.subprocesses.console_process import ConsoleProcess
@@ -46,9 +48,23 @@ def serve(settings: Mapping[str, str], report: Callable[[str], None] | None = No
     configs = parse_node_config(settings)
     broker = configs.broker
     log_format.set_up(broker.log_format, broker.log_level, sys.stderr, broker.node_id)
+    if _has_left(broker):
+        return EXIT_OK
     if not broker.shared_endpoints():
         _warn_about_omitted_broker(broker)
     return with_init(lambda: _run(configs, report)) if is_pid_1() else _run(configs, report)
+
+
+def _has_left(config: BrokerConfig) -> bool:
+    """Whether the node has left its cluster. If so, tells the log and systemd."""
+    _, directory = log_dir_paths(config)
+    if not os.path.exists(f"{directory}/{LEFT_FILE}"):
+        return False
+    notice = left_notice(config.node_id, directory)
+    log.warning("%s", notice)
+    with contextlib.closing(notifier()) as tell:
+        tell.send(READY, f"STATUS={notice}")  # systemd restarts a service that exits before it is ready
+    return True
 
 
 def _warn_about_omitted_broker(config: BrokerConfig) -> None:
@@ -118,6 +134,7 @@ async def _serve(configs: NodeConfig, report: Callable[[str], None] | None) -> i
     tell = notifier()
     broker = BrokerServer(NodeEnvironment(configs))
     stop = asyncio.Event()
+    broker.on_left = stop.set
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)

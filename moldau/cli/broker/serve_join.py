@@ -1,0 +1,137 @@
+"""`moldau serve --join`: derives a new node's settings from a running cluster, or reads those of its first start."""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from moldau.cli.cluster.node_membership import existing_cluster, security_of_cluster
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.profile_files import VARIABLE, Profile, active_profile
+from moldau.client.admin.quorum import ClusterNodes, nodes
+from moldau.client.config import DEFAULT_HOST, Connection, from_java, properties_text
+from moldau.client.errors import LoginFailed, Unreachable, error_text
+from moldau.client.net.broker_connection import try_login
+from moldau.core.base.errors import ConfigError, KafkaError
+from moldau.core.base.files import OsFiles
+from moldau.core.base.properties import parse_properties
+from moldau.core.server.cluster import join_security, join_state
+from moldau.core.server.cluster.join_settings import next_node_id, settings_to_join
+from moldau.core.server.cluster.join_state import JoinState
+from moldau.core.server.config.broker_config import BROKER, WILDCARDS
+from moldau.core.server.config.cluster_config import parse_address
+
+Address = tuple[str, int]
+
+
+def join_connection(bootstrap: str, profile: str | None, command_config: str | None) -> Connection:
+    """As for other commands with -b: only a named profile applies, and a given file wins over it."""
+    profile = profile or os.environ.get(VARIABLE) or None
+    command_config = command_config or os.environ.get("MOLDAU_COMMAND_CONFIG")
+    chosen = Profile() if profile is None else active_profile(Path.cwd(), profile)
+    path = command_config or chosen.command_config
+    try:
+        text = properties_text(path)
+        from_file = from_java(parse_properties(text)) if command_config else {}
+        settings = {key: value for key, value in chosen.settings.items() if key not in from_file}
+        return Connection.build(bootstrap, DEFAULT_HOST, text, settings)
+    except (OSError, ValueError) as error:
+        raise CliError(f"{path}: {error}", code=Exit.USAGE) from None
+
+
+class JoiningNode:
+    """`own`: the user's settings, which win over the derived ones. `warn` prints a warning."""
+
+    def __init__(self, connection: Connection, own: Mapping[str, str], warn: Callable[[str], None]) -> None:
+        if BROKER not in own.get("process.roles", BROKER):
+            raise CliError("--join adds a broker", code=Exit.USAGE, hint="see `moldau cluster join --controller`")
+        self._connection = connection
+        self._own = own
+        self._warn = warn
+        self._files = OsFiles()
+        self._log_dirs = [os.path.abspath(path.strip()) for path in own["log.dirs"].split(",")]
+        self._directory = os.path.abspath(own.get("metadata.log.dir") or self._log_dirs[0])
+        self._taken: set[int] = set()
+        self._proposal: JoinState | None = None
+
+    def settings(self) -> dict[str, str]:
+        """The derived settings, with the login. Asks the cluster only if the node has not joined yet."""
+        state = join_state.read_joined(self._files, self._directory)
+        if state is None:
+            state = self._proposal = self._derive()
+        return self._with_secrets(state)
+
+    def prepare(self) -> None:
+        """Store the settings of a node that has not joined yet. Call it once they are known to be valid."""
+        if self._proposal is not None:
+            join_state.propose(self._files, self._directory, self._log_dirs, self._proposal)
+
+    def give_up_id(self, node_id: int) -> None:
+        """Make the next call of `settings` choose another id."""
+        self._taken.add(node_id)
+
+    def _derive(self) -> JoinState:
+        earlier = join_state.read_proposal(self._files, self._directory)
+        self._connection.check()
+        found = nodes(self._connection)
+        cluster = existing_cluster(found)
+        if self._own.get("moldau.cluster.id", cluster.id) != cluster.id:
+            raise CliError(f"{self._connection.bootstrap} is in cluster {cluster.id}, but moldau.cluster.id differs")
+        node_id = max(next_node_id(cluster), max(self._taken, default=0) + 1)
+        if earlier is not None and self._is_own_registration(found, earlier_id := int(earlier.settings["node.id"])):
+            node_id = earlier_id
+            cluster = cluster._replace(brokers={id: at for id, at in cluster.brokers.items() if id != node_id})
+        voter = self._advertised().get(found.listener.upper())
+        controller = "" if voter is None else f"{f'[{voter[0]}]' if ':' in voter[0] else voter[0]}:{voter[1]}"
+        settings = settings_to_join(cluster, int(self._own.get("node.id", node_id)), controller)
+        security = join_security.for_node(security_of_cluster(self._connection, found), self._own)
+        state = JoinState({**settings, **security.settings}, security.secrets)
+        self._check_login(found, state)
+        return state
+
+    def _is_own_registration(self, found: ClusterNodes, node_id: int) -> bool:
+        """Whether an interrupted first start of this node has registered the id."""
+        is_candidate = node_id in found.away and node_id not in self._taken
+        return is_candidate and found.brokers[node_id] in self._advertised().values()
+
+    def _advertised(self) -> dict[str, Address]:
+        """The addresses at which others reach this node, by listener name."""
+        addresses = {}
+        for key in ("listeners", "advertised.listeners"):
+            for entry in filter(None, self._own.get(key, "").replace(" ", "").split(",")):
+                name, _, address = entry.rpartition("://")
+                host, port = parse_address(key, f"0.0.0.0{address}" if address.startswith(":") else address)
+                addresses[name.upper()] = (socket.getfqdn() if host in WILDCARDS else host, port)
+        return addresses
+
+    def _with_secrets(self, state: JoinState) -> dict[str, str]:
+        merged = {**state.settings, **self._own}
+        logins = join_security.logins_from_client(merged, self._connection.settings)
+        if missing := [name for name in state.secrets if name not in merged and name not in logins]:
+            raise CliError(
+                f"this node needs {', '.join(missing)}, and brokers do not reveal secrets",
+                hint="copy them from another node into a file for -c, or give the nodes' login with --command-config",
+            )
+        return {**state.settings, **{name: logins[name] for name in state.secrets if name not in merged}}
+
+    def _check_login(self, found: ClusterNodes, state: JoinState) -> None:
+        """A client's login may be unknown to the controllers. The node would retry it for a minute."""
+        borrowed = self._with_secrets(state).keys() - state.settings.keys()
+        if not borrowed:
+            return
+        user = self._connection.settings["sasl.username"]
+        if any(name.startswith(f"listener.name.{found.listener.lower()}.") for name in borrowed):
+            protocol = join_security.protocol_of({**state.settings, **self._own}, found.listener)
+            settings = {**self._connection.settings, "security.protocol": protocol}
+            for address in found.controllers.values():
+                try:
+                    with suppress(Unreachable):
+                        try_login(address, self._connection.timeout_s, settings)
+                        break
+                except (LoginFailed, KafkaError) as error:
+                    raise ConfigError(f"{user} cannot log in to the controllers: {error_text(error)}") from None
+        if plain := sorted(name for name in borrowed if ".plain." in name):
+            self._warn(f"{user} is the only PLAIN user of this node. If others log in to it, set {', '.join(plain)}")

@@ -1,0 +1,65 @@
+"""How a running node leaves its cluster for good, on behalf of `moldau cluster leave`.
+
+    1. The command sets LEAVE_REQUESTED on the broker. From then on the node does not join the voters.
+    2. The command removes the voter, and unregisters the broker.
+    3. The node writes LEFT_FILE into its metadata directory, and shuts down. It does not start while that file exists.
+
+Only a request that arrives while the node runs counts. So a restart cancels an interrupted one, and a later node with
+the same id ignores one that the controller has not deleted.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+
+from moldau.core.base.files import Files
+from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
+from moldau.core.server.cluster.broker_lifecycle import BrokerLifecycleManager
+from moldau.core.server.config.cluster_config import LEAVE_REQUESTED
+
+log = logging.getLogger("moldau.server")
+
+LEFT_FILE = "left-cluster"
+
+
+def left_notice(node_id: int, directory: str) -> str:
+    """The log line of a node that has left."""
+    return f"node {node_id} has left its cluster, so it stops. To add it again, delete {directory}/{LEFT_FILE}"
+
+
+class Departure:
+    """`image_changed` must be called for every image. `on_left` stops the node."""
+
+    def __init__(self, node_id: int, lifecycle: BrokerLifecycleManager, files: Files, directory: str) -> None:
+        self.is_requested = False
+        self.on_left: Callable[[], None] = lambda: None
+        self._node_id = node_id
+        self._lifecycle = lifecycle
+        self._files = files
+        self._directory = directory
+        self._has_left = False
+
+    def image_changed(self, image: MetadataImage, before: MetadataImage) -> None:
+        if self._has_left or self._lifecycle.epoch < 0 or before.offset < self._lifecycle.epoch:
+            return  # older metadata is about an earlier process
+        if self._node_id not in image.brokers:
+            if self.is_requested:
+                self._leave()
+        elif (request := self._request(image)) != self._request(before):
+            self.is_requested = request is not None
+
+    def _request(self, image: MetadataImage) -> str | None:
+        return image.config(ResourceType.BROKER, str(self._node_id)).get(LEAVE_REQUESTED)
+
+    def _leave(self) -> None:
+        self._has_left = True
+        self._lifecycle.stop()  # before it registers again
+        path = f"{self._directory}/{LEFT_FILE}"
+        try:
+            self._files.write_file(path, b"This node has left its cluster. Delete this file to add it again.\n")
+        except OSError as error:
+            log.error("node %d has left its cluster, but a start would add it again: %s", self._node_id, error)
+        else:
+            log.warning("%s", left_notice(self._node_id, self._directory))
+        self.on_left()

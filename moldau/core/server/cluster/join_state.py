@@ -1,0 +1,107 @@
+"""What `moldau serve --join` stores in the metadata directory, so that the node restarts without asking the cluster.
+
+    join.pending    written before the first start: the node id is only a proposal, which another node may take first
+    join.json       the same file, renamed once the controller has accepted this node under that id
+
+Both are JSON: the derived `settings`, and the names of the `secrets` that the user supplies at each start. Crash
+safety: a node stores no partition and has no vote before the rename, so its id may change while join.pending exists.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from typing import NamedTuple
+
+from moldau.core.base.errors import ConfigError, CorruptData, StorageError
+from moldau.core.base.files import Files
+from moldau.core.log.file_names import LOCK_FILE, META_FILE, parse_partition_directory
+from moldau.core.log.recovery.checkpoint_files import decode_meta_properties, encode_meta_properties
+from moldau.core.metadata.formatter import JOIN_PENDING_FILE, METADATA_DIRECTORY
+
+JOINED_FILE = "join.json"
+
+
+class NodeIdTaken(ConfigError):
+    """Another node has registered with the id that a joining node proposed."""
+
+
+class JoinState(NamedTuple):
+    """`settings`: those derived from the cluster. `secrets`: the names of those that brokers do not reveal."""
+
+    settings: dict[str, str]
+    secrets: list[str]
+
+
+def read_joined(files: Files, directory: str) -> JoinState | None:
+    """The state of a node that has joined, or None. Raises StorageError."""
+    return _read(files, f"{directory}/{JOINED_FILE}")
+
+
+def read_proposal(files: Files, directory: str) -> JoinState | None:
+    """The state of an unfinished first start; None for a new directory. Raises ConfigError for that of another node."""
+    state = _read(files, f"{directory}/{JOIN_PENDING_FILE}")
+    if state is None and files.exists(f"{directory}/{META_FILE}"):
+        raise ConfigError(
+            f"{directory} belongs to a node that was not added with --join: start it with its own settings, or join "
+            "with an empty directory"
+        )
+    return state
+
+
+def _read(files: Files, path: str) -> JoinState | None:
+    if not files.exists(path):
+        return None
+    try:
+        stored = json.loads(files.read_file(path))
+        return JoinState(dict(stored["settings"]), list(stored["secrets"]))
+    except (OSError, ValueError, KeyError, TypeError) as error:
+        raise StorageError(f"{path} cannot be read: {error}") from error
+
+
+def propose(files: Files, directory: str, log_dirs: list[str], state: JoinState) -> None:
+    """Store the settings for a first start, and give the directories of an earlier attempt the new node id.
+
+    Raises StorageError.
+    """
+    try:
+        files.make_directory(directory)
+        lock = files.lock(f"{directory}/{LOCK_FILE}")
+        try:
+            for path in dict.fromkeys([directory, *log_dirs]):
+                _renumber(files, path, state)
+            files.write_file(f"{directory}/{JOIN_PENDING_FILE}", json.dumps(state._asdict(), indent=2).encode())
+        finally:
+            files.close(lock)
+    except BlockingIOError:
+        raise StorageError(f"{directory} is in use by another process") from None
+    except (OSError, CorruptData) as error:
+        raise StorageError(f"{directory} cannot be prepared for joining: {error}") from error
+
+
+def _renumber(files: Files, directory: str, state: JoinState) -> None:
+    path, node_id = f"{directory}/{META_FILE}", int(state.settings["node.id"])
+    if not files.exists(path):
+        return
+    meta = decode_meta_properties(files.read_file(path))
+    has_partitions = any(parse_partition_directory(name) for name in {*files.list(directory)} - {METADATA_DIRECTORY})
+    if has_partitions or meta.cluster_id != state.settings["moldau.cluster.id"]:
+        raise StorageError(
+            f"{directory} belongs to node {meta.node_id} of cluster {meta.cluster_id}: --join needs an empty directory"
+        )
+    if meta.node_id != node_id:
+        files.write_file(path, encode_meta_properties(replace(meta, node_id=node_id)))
+
+
+def is_pending(files: Files, directory: str) -> bool:
+    """Whether the node's id is only a proposal."""
+    return files.exists(f"{directory}/{JOIN_PENDING_FILE}")
+
+
+def confirm(files: Files, directory: str) -> None:
+    """Record that the id belongs to this node. Raises StorageError."""
+    try:
+        files.rename(f"{directory}/{JOIN_PENDING_FILE}", f"{directory}/{JOINED_FILE}")
+        files.sync_directory(directory)
+    except OSError as error:
+        raise StorageError(f"{directory}/{JOINED_FILE} cannot be written: {error}") from error

@@ -1,0 +1,169 @@
+"""`moldau serve --join` and `moldau cluster leave` with real processes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from moldau.cli.common.errors import Exit
+from moldau.cli.main import run
+from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.quorum import nodes, quorum
+from moldau.client.config import Connection
+from moldau.core.server.cluster.departure import LEFT_FILE
+from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.ports import free_port
+from tests.support.clients.group_members import wait_until
+from tests.support.security.certificates import Site
+
+pytestmark = pytest.mark.slow
+
+FAST = {"broker.heartbeat.interval.ms": "500"}
+
+
+class Node(MoldauBroker):
+    """`moldau serve` with further arguments. `voter`: it has a controller listener."""
+
+    def __init__(self, directory: Path, *arguments: str, voter: bool = False, **configs: str) -> None:
+        super().__init__(directory, {**FAST, **configs})
+        self.arguments = arguments
+        self.more_listeners += [f"CONTROLLER://127.0.0.1:{free_port()}"] * voter
+
+    def command(self) -> list[str]:
+        return [*super().command(), *self.arguments]
+
+
+@pytest.fixture
+def stack() -> Iterator[ExitStack]:
+    with ExitStack() as made:
+        yield made
+
+
+def first_node(directory: Path, stack: ExitStack, **configs: str) -> Node:
+    node = Node(directory, voter=True, **configs, **{"controller.listener.names": "CONTROLLER"})
+    stack.callback(node.kill)
+    node.start()
+    return node
+
+
+def voters(connection: Connection) -> set[int]:
+    return {each.id for each in quorum(connection).voters}
+
+
+def test_two_voters_join_at_once_and_the_active_controller_leaves_for_good(
+    tmp_path: Path, stack: ExitStack, capsys: pytest.CaptureFixture[str]
+) -> None:
+    first = first_node(tmp_path / "a", stack)
+    assert run(["topic", "create", "orders", "-p", "2", "-b", first.bootstrap]) == Exit.OK
+    new = [Node(tmp_path / name, "--join", first.bootstrap, voter=True) for name in "bc"]
+    for node in new:
+        stack.callback(node.kill)
+        node.launch()
+    for node in new:
+        node.wait_ready()
+    connection = Connection.build(",".join(node.bootstrap for node in new), "")
+    wait_until("all vote", lambda: voters(connection) == {1, 2, 3})
+    assert quorum(connection).leader == 1
+
+    assert run(["cluster", "leave", "1", "--yes", "--throttle", "50MB", "-b", first.bootstrap]) == Exit.OK
+    assert first.wait(30) == 0
+    assert "node 1 has left its cluster" in first.log_tail()
+    assert voters(connection) == set(nodes(connection).brokers) == {2, 3}
+    first.launch()  # as by a service manager
+    assert first.wait(30) == 0
+    assert run(["cluster", "leave", "1", "-b", connection.bootstrap]) == Exit.OK
+    assert "it has left" in capsys.readouterr().err
+
+    new[0].restart()  # while the broker of --join is down
+    wait_until("both run", lambda: not nodes(connection).away)
+    assert set(nodes(connection).brokers) == {2, 3}
+
+    # Auto-join does not bring a voter back, until it is added again on purpose.
+    leaving = next(id for id, (_, port) in nodes(connection).brokers.items() if port == new[1].port)
+    assert run(["cluster", "alter", str(leaving), "--set", "cordoned.log.dirs=*", "-b", new[0].bootstrap]) == Exit.OK
+    assert run(["cluster", "leave", str(leaving), "--yes", "-b", new[0].bootstrap]) == Exit.OK
+    assert new[1].wait(30) == 0
+    assert voters(connection) == {2, 3} - {leaving}
+    (new[1].data_dir / LEFT_FILE).unlink()
+    new[1].start()
+    wait_until("it votes again", lambda: voters(connection) == {2, 3})
+    assert not next(each.value for each in Admin(connection).broker_configs(leaving) if "cordoned" in each.name)
+
+
+def test_a_node_whose_id_is_taken_before_it_registers_chooses_the_next(
+    tmp_path: Path, stack: ExitStack, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first = first_node(tmp_path / "a", stack)
+    slow, fast = (Node(tmp_path / name, "--join", first.bootstrap) for name in "bc")
+    # The slow node has derived its settings, and is suspended before it uses them.
+    slow.directory.mkdir()
+    script = slow.directory / "suspended.py"
+    script.write_text(
+        "import os, sys, time\n"
+        "from moldau.cli.broker.serve_join import JoiningNode\n"
+        "from moldau.cli.main import run\n"
+        "prepare = JoiningNode.prepare\n"
+        "def later(node):\n"
+        "    prepare(node)\n"
+        "    while not os.path.exists('continue'): time.sleep(0.05)\n"
+        "JoiningNode.prepare = later\n"
+        "sys.exit(run(sys.argv[1:]))\n"
+    )
+    python, _, _, *arguments = slow.command()
+    monkeypatch.setattr(slow, "command", lambda: [python, str(script), *arguments])
+    stack.callback(slow.kill)
+    stack.callback(fast.kill)
+    slow.launch()
+    wait_until("it has chosen an id", (slow.data_dir / "join.pending").exists)
+    fast.start()
+    (slow.directory / "continue").touch()
+    slow.wait_ready()
+    assert "another node has just joined with the id 2" in slow.log_path.read_text()
+    found = nodes(Connection.build(slow.bootstrap, ""))
+    assert ({id: port for id, (_, port) in found.brokers.items()}, found.away) == (
+        {1: first.port, 2: fast.port, 3: slow.port},
+        frozenset(),
+    )
+
+
+def test_a_voter_joins_and_leaves_a_cluster_with_tls_and_logins(tmp_path: Path, stack: ExitStack) -> None:
+    site, password = Site(tmp_path), 'p"w'
+    module = "org.apache.kafka.common.security.plain.PlainLoginModule"
+    jaas = rf'{module} required username="n" password="p\"w" user_n="p\"w" user_admin="other";'
+    security = {
+        **site.keys(),
+        "listener.security.protocol.map": "PLAINTEXT:SASL_SSL,CONTROLLER:SASL_SSL",
+        "sasl.enabled.mechanisms": "PLAIN",
+        "sasl.mechanism.inter.broker.protocol": "PLAIN",
+        "sasl.mechanism.controller.protocol": "PLAIN",
+        "authorizer.class.name": STANDARD_AUTHORIZER,
+        "super.users": "User:n;User:admin",
+        "listener.name.plaintext.plain.sasl.jaas.config": jaas,
+        "listener.name.controller.plain.sasl.jaas.config": jaas.replace(' user_admin="other"', ""),
+    }
+    first = first_node(tmp_path / "a", stack, **security)
+    client, tls = tmp_path / "client.properties", f"security.protocol=SASL_SSL\nssl.ca.location={site.ca}\n"
+    node = Node(tmp_path / "b", "--join", first.bootstrap, "--command-config", str(client), voter=True)
+    stack.callback(node.kill)
+
+    client.write_text(f"{tls}sasl.mechanism=PLAIN\nsasl.username=admin\nsasl.password=other\n")
+    node.launch()
+    assert node.wait(30) != 0
+    assert "admin cannot log in to the controllers" in node.log_tail()
+
+    client.write_text(f"{tls}sasl.mechanism=PLAIN\nsasl.username=n\nsasl.password={password}\n")
+    node.start()
+    connection = Connection.build(first.bootstrap, "", client.read_text())
+    wait_until("it votes", lambda: voters(connection) == {1, 2})
+    assert "username" not in (node.data_dir / "join.json").read_text()
+    assert run(["cluster", "leave", "2", "--yes", "-b", first.bootstrap, "--command-config", str(client)]) == Exit.OK
+    assert node.wait(30) == 0
+
+    client.write_text(tls)
+    node.launch()
+    assert node.wait(30) != 0
+    assert "this node needs listener.name.controller.plain.sasl.jaas.config" in node.log_tail()
