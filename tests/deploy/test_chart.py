@@ -39,10 +39,14 @@ SECURE: dict[str, Any] = {
     "console": {"enabled": True},
     "connect": {"enabled": True, "connectors": {"lines.json": CONNECTOR}},
 }
+SECURE_NODES = {"tls": SECURE["tls"], "sasl": SECURE["sasl"]}
+BALANCER = "MOLDAU_MOLDAU_BALANCER_ENABLE"
 VALUES: dict[str, dict[str, Any]] = {
     "as it is": {},
     "one node": {"replicas": 1, "controllers": 1},
     "brokers behind the controllers": {"replicas": 5, "storage": {"storageClassName": "fast"}, "spreadBy": ""},
+    "three secure nodes": {"replicas": 3, "controllers": 1, "storage": {"format": "always"}, **SECURE_NODES},
+    "scaled down": {"replicas": 1, "controllers": 1, "scaleDown": {"throttle": "50MB"}, **SECURE_NODES},
     "everything": {**SECURE, "metrics": {"podMonitor": True}},
     "registry without https": {**SECURE, "registry": {"enabled": True, "https": False}},
     "logs and workers": {
@@ -106,6 +110,13 @@ def manifests(name: str) -> list[dict[str, Any]]:
     done = helm("template", "my", values=VALUES[name])
     assert done.returncode == 0, done.stderr
     return [each for each in yaml.safe_load_all(done.stdout) if each]
+
+
+def upgraded(live: dict[str, Any], values: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
+    """The manifests of an upgrade by kind, while the StatefulSet `live` exists."""
+    done = helm("template", "my", json.dumps(live), values=values)
+    assert done.returncode == 0, done.stderr
+    return {each["kind"]: each for each in yaml.safe_load_all(done.stdout) if each}
 
 
 def only(name: str, kind: str, ending: str = "") -> dict[str, Any]:
@@ -181,6 +192,34 @@ def test_controllers_format_only_where_the_values_allow_it() -> None:
     assert variables("a company's cluster")["MOLDAU_AUTO_FORMAT_ENABLE"] == "false"
 
 
+def test_the_balancer_is_on_for_new_installations_and_an_upgrade_does_not_change_it() -> None:
+    def balancer(nodes: dict[str, Any]) -> list[str]:
+        return [
+            each["value"]
+            for each in nodes["spec"]["template"]["spec"]["containers"][0]["env"]
+            if each["name"] == BALANCER
+        ]
+
+    new, earlier = only("as it is", "StatefulSet"), only("a company's cluster", "StatefulSet")
+    assert (balancer(new), balancer(earlier)) == (["true"], [])
+    assert balancer(upgraded(new, {})["StatefulSet"]) == ["true"]
+    assert balancer(upgraded(earlier, {})["StatefulSet"]) == []
+    assert balancer(upgraded(earlier, {"config": {"moldau.balancer.enable": True}})["StatefulSet"]) == ["true"]
+    assert balancer(upgraded(new, {"config": {"moldau.balancer.enable": False}})["StatefulSet"]) == ["false"]
+
+
+def test_only_an_upgrade_that_lowers_the_replicas_drains() -> None:
+    live = only("brokers behind the controllers", "StatefulSet")
+    assert "Job" not in {each["kind"] for each in manifests("as it is")}
+    assert "Job" not in upgraded(live, {"replicas": 5, "image": {"tag": "next"}})
+    assert "Job" not in upgraded(live, {"replicas": 6})
+    assert "lifecycle" not in live["spec"]["template"]["spec"]["containers"][0]
+    job = upgraded(live, {"replicas": 3})["Job"]
+    kubernetes_validate.validate(job, kubernetes_validate.latest_version(), strict=True)
+    assert job["metadata"]["annotations"]["helm.sh/hook"] == "pre-upgrade"
+    assert "for id in 4 3; do\n  moldau cluster leave" in job["spec"]["template"]["spec"]["containers"][0]["args"][0]
+
+
 def test_alerts_and_dashboards_are_those_of_the_folder() -> None:
     rules = only("a company's cluster", "PrometheusRule")
     assert rules["metadata"]["labels"]["release"] == "monitoring"
@@ -251,6 +290,7 @@ class Pods:
         self._name = name
         self._secrets = secrets
         self._folders: dict[str, Path] = {}
+        self._commands: dict[Container, tuple[list[str], dict[str, str]]] = {}
 
     def nodes(self) -> list[Container]:
         found = only(self._name, "StatefulSet")
@@ -309,8 +349,19 @@ class Pods:
             else:
                 value = re.sub(r"\$\((\w+)\)", lambda match: variables.get(match[1], match[0]), each["value"])
             variables[each["name"]] = value
-        made.start([*container["command"], *container["args"]], variables)
+        self._commands[made] = [*container["command"], *container["args"]], variables
+        self.restart(made)
         return made
+
+    def restart(self, container: Container, *, in_new_pod: bool = False) -> None:
+        """Run its command. A new pod has an empty /tmp."""
+        if in_new_pod:
+            for path in self._folders[f"{container.names[0]}-tmp"].iterdir():
+                path.unlink()
+        container.start(*self._commands[container])
+
+    def job(self, found: dict[str, Any]) -> Container:
+        return self._start(found, [found["metadata"]["name"]])
 
     def _volume(self, name: str, volume: dict[str, Any]) -> Path:
         folder = self._folders[name] = self._network.folder(name)
@@ -374,6 +425,37 @@ def test_three_nodes_form_a_cluster_with_logins_and_serve_the_rest(tmp_path: Pat
             OUTSIDE.replace("{id}", str(id)) for id in range(3)
         }
         assert [node.stop() for node in nodes] == [[0]] * 3
+
+
+@pytest.mark.interop
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_scaling_down_drains_and_removes_nodes_and_scaling_up_adds_them_again(tmp_path: Path) -> None:
+    containers.need()
+    made = issued("node", f"{NAME}.{NAMESPACE}", f"*.{NODES}")
+    certificate = {"tls.key": made.key, "tls.crt": made.certificate, "ca.crt": authority("test authority").certificate}
+    client = {name: variables("three secure nodes")[name] for name in ("MOLDAU_BOOTSTRAP", "MOLDAU_COMMAND_CONFIG")}
+    with Network(tmp_path) as network:
+        pods = Pods(network, "three secure nodes", {"certificate": certificate, "users": {"password": b"a-secret"}})
+        first, second, third = pods.nodes()
+
+        def moldau(*arguments: str) -> str:
+            said = first.call("moldau", *arguments, text="one\n", **client)
+            assert said.returncode == 0, said.stderr
+            return said.stdout
+
+        wait_until("all are ready", lambda: all(map(_is_ready, (first, second, third))), PATIENCE_S)
+        moldau("topic", "create", "orders", "-p", "3", "-r", "1")
+        moldau("produce", "orders")
+        job = pods.job(upgraded(only("three secure nodes", "StatefulSet"), VALUES["scaled down"])["Job"])
+        assert [each.wait() for each in (job, second, third)] == [0, 0, 0]
+        pods.restart(third)
+        assert third.wait() == 0
+        assert len(json.loads(moldau("cluster", "brokers", "--output", "json"))) == 1
+        assert "one" in moldau("consume", "orders", "--exit")
+        pods.restart(second, in_new_pod=True)
+        wait_until("it has joined again", lambda: _is_ready(second), PATIENCE_S)
+        moldau("topic", "create", "both", "-r", "2")  # it is not cordoned
 
 
 @pytest.mark.interop

@@ -11,9 +11,17 @@ clusterId: ""
 # Nodes. The first `controllers` of them keep the metadata and elect leaders; it must not change later.
 replicas: 3
 controllers: 3
+# A `helm upgrade` that lowers `replicas` first runs `moldau cluster leave` for those nodes, in the Job NAME-scale-down.
+# Give it a --timeout that is long enough for the copying, and change nothing else in that upgrade. If it fails, repeat
+# it; to keep a node instead, delete its pod if it has left, or else reset its cordoned.log.dirs.
+# `kubectl scale`, `helm rollback` and `helm template` (Argo CD) do not run the Job: run that command yourself first.
+scaleDown:
+  throttle: ""     # bytes per second, such as 50MB
+  resources: {}
 
 # Settings of all nodes, by Kafka's names. By default topics have 3 replicas, of which 2 must confirm a record; fewer
-# where there are not so many nodes.
+# where there are not so many nodes. moldau.balancer.enable is true for a new installation, and an upgrade keeps what
+# the nodes have. With `helm template`, set it here: otherwise it is true only while storage.format is install.
 config:
   auto.create.topics.enable: false
 

@@ -122,6 +122,12 @@ class Container:
     def running(self) -> bool:
         return all(process.poll() is None for process in self._processes)
 
+    def wait(self) -> int:
+        """The exit code of the process that was started last. It then no longer counts for `running`."""
+        code = self._processes[-1].wait(PATIENCE_S)
+        self._processes.pop()
+        return code
+
     def stop(self) -> list[int]:
         """SIGTERM; the exit codes."""
         for process in self._processes:

@@ -97,6 +97,25 @@ spec:
 {{ .Values.sasl.enabled | ternary "SASL_" "" }}{{ .Values.tls.enabled | ternary "SSL" "PLAINTEXT" }}
 {{- end }}
 
+{{- /* A shell command that writes the administrator's client settings. */}}
+{{- define "moldau.administrator" -}}
+(umask 077 && printf '%s\n' security.protocol={{ include "moldau.protocol" . }}
+{{- if .Values.tls.enabled }} ssl.ca.location=/etc/moldau/tls/ca.crt{{ end }}
+{{- if .Values.sasl.enabled }} sasl.mechanism=PLAIN sasl.username=admin "sasl.password=$ADMIN_PASSWORD"{{ end }} >/tmp/client.properties)
+{{- end }}
+
+{{- /* The default of moldau.balancer.enable: what the running nodes have, or true for a new cluster. To `helm template`
+every release is new, but a running one has another storage.format. */}}
+{{- define "moldau.balancer" -}}
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "moldau.name" .) }}
+{{- range $container := dig "spec" "template" "spec" "containers" list $live }}
+{{- range $container.env }}
+{{- if and (eq $container.name "moldau") (eq .name "MOLDAU_MOLDAU_BALANCER_ENABLE") }}{{ .value }}{{ end }}
+{{- end }}
+{{- end }}
+{{- if and (not $live) .Release.IsInstall (eq (.Values.storage.format | default "install") "install") }}true{{ end }}
+{{- end }}
+
 {{- define "moldau.containerSecurity" -}}
 securityContext:
   allowPrivilegeEscalation: false

@@ -3,6 +3,9 @@
 {{- $jaas := "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"admin\" password=\"$(ADMIN_PASSWORD)\" user_admin=\"$(ADMIN_PASSWORD)\";" }}
 {{- $copies := min 3 .Values.replicas }}
 {{- $config := merge (deepCopy .Values.config) (dict "default.replication.factor" $copies "min.insync.replicas" (max 1 (sub $copies 1))) }}
+{{- if not (hasKey $config "moldau.balancer.enable") }}
+{{- with include "moldau.balancer" . }}{{ $_ := set $config "moldau.balancer.enable" . }}{{ end }}
+{{- end }}
 {{- $annotations := deepCopy .Values.podAnnotations }}
 {{- if not .Values.metrics.podMonitor }}
 {{- $annotations = merge $annotations (dict "prometheus.io/scrape" "true" "prometheus.io/port" "9644") }}
@@ -87,10 +90,11 @@ spec:
               export KAFKA_ADVERTISED_LISTENERS="$KAFKA_ADVERTISED_LISTENERS,EXTERNAL://{{ $host }}:
               {{- if eq .Values.external.type "NodePort" }}$(({{ .Values.external.port }} + KAFKA_NODE_ID)){{ else }}{{ .Values.external.port }}{{ end }}"
               {{- end }}
+              # A node that has left joins again in a new pod, as after scaling up, but not when its container restarts.
+              [ -e /tmp/started ] || rm -f /var/lib/moldau/left-cluster /var/lib/moldau/*/left-cluster
+              touch /tmp/started
               # For `kubectl exec ... -- moldau`.
-              (umask 077 && printf '%s\n' security.protocol={{ $protocol }}
-              {{- if .Values.tls.enabled }} ssl.ca.location=/etc/moldau/tls/ca.crt{{ end }}
-              {{- if .Values.sasl.enabled }} sasl.mechanism=PLAIN sasl.username=admin "sasl.password=$ADMIN_PASSWORD"{{ end }} >/tmp/client.properties)
+              {{ include "moldau.administrator" . }}
               exec moldau serve --container
           env:
             - name: POD_NAME

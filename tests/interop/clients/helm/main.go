@@ -2,10 +2,13 @@
 // many times as long to build.
 //
 //	helm lint CHART NAMESPACE <VALUES
-//	helm template CHART NAMESPACE RELEASE <VALUES
+//	helm template CHART NAMESPACE RELEASE [LIVE] <VALUES
+//
+// LIVE is an object as JSON. With it the chart is rendered as for an upgrade, in which `lookup` finds that object.
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -18,7 +21,33 @@ import (
 	"helm.sh/helm/v4/pkg/chart/v2/lint"
 	"helm.sh/helm/v4/pkg/chart/v2/loader"
 	"helm.sh/helm/v4/pkg/engine"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/client-go/dynamic"
 )
+
+// A cluster with one object.
+type cluster struct {
+	dynamic.NamespaceableResourceInterface
+	live *unstructured.Unstructured
+	kind string
+}
+
+func (c cluster) GetClientFor(_, kind string) (dynamic.NamespaceableResourceInterface, bool, error) {
+	c.kind = kind
+	return c, true, nil
+}
+
+func (c cluster) Namespace(string) dynamic.ResourceInterface { return c }
+
+func (c cluster) Get(_ context.Context, name string, _ metav1.GetOptions, _ ...string) (*unstructured.Unstructured, error) {
+	if c.kind != c.live.GetKind() || name != c.live.GetName() {
+		return nil, apierrors.NewNotFound(schema.GroupResource{Resource: c.kind}, name)
+	}
+	return c.live, nil
+}
 
 func check(chart, namespace string, values map[string]any) error {
 	found := []error{}
@@ -30,17 +59,24 @@ func check(chart, namespace string, values map[string]any) error {
 	return errors.Join(found...)
 }
 
-func render(chart, namespace, release string, values map[string]any) error {
+func render(chart, namespace, release string, live []string, values map[string]any) error {
 	loaded, err := loader.LoadDir(chart)
 	if err != nil {
 		return err
 	}
 	options := common.ReleaseOptions{Name: release, Namespace: namespace, Revision: 1, IsInstall: true}
+	existing := cluster{live: &unstructured.Unstructured{}}
+	if len(live) > 0 {
+		options.Revision, options.IsInstall, options.IsUpgrade = 2, false, true
+		if err := existing.live.UnmarshalJSON([]byte(live[0])); err != nil {
+			return err
+		}
+	}
 	all, err := util.ToRenderValues(loaded, values, options, common.DefaultCapabilities)
 	if err != nil {
 		return err
 	}
-	files, err := engine.Render(loaded, all)
+	files, err := engine.RenderWithClientProvider(loaded, all, existing)
 	if err != nil {
 		return err
 	}
@@ -65,7 +101,7 @@ func main() {
 			if os.Args[1] == "lint" {
 				err = check(os.Args[2], os.Args[3], values)
 			} else {
-				err = render(os.Args[2], os.Args[3], os.Args[4], values)
+				err = render(os.Args[2], os.Args[3], os.Args[4], os.Args[5:], values)
 			}
 		}
 	}
