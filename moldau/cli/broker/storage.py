@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from moldau.cli.broker.serve import load_settings
+from moldau.cli.broker.serve import load_settings, stored_join_settings
 from moldau.cli.common.data_dir import data_dir_option
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import KEY_VALUE, option_group, output_option
@@ -139,7 +139,8 @@ def recover_quorum(dry_run: bool, yes: bool, metadata_from: str | None, rejoin: 
     """Make this stopped controller the only voter, after a majority of the controllers is lost for good.
 
     This can lose the latest metadata changes, so first try to bring a majority back. Run it on one node only, with the
-    options of its `moldau serve`. Leave the other surviving nodes running, so that their logs can be compared.
+    options of its `moldau serve`, except --join. Leave the other surviving nodes running, so that their logs can be
+    compared.
 
     The command refuses if a quorum responds or could form, or if another node has a longer metadata log. Otherwise it
     shows what may be lost and the next steps, and asks for confirmation. It keeps a copy of the metadata log, and is
@@ -155,7 +156,8 @@ def recover_quorum(dry_run: bool, yes: bool, metadata_from: str | None, rejoin: 
     """
     if rejoin and metadata_from:
         raise CliError("--rejoin and --metadata-from exclude each other", code=Exit.USAGE)
-    configs = parse_node_config(settings_of(**given))
+    sources = {**given, "dev": False, "offline": True}
+    configs = parse_node_config(load_settings(**sources, derived=stored_join_settings(**sources)).values)
     with stopped_node(OsFiles(), configs) as node:
         if rejoin:
             _rejoin(node, dry_run=dry_run, yes=yes)
@@ -210,16 +212,10 @@ def running_settings_of(
 
 
 def settings_of(
-    *,
-    data_dir: str | None,
-    files: tuple[str, ...],
-    overrides: tuple[tuple[str, str], ...],
-    listeners: tuple[str, ...] = (),
+    *, data_dir: str | None, files: tuple[str, ...], overrides: tuple[tuple[str, str], ...]
 ) -> dict[str, str]:
     """The broker settings that `settings_options` select, merged as `serve` does."""
-    settings = load_settings(
-        data_dir=data_dir, listeners=listeners, files=files, overrides=overrides, dev=False, offline=True
-    )
+    settings = load_settings(data_dir=data_dir, listeners=(), files=files, overrides=overrides, dev=False, offline=True)
     for warning in settings.warnings:
         message(f"warning: {warning}")
     return settings.values

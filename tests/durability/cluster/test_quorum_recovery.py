@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import os
+import signal
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -69,6 +72,11 @@ def voters(node: MoldauBroker) -> list[int]:
     )
 
 
+def listens(listener: str) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", int(listener.rpartition(":")[2]))) == 0
+
+
 def kill_all(cluster: Nodes[MoldauBroker]) -> None:
     for node in cluster.running.values():
         node.kill()
@@ -124,6 +132,33 @@ def test_a_static_quorum_is_recovered_from_a_lagging_survivor_and_grows_back(tmp
         kill_all(cluster)
 
 
+class JoinedNode(MoldauBroker):
+    join: tuple[str, ...] = ()
+
+    def command(self) -> list[str]:
+        return [*super().command(), *self.join]
+
+
+def test_a_joined_node_recovers_with_its_stored_settings(tmp_path: Path) -> None:
+    first = MoldauBroker(tmp_path / "first", {"controller.listener.names": "CONTROLLER", **FAST})
+    survivor = JoinedNode(tmp_path / "joined", FAST)
+    for node in (first, survivor):
+        node.more_listeners.append(f"CONTROLLER://127.0.0.1:{free_port()}")
+    with Nodes({1: first}) as cluster:
+        cluster.nodes[2] = survivor
+        survivor.join = join = ("--join", first.bootstrap)
+        survivor.start()
+        wait_until("both vote", lambda: voters(first) == [1, 2])
+        produce(survivor, range(1), "committed-by-both")
+        kill_all(cluster)
+        survivor.join = ()
+        recover(survivor, "--yes")
+        survivor.join = join
+        survivor.start()
+        assert voters(survivor) == [2]
+        kill_all(cluster)
+
+
 def separate_roles(directory: Path) -> Nodes[MoldauBroker]:
     """A dynamic quorum of the controllers 1 to 3, and the brokers 4 and 5."""
     addresses = {id: f"127.0.0.1:{free_port()}" for id in (1, 2, 3)}
@@ -172,12 +207,31 @@ def test_a_controller_recovers_with_the_longer_log_of_a_broker_and_running_broke
         kill_all(cluster)
 
 
+@pytest.mark.prove
+def test_a_running_broker_with_dropped_metadata_stops_and_deletes_nothing(tmp_path: Path) -> None:
+    with separate_roles(tmp_path) as cluster:
+        survivor, second, third, ahead, other = cluster.nodes.values()
+        produce(ahead, range(1), "committed-before")
+        survivor.kill()
+        produce(ahead, range(5), "unknown")
+        for node in (second, third, other):
+            node.kill()
+        os.kill(ahead.pid, signal.SIGSTOP)
+        assert "No response from node 4" in recover(survivor, "--yes")
+        os.kill(ahead.pid, signal.SIGCONT)
+        survivor.start()
+        assert ahead.wait(40) != 0
+        assert "was recovered without node 4" in ahead.log_tail()
+        assert list(ahead.data_dir.glob("unknown-0/*.log"))
+        kill_all(cluster)
+
+
 def test_the_other_controllers_are_asked_with_the_nodes_login(tmp_path: Path) -> None:
     with Cluster(tmp_path, {**LOGINS, **Site(tmp_path / "site").keys(), **FAST}) as cluster:
         survivor, second, _ = cluster.nodes.values()
         kill_all(cluster)
         second.launch()
-        wait_until("its controller listens", lambda: "could not register" in second.log_tail(3))
+        wait_until("its controller listens", lambda: listens(second.more_listeners[0]))
         assert "nodes 1, 2 are a majority" in recover(survivor, "--yes", expected=Exit.CHECK_FAILED)
         second.kill()
         recover(survivor, "--yes")
