@@ -137,6 +137,7 @@ nav:
   - Operate:
       - operate/deployment.md
       - operate/cluster.md
+      - operate/balancing.md
       - operate/operations.md
       - operate/failures.md
       - operate/backup.md

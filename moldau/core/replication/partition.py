@@ -159,7 +159,7 @@ class Partition(LocalReplica):
         return damage.kind is DamageKind.TAIL or (is_replaceable and damage.start <= offset < damage.end)
 
     def _min_isr(self, in_sync: IsrState) -> int:
-        return min(self.log.config.min_insync_replicas, len(in_sync.replicas))
+        return min(self.log.config.min_insync_replicas, in_sync.min_isr_cap)
 
     def advance(self) -> None:
         """Advance the high watermark after a change of the ISR or of a replica's offset."""

@@ -19,6 +19,7 @@ from moldau.core.replication.fetcher.follower import Follower
 from moldau.core.replication.fetcher.replica_fetcher import FetchingBroker, ReplicaFetcher
 from moldau.core.replication.isr.alter_partition_manager import AlterPartitionManager
 from moldau.core.replication.isr.isr_state import UNKNOWN, IsrChange, IsrTimeouts
+from moldau.core.replication.move_throttle import MoveThrottle
 from moldau.core.replication.partition import Partition
 from moldau.core.replication.replica import LocalReplica
 from moldau.core.replication.throttle import FOLLOWER_RATE, LEADER_RATE, ReplicationThrottle, is_throttled, parse_rate
@@ -50,6 +51,7 @@ class PeerBrokers:
         self.changes = AlterPartitionManager(node_id, controller, broker_epoch)
         self.isr_timeouts = IsrTimeouts(config.lag_time_max_ms, config.silence_max_ms)
         self._leader_throttle, self._follower_throttle = ReplicationThrottle(), ReplicationThrottle()
+        self.move_throttle = MoveThrottle(node_id)
 
     @property
     def now_ms(self) -> int:
@@ -66,6 +68,8 @@ class PeerBrokers:
 
     def throttle_of(self, partition: LocalReplica, follower: int) -> ReplicationThrottle | None:
         """The leader throttle that applies to a follower of this partition, if any."""
+        if self.move_throttle.moves and (throttle := self.move_throttle.of(partition, follower)):
+            return throttle
         listed = partition.log.config.leader_replication_throttled_replicas
         in_sync = partition.in_sync
         if not is_throttled(listed, partition.index, self._reader.node_id):
@@ -73,6 +77,8 @@ class PeerBrokers:
         return None if in_sync is None or follower in in_sync.isr else self._leader_throttle
 
     def _own_throttle_of(self, follower: Follower) -> ReplicationThrottle | None:
+        if self.move_throttle.moves and (throttle := self.move_throttle.of(follower, self._reader.node_id)):
+            return throttle
         listed = follower.log.config.follower_replication_throttled_replicas
         if follower.caught_up or not is_throttled(listed, follower.index, self._reader.node_id):
             return None

@@ -287,7 +287,9 @@ class ReplicaManager:
                     self._follow(image, topic, index, self.peers)
 
     def _note_state(self, topic: TopicImage, index: int, state: PartitionImage) -> None:
-        """Pass on what compaction and repairs need to know of a partition."""
+        """Pass on what compaction, repairs and throttles need to know of a partition."""
+        if self.peers is not None:
+            self.peers.move_throttle.note((topic.id, index), state)
         partition_log = self.directories.get(topic.name, index)
         if partition_log is not None:
             partition_log.replica.set_under_replicated(len(state.isr) < len(state.replicas))
@@ -531,6 +533,8 @@ class ReplicaManager:
 
     def _remove(self, topic: TopicImage) -> None:
         for index in range(len(topic.partitions)):
+            if self.peers is not None:
+                self.peers.move_throttle.note((topic.id, index), None)
             if self._removed_replicas.pop((topic.id, index), None) is not None:
                 self._delete_log_of((topic.id, index), topic.name)
             follower = self.followed.pop((topic.id, index), None)

@@ -46,6 +46,10 @@ class ReplicationThrottle:
         if rate != self._rate:
             self._rate, self._free_at_ms = rate, 0
 
+    def adjust(self, rate: int) -> None:
+        """Change the rate, but keep the current wait."""
+        self._rate = rate
+
     def record(self, size: int, now_ms: int) -> None:
         if self._rate != LONG_MAX:
             self._free_at_ms = max(self._free_at_ms, now_ms - CREDIT_MS) + size * 1000 // max(self._rate, 1)

@@ -55,6 +55,7 @@ class BrokerServer:
         metrics_endpoint(self.configs.broker)  # rejects a bad address before any directory is opened
         self.failed = asyncio.Event()
         self.failure = ""
+        self.on_left: Callable[[], None] = lambda: None  # it has left the cluster, and is to be stopped
         self.joining = False  # startup is waiting for other nodes
         self._catching_up = False  # catching up with the metadata: images may be stale and are not applied
         self._ticker: Ticker | None = None
@@ -89,8 +90,10 @@ class BrokerServer:
         self.live = DynamicBrokerConfig(self.configs, view)
         self.live.on_change.append(self._settings_changed)
         self.controller = make_controller(env, view, identity, self.directories.metadata, self._quorum_failed)
+        self.controller.disk_limit = self.configs.balancer.tolerances().disk
         self.member = ClusterMembership(env, self.controller)
         self.controller.channel = self.member.channel("broker")
+        self.member.departure.on_left = self.on_left
         self.member.watch_brokers()
         self.member.register_controller(random_uuid(env.random(16)))
         self.storage = NodeStorage(env, self.directories, self.controller, self.member.lifecycle, self.live, self._fail)
@@ -122,6 +125,7 @@ class BrokerServer:
             clock=env.clock,
             config=self.configs.replication,
         )
+        replicas.peers.move_throttle.set_rate(self.configs.balancer.throttle_bytes_per_second)
         replicas.now_ms = env.clock.monotonic_ms()  # requests come before the first tick
         replicas.on_directories_assigned = self.storage.assignments.report
         replicas.on_lost_leadership = self._on_partition_lost
@@ -161,6 +165,9 @@ class BrokerServer:
         await self.member.register_broker(self.directories)
         await wait_for_pending(self.member.lifecycle.caught_up)
         self._catching_up = False
+        if self.controller.quorum.rejoins:
+            self.storage.keep_unassigned_partitions()
+            self.controller.quorum.finish_rejoin()
         self._image_changed(self.controller.image, MetadataImage())
         self._check_partitions()
         await self.listeners.open_for_clients()
@@ -202,7 +209,7 @@ class BrokerServer:
         ticks: list[Callable[[int], None]] = [connections.tick for connections in listeners.all]
         ticks += [self.replicas.tick, *self.coordinators.ticks, self.env.links.tick, handling.tenant_limits.tick]
         ticks += [self._tick, listeners.tls.tick, handling.logins.tick, status_log.tick, listeners.monitoring.tick]
-        ticks.append(self.storage.cleaner.tick)
+        ticks += [self.storage.cleaner.tick, handling.services.load.tick, handling.services.balancer.tick]
         if handling.auditor is not None:
             ticks.append(handling.auditor.tick)
         self._ticker = Ticker(self.env.loop, self.env.clock, ticks, self.coordinators.groups.next_deadline_ms)
@@ -237,6 +244,9 @@ class BrokerServer:
         self.coordinators.groups.reconfigure(configs.groups)
         self.coordinators.groups.configure_share_groups(configs.share)
         self.storage.reconfigure(configs)
+        self.controller.disk_limit = configs.balancer.tolerances().disk
+        if self.replicas.peers is not None:
+            self.replicas.peers.move_throttle.set_rate(configs.balancer.throttle_bytes_per_second)
         if self._is_assembled:
             self.handling.reconfigure(configs)
             self.listeners.tls.load(configs.tls)

@@ -17,6 +17,7 @@ from moldau.core.log.log_dirs.log_directory import LogDirectory
 from moldau.core.net.node_client import NodeAddress, RequestOutcome
 from moldau.core.protocol.api_keys import APIS
 from moldau.core.protocol.schema import schema_of
+from moldau.core.server.balancer.plan_job import run_job
 from moldau.core.server.broker import BrokerServer
 from moldau.core.server.config.broker_config import ListenerAddress
 from moldau.core.server.config.node_config import NodeConfig, parse_node_config
@@ -45,6 +46,9 @@ class VirtualEnvironment(NodeEnvironment):
 
     def worker(self, name: str, threads: int = 1) -> Any:
         return self.process.worker(name)
+
+    def run_planner(self, job: bytes, done: Any) -> None:
+        self.process.worker("planner").submit(lambda: run_job(job), done)
 
     def log_directory(self, path: str) -> LogDirectory:
         directory = super().log_directory(path)

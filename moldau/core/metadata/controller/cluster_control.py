@@ -17,6 +17,7 @@ from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending, completed
 from moldau.core.metadata import producer_ids
 from moldau.core.metadata.brokers import broker_registration, broker_state
+from moldau.core.metadata.brokers.broker_loads import BrokerLoads
 from moldau.core.metadata.brokers.broker_state import BrokerControlState, MetadataOffsets
 from moldau.core.metadata.brokers.directory_assignment import decide_directories
 from moldau.core.metadata.brokers.heartbeat_manager import UNKNOWN, BrokerEpoch, BrokerHeartbeatManager
@@ -64,6 +65,7 @@ class ClusterControlManager:
         self._clock = clock
         self._sessions = BrokerHeartbeatManager(config.session_timeout_ms)
         self.log_comparisons = LogComparisons(config.recovery_wait_ms)
+        self.loads = BrokerLoads()
         self._rebalance_due_ms = self._unclean_due_ms = 0
         self._restart_ends_ms = 0  # until then leaders are rebalanced as soon as their replicas are in sync
         self._image_at_takeover = MetadataImage()  # the image when this controller became active
@@ -83,6 +85,7 @@ class ClusterControlManager:
         self._sessions.start_all(self._writer.latest, now_ms)
         self._image_at_takeover, self._heard = self._writer.latest, set()
         self.log_comparisons = LogComparisons(self._config.recovery_wait_ms)
+        self.loads.clear()
         self._rebalance_due_ms = now_ms + 1000 * self._config.rebalance_interval_s
         self._unclean_due_ms = now_ms  # the previous controller may have failed before holding an election
         self._probe_silent_brokers(now_ms + 1)  # all brokers: none has sent a heartbeat to this controller yet
@@ -168,6 +171,8 @@ class ClusterControlManager:
         ):
             return completed(BrokerHeartbeatResponse(is_fenced=True))
         session = self._sessions.record_heartbeat(broker, request.current_metadata_offset, self._clock.monotonic_ms())
+        for report in request.loads:
+            self.loads.record(*broker, report)
         standing = MetadataOffsets(self._sessions.lowest_offset(writer.latest), writer.latest.offset)
         state = broker_state.next_state(writer.latest, request, session, standing)
         if fenced and state is BrokerControlState.UNFENCED:
@@ -282,6 +287,10 @@ class ClusterControlManager:
         if now_ms >= self._unclean_due_ms:
             done = self._elect(leader_changes.elect_uncleanly(image, settings))
             self._unclean_due_ms = now_ms + self._config.unclean_interval_ms if done else now_ms
+
+    def rebalance_leaders_soon(self) -> None:
+        """Preferred leaders have changed."""
+        self._rebalance_due_ms = min(self._rebalance_due_ms, self._clock.monotonic_ms() + RESTART_REBALANCE_MS)
 
     def _elect_by_log_ends(self, partitions: Collection[PartitionKey]) -> None:
         """Hold the elections that waited for log ends. If the append fails, the next heartbeats repeat them."""

@@ -90,7 +90,7 @@ class QuorumController:
         clock: Clock,
         random: RandomBytes,
     ) -> None:
-        self._settings = settings
+        self.settings = settings
         self._clock = clock
         self._random = random
         self._denied = False  # the active controller denied this node's CreateTopics
@@ -104,6 +104,7 @@ class QuorumController:
         self.on_image = self.writer.on_image
         self.membership = ClusterControlManager(self.writer, settings.config, settings.topics, clock)
         self.on_limit_reached: Callable[[LimitReached], None] = ignore_rejection
+        self.disk_limit = 1.0  # new partitions avoid brokers whose disks are fuller
         self.broker_id = -1
         self.broker_epoch = -1
         self.channel: ControllerChannel | None = None  # to the active controller, if it can be another node
@@ -150,7 +151,7 @@ class QuorumController:
         if refused is not None:
             return completed(refused)
         return self.writer.accept_all(
-            broker_records.decide_startup_leaders(self.latest, registration.broker_id, self._settings.topics)
+            broker_records.decide_startup_leaders(self.latest, registration.broker_id, self.settings.topics)
         )
 
     # --- operations ------------------------------------------------------------------------------------------------
@@ -166,7 +167,7 @@ class QuorumController:
         if timeout_ms <= 0:
             return completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
         decision = topic_creation.decide_creation(
-            self.latest, wanted, self._settings.defaults, self._random, admit, self._topic_policy()
+            self.latest, wanted, self.settings.defaults, self._random, admit, self._topic_policy(), self._nearly_full()
         )
         if validate_only:
             return self.writer.submit(Decision([], decision.answer), timeout_ms)
@@ -184,7 +185,7 @@ class QuorumController:
         if timeout_ms <= 0:
             return completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
         decision = partition_creation.decide_partition_creation(
-            self.latest, growths, self._random, admit, self._topic_policy()
+            self.latest, growths, self._random, admit, self._topic_policy(), self._nearly_full()
         )
         if validate_only:
             decision = Decision([], decision.answer)
@@ -197,7 +198,7 @@ class QuorumController:
             return completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
         best_leader = self.membership.log_comparisons.best_leader
         return self.writer.submit(
-            leader_elections.decide_elections(self.latest, wanted, kind, self._settings.topics, best_leader), timeout_ms
+            leader_elections.decide_elections(self.latest, wanted, kind, self.settings.topics, best_leader), timeout_ms
         )
 
     def delete_topics(
@@ -267,7 +268,7 @@ class QuorumController:
         image, broker_id = self.latest, self.broker_id
         if len(image.live_brokers()) > 1 and broker_id in image.brokers:
             gone = set(image.brokers[broker_id].directories) - set(online)
-            given_up = leader_changes.remove_from_isrs(image, broker_id, self._settings.topics, directories=gone)
+            given_up = leader_changes.remove_from_isrs(image, broker_id, self.settings.topics, directories=gone)
             refused = self.writer.append_all(in_chunks(given_up))
             if refused is not None:
                 return completed(refused)
@@ -280,10 +281,10 @@ class QuorumController:
         of_tenants = [each.resource_type == TENANT_RESOURCE for each in alterations]
         voters = set(self.quorum.voters.ids) - {self.quorum.me.id}
         if not any(of_tenants):
-            config = dead_letter_config(self._settings.node_settings(self.latest))
-            dead_letters = DeadLetterPolicy(self.latest, self._settings.topics, config, voters)
+            config = dead_letter_config(self.settings.node_settings(self.latest))
+            dead_letters = DeadLetterPolicy(self.latest, self.settings.topics, config, voters)
             decision = decide_alterations(
-                self.latest, alterations, brokers, self._settings.group_limits, self._topic_policy(), dead_letters
+                self.latest, alterations, brokers, self.settings.group_limits, self._topic_policy(), dead_letters
             )
         elif all(of_tenants):
             around = tenant_alteration.Surroundings(voters, self._random)
@@ -327,14 +328,18 @@ class QuorumController:
         if timeout_ms <= 0:
             return completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
         decision = partition_reassignment.decide_reassignments(
-            self.latest, wanted, self._settings.topics, factor_may_change=factor_may_change
+            self.latest,
+            wanted,
+            self.settings.topics,
+            factor_may_change=factor_may_change,
+            wall_ms=self._clock.wall_ms(),
         )
         return self.writer.submit(decision, timeout_ms)
 
     def unregister_broker(self, broker_id: int) -> Pending[Refusal | bool]:
         """Unregister a broker that is gone for good. True once committed."""
         return self.writer.accept(
-            partition_reassignment.decide_unregistration(self.latest, broker_id, self.broker_id, self._settings.topics)
+            partition_reassignment.decide_unregistration(self.latest, broker_id, self.broker_id, self.settings.topics)
         )
 
     def update_features(
@@ -352,7 +357,7 @@ class QuorumController:
         if level is not None and not records:
             return self.writer.when_committed()
         if any(record.name == features.ELIGIBLE_REPLICAS_VERSION and record.feature_level for record in records):
-            minimum = self._settings.topics(self.latest, "").min_insync_replicas
+            minimum = self.settings.topics(self.latest, "").min_insync_replicas
             records = [*eligible_leader_replicas.records_before_enabling(self.latest, minimum), *records]
         return self.writer.accept(Decision(records, None))
 
@@ -365,12 +370,15 @@ class QuorumController:
         self.writer.tick()
         self.membership.tick()
 
+    def _nearly_full(self) -> set[int]:
+        return self.membership.loads.nearly_full(self.latest.brokers, self.disk_limit)
+
     def _topic_policy(self) -> TenantTopicPolicy:
-        return TenantTopicPolicy(self.latest, self._settings.topics(self.latest, ""), self.on_limit_reached)
+        return TenantTopicPolicy(self.latest, self.settings.topics(self.latest, ""), self.on_limit_reached)
 
     def _submit_within_caps(self, decision: Decision[A], *, validate_only: bool = False) -> Pending[A | Refusal]:
         """Reject the whole request if it would give a tenant more metadata than it may have."""
-        reached = exceeded_cap(self.latest, decision.records, self._settings.tenant_limits)
+        reached = exceeded_cap(self.latest, decision.records, self.settings.tenant_limits)
         if reached is not None and self.writer.active:
             self.on_limit_reached(reached)
             return completed(reached.refusal())
@@ -384,11 +392,11 @@ class QuorumController:
 
         Brokers on one machine count as one, because their replicas would be lost together.
         """
-        internal = self._settings.internal_topics.get(name)
+        internal = self.settings.internal_topics.get(name)
         if internal is None:
             return NewTopic(name)
         able = usable_brokers(self.latest.brokers.values())
-        places = {broker.rack or broker.id for broker in able} if self._settings.side_by_side else able
+        places = {broker.rack or broker.id for broker in able} if self.settings.side_by_side else able
         return internal._replace(replication_factor=max(1, min(internal.replication_factor, len(places))))
 
 

@@ -43,6 +43,29 @@ NO_SETTINGS: Mapping[str, str] = {}
 QuotaEntity = frozenset[tuple[str, str | None]]
 
 
+class MoveState(IntEnum):
+    RUNNING = 0
+    DONE = 1
+    CANCELLED = 2
+
+
+OPERATOR = 0  # the goal of a reassignment that a client has requested
+
+
+class LastMove(NamedTuple):
+    """A partition's latest reassignment, with the fields of `MoveDetails`."""
+
+    goal: int
+    reason: str
+    started_ms: int
+    before: tuple[int, ...]
+    after: tuple[int, ...]
+    size: int
+    traffic: int
+    is_pinned: bool
+    state: MoveState
+
+
 class PartitionImage(NamedTuple):
     """One partition. Tuples rather than lists, so that images can share it."""
 
@@ -58,6 +81,23 @@ class PartitionImage(NamedTuple):
     last_known_eligible: tuple[int, ...] = ()
     recovery_state: int = 0
     original: tuple[int, ...] = ()  # the replicas before the reassignment in progress, in their order, if known
+    last_move: LastMove | None = None  # unknown if Apache Kafka or an earlier release has begun it
+
+    @property
+    def is_balancing(self) -> bool:
+        """Whether the balancer is moving it."""
+        move = self.last_move
+        return move is not None and move.state is MoveState.RUNNING and move.goal != OPERATOR
+
+    @property
+    def min_isr_cap(self) -> int:
+        """The upper bound of its effective `min.insync.replicas`.
+
+        Replicas that are being added do not count, or moving a single replica would stop its writes. The controller
+        must agree, so this holds only for reassignments that one of ours has begun.
+        """
+        is_known = self.last_move is not None and self.last_move.state is MoveState.RUNNING
+        return max(1, len(self.replicas) - is_known * len(self.adding))
 
 
 class TopicImage(NamedTuple):

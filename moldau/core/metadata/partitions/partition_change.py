@@ -145,6 +145,8 @@ def build_partition_change(
     if completed is not None:
         replicas, in_sync = completed
         adding = removing = ()
+    elif adding:  # as its leader does
+        rules = rules._replace(min_in_sync=min(rules.min_in_sync, old.min_isr_cap))
     eligible = _eligible(old, replicas, in_sync, target, rules)
 
     def valid(replica: int) -> bool:
@@ -248,7 +250,7 @@ def _last_leader(old: PartitionImage, candidates: LeaderCandidates) -> _ElectedL
 
 
 def _remember_last_leader(record: PartitionChangeRecord, old: PartitionImage, rules: ElectionRules) -> None:
-    if not rules.keeps_eligible:
+    if not rules.keeps_eligible and not old.last_known_eligible:
         return
     if record.leader == NO_LEADER and old.leader != NO_LEADER and not old.last_known_eligible:
         record.last_known_elr = [old.leader]

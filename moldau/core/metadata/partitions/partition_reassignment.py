@@ -13,9 +13,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata.decision import Decision, MetadataRecord
-from moldau.core.metadata.image.metadata_image import MetadataImage, PartitionImage, ResourceType, TopicImage
+from moldau.core.metadata.image.metadata_image import OPERATOR, MetadataImage, PartitionImage, ResourceType, TopicImage
 from moldau.core.metadata.partitions import leader_changes
 from moldau.core.metadata.partitions.partition_change import (
     LeaderCandidates,
@@ -29,17 +31,28 @@ from moldau.core.metadata.topics import placement_constraints
 from moldau.core.metadata.topics.replica_placer import replicas_problem
 from moldau.core.metadata.topics.topic_creation import TOO_MANY_PARTITIONS
 from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX
-from moldau.core.protocol.stored.metadata import PartitionChangeRecord, UnregisterBrokerRecord
+from moldau.core.protocol.stored.metadata import (
+    ConfigRecord,
+    MoveDetails,
+    PartitionChangeRecord,
+    UnregisterBrokerRecord,
+)
 
+# The configs of a leaving broker, which a later broker with its id must not inherit.
+DEPARTURE_CONFIGS = ("cordoned.log.dirs", "moldau.leave.requested.ms")
 NO_REASSIGNMENT = Refusal(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS)
 
 
 class ReassignmentTarget(NamedTuple):
-    """The target replicas of a partition, preferred leader first; None cancels the reassignment."""
+    """The target replicas of a partition, preferred leader first; None cancels the reassignment.
+
+    `details` has the balancer's goal, reason, size and traffic.
+    """
 
     topic: str
     partition: int
     replicas: Sequence[int] | None
+    details: MoveDetails | None = None
 
 
 def decide_reassignments(
@@ -48,8 +61,12 @@ def decide_reassignments(
     settings: TopicConfigLookup = default_settings,
     *,
     factor_may_change: bool = True,
+    wall_ms: int | None = None,
 ) -> Decision[list[Refusal | None]]:
-    """Start or cancel reassignments, with one result each. A rejected one does not affect the others."""
+    """Start or cancel reassignments, with one result each. A rejected one does not affect the others.
+
+    With `wall_ms`, each record says when and why its reassignment began.
+    """
     records: dict[tuple[bytes, int], MetadataRecord] = {}
     outcomes: list[Refusal | None] = []
     for each in wanted:
@@ -58,15 +75,32 @@ def decide_reassignments(
             if len(records) >= OPERATIONS_MAX:
                 outcomes.append(TOO_MANY_PARTITIONS)
                 continue
+            if wall_ms is not None and each.replicas is not None:
+                state = image.topics_by_id[record.topic_id].partitions[record.partition_id]
+                record.move = [_details(image, state, list(each.replicas), each.details, wall_ms)]
             records[record.topic_id, record.partition_id] = record  # the last request for a partition wins
         outcomes.append(record if isinstance(record, Refusal) else None)
     return Decision(list(records.values()), outcomes)
 
 
+def _details(
+    image: MetadataImage, state: PartitionImage, after: list[int], given: MoveDetails | None, wall_ms: int
+) -> MoveDetails:
+    """An operator's move is pinned, unless it only adds replicas or empties brokers that are cordoned or down."""
+    before = list(state.original or state.replicas)
+    if given is None:
+        left = [image.brokers.get(id) for id in before if id not in after]
+        is_pinned = sorted(before) == sorted(after) or any(
+            old and old.live and old.accepts_new_replicas for old in left
+        )
+        given = MoveDetails(OPERATOR, "an operator's reassignment", is_pinned=is_pinned)
+    return replace(given, started_ms=wall_ms, before=before, after=after)
+
+
 def _reassign(
     image: MetadataImage, wanted: ReassignmentTarget, settings: TopicConfigLookup, *, factor_may_change: bool
 ) -> PartitionChangeRecord | Refusal | None:
-    name, index, replicas = wanted
+    name, index, replicas, _ = wanted
     topic = image.topics_by_name.get(name)
     if topic is None:
         return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"Unable to find a topic named {name}.")
@@ -139,4 +173,10 @@ def decide_unregistration(
     if broker_id == own_id:
         return Decision([], Refusal(ErrorCode.INVALID_REQUEST, f"Broker {broker_id} is still running: stop it first."))
     records: list[MetadataRecord] = list(leader_changes.remove_from_isrs(image, broker_id, settings, lost=True))
-    return Decision([*records, UnregisterBrokerRecord(broker_id=broker_id, broker_epoch=broker.epoch)], None)
+    records.append(UnregisterBrokerRecord(broker_id=broker_id, broker_epoch=broker.epoch))
+    records += [
+        ConfigRecord(resource_type=ResourceType.BROKER, resource_name=str(broker_id), name=name, value=None)
+        for name in DEPARTURE_CONFIGS
+        if name in image.config(ResourceType.BROKER, str(broker_id))
+    ]
+    return Decision(records, None)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
@@ -38,6 +38,7 @@ def decide_partition_creation(
     random: RandomBytes,
     admit: MutationQuotaCheck = unlimited,
     policy: TenantTopicPolicy | None = None,
+    avoided: Collection[int] = (),
 ) -> Decision[PartitionCreationResults]:
     """Add partitions, with one result per name. A rejected topic does not affect the others."""
     policy = policy or TenantTopicPolicy(image)
@@ -50,7 +51,7 @@ def decide_partition_creation(
         if counts[growth.name] > 1:
             outcomes[growth.name] = DUPLICATE_TOPIC
             continue
-        new = _add_partitions(image, growth, OPERATIONS_MAX - len(records), random, admit, policy)
+        new = _add_partitions(image, growth, OPERATIONS_MAX - len(records), random, admit, policy, avoided)
         if isinstance(new, Refusal):
             outcomes[growth.name] = new
         else:
@@ -67,6 +68,7 @@ def _add_partitions(
     random: RandomBytes,
     admit: MutationQuotaCheck,
     policy: TenantTopicPolicy,
+    avoided: Collection[int],
 ) -> list[MetadataRecord] | Refusal:
     topic = image.topics_by_name.get(growth.name)
     if topic is None:
@@ -93,7 +95,7 @@ def _add_partitions(
     refused = policy.partitions_refusal(growth.name, more) or admit(more)
     if refused is not None:
         return refused
-    placed = _place_replicas(image, topic, more, growth.assignments, random)
+    placed = _place_replicas(image, topic, more, growth.assignments, random, avoided)
     if isinstance(placed, Refusal):
         return placed
     live = {broker.id for broker in image.live_brokers()}
@@ -106,13 +108,14 @@ def _place_replicas(
     more: int,
     assignments: Sequence[Sequence[int]] | None,
     random: RandomBytes,
+    avoided: Collection[int],
 ) -> list[list[int]] | Refusal:
-    factor = len(topic.partitions[0].replicas)
+    factor = len(topic.partitions[0].replicas) - len(topic.partitions[0].removing)  # it may be moving
     there = len(topic.partitions)
     settings = image.config(ResourceType.TOPIC, topic.name)
     if assignments is None:
         able = placement_constraints.supporting_brokers(image, settings)
-        return replica_placer.place(able, more, factor, int.from_bytes(random(4), "big"))
+        return replica_placer.place(able, more, factor, int.from_bytes(random(4), "big"), avoided)
     for number, replicas in enumerate(assignments):
         problem = replica_placer.assignment_problem(image, there + number, replicas, factor)
         problem = problem or placement_constraints.constraint_problem(image, settings, replicas)

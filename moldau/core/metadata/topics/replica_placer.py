@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from itertools import zip_longest
 from typing import TypeVar
 
@@ -12,13 +12,21 @@ from moldau.core.metadata.image.metadata_image import BrokerImage, MetadataImage
 T = TypeVar("T")
 
 
-def place(brokers: Iterable[BrokerImage], partitions: int, factor: int, start: int) -> list[list[int]] | Refusal:
+def place(
+    brokers: Iterable[BrokerImage], partitions: int, factor: int, start: int, avoided: Collection[int] = ()
+) -> list[list[int]] | Refusal:
     """The replicas of each partition, leader first, spread over racks and then brokers from `start` on.
 
     Leaders are unfenced. Fenced brokers count towards the replication factor, and are used last within a rack. Brokers
-    in controlled shutdown, or with all log directories cordoned, get nothing.
+    in controlled shutdown, or with all log directories cordoned, get nothing. Those in `avoided` are used only if too
+    few other brokers or racks are running.
     """
     able = sorted(usable_brokers(brokers), key=lambda broker: broker.id)
+    for unwanted in [broker for broker in able if broker.id in avoided]:
+        others = [broker for broker in able if broker is not unwanted and broker.live]
+        rack_count = min(factor, len({broker.rack for broker in able if broker.live}))
+        if len(others) >= factor and len({broker.rack for broker in others}) >= rack_count:
+            able.remove(unwanted)
     racks: dict[str, list[BrokerImage]] = {}
     for broker in able:
         racks.setdefault(broker.rack or "", []).append(broker)
@@ -40,8 +48,8 @@ def place(brokers: Iterable[BrokerImage], partitions: int, factor: int, start: i
         leader = leaders[(start + index) % len(leaders)]
         # Each round of leaders shifts the followers by one, so that the same brokers are not always paired.
         turn = start + index + index // len(leaders)
-        others = _rotated([rack for rack in sorted(racks) if rack != home[leader]], turn)
-        followers = _round_robin([_followers(racks[rack], leader, turn) for rack in (*others, home[leader])])
+        other_racks = _rotated([rack for rack in sorted(racks) if rack != home[leader]], turn)
+        followers = _round_robin([_followers(racks[rack], leader, turn) for rack in (*other_racks, home[leader])])
         placed.append([leader, *followers[: factor - 1]])
     return placed
 

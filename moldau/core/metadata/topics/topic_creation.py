@@ -6,7 +6,7 @@ The order of the checks is Kafka's, so that a topic that is wrong in two ways ge
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from itertools import chain
 from typing import NamedTuple
 
@@ -70,6 +70,7 @@ def decide_creation(
     random: RandomBytes,
     admit: MutationQuotaCheck = unlimited,
     policy: TenantTopicPolicy | None = None,
+    avoided: Collection[int] = (),
 ) -> Decision[TopicCreationResults]:
     """Create topics, with one result per name in request order. A rejected one does not affect the others."""
     policy = policy or TenantTopicPolicy(image)
@@ -92,7 +93,7 @@ def decide_creation(
     spellings = {name.lower(): name for name in taken}
     for topic in wanted:
         bad_name = _name_refusal(image, topic.name) or _case_refusal(spellings, topic.name)
-        made = bad_name or _create(image, topic, defaults, random, policy)
+        made = bad_name or _create(image, topic, defaults, random, policy, avoided)
         refused = made if isinstance(made, Refusal) else admit(made[0].num_partitions)
         if refused is not None:
             answers[topic.name] = refused
@@ -138,7 +139,12 @@ def _case_refusal(spellings: Mapping[str, str], name: str) -> Refusal | None:
 
 
 def _create(
-    image: MetadataImage, topic: NewTopic, defaults: TopicDefaults, random: RandomBytes, policy: TenantTopicPolicy
+    image: MetadataImage,
+    topic: NewTopic,
+    defaults: TopicDefaults,
+    random: RandomBytes,
+    policy: TenantTopicPolicy,
+    avoided: Collection[int],
 ) -> tuple[CreatedTopic, list[MetadataRecord]] | Refusal:
     configs: dict[str, str] = {}
     for key, value in topic.configs:
@@ -158,7 +164,7 @@ def _create(
     placed = (
         _manual_assignment(image, topic)
         if topic.assignments
-        else _place_replicas(image, topic, configs, defaults, random)
+        else _place_replicas(image, topic, configs, defaults, random, avoided)
     )
     if isinstance(placed, Refusal):
         return placed
@@ -180,7 +186,12 @@ def _create(
 
 
 def _place_replicas(
-    image: MetadataImage, topic: NewTopic, configs: Iterable[str], defaults: TopicDefaults, random: RandomBytes
+    image: MetadataImage,
+    topic: NewTopic,
+    configs: Iterable[str],
+    defaults: TopicDefaults,
+    random: RandomBytes,
+    avoided: Collection[int],
 ) -> list[list[int]] | Refusal:
     if topic.replication_factor < DEFAULT or topic.replication_factor == 0:
         text = "Replication factor must be larger than 0, or -1 to use the default value."
@@ -191,7 +202,9 @@ def _place_replicas(
     partitions = defaults.num_partitions if topic.num_partitions == DEFAULT else topic.num_partitions
     factor = defaults.replication_factor if topic.replication_factor == DEFAULT else topic.replication_factor
     start = int.from_bytes(random(4), "big")
-    placed = replica_placer.place(placement_constraints.supporting_brokers(image, configs), partitions, factor, start)
+    placed = replica_placer.place(
+        placement_constraints.supporting_brokers(image, configs), partitions, factor, start, avoided
+    )
     if isinstance(placed, Refusal):
         why = f"{placed.message}{placement_constraints.constraint_hint(image, configs)}"
         return Refusal(placed.code, f"Unable to replicate the partition {factor} time(s): {why}")

@@ -11,7 +11,9 @@ from moldau.core.metadata.decision import Decision, MetadataRecord, MutationQuot
 from moldau.core.metadata.image.metadata_delta import MetadataDelta, TopicDelta
 from moldau.core.metadata.image.metadata_image import (
     MIGRATING_DIRECTORY,
+    LastMove,
     MetadataImage,
+    MoveState,
     PartitionImage,
     ResourceType,
     TopicImage,
@@ -19,6 +21,7 @@ from moldau.core.metadata.image.metadata_image import (
 from moldau.core.metadata.topics.topic_names import collision_key
 from moldau.core.protocol.stored.metadata import (
     ClearElrRecord,
+    MoveDetails,
     PartitionChangeRecord,
     PartitionRecord,
     RemoveTopicRecord,
@@ -130,7 +133,41 @@ def _replay_partition(draft: MetadataDelta, record: PartitionRecord) -> None:
         tuple(record.last_known_elr or ()),
         record.leader_recovery_state,
         tuple(record.original_replicas),
+        _last_move(record.move[0]) if record.move else None,
     )
+
+
+def _last_move(move: MoveDetails) -> LastMove:
+    replicas = (tuple(move.before), tuple(move.after))
+    return LastMove(
+        move.goal,
+        move.reason,
+        move.started_ms,
+        *replicas,
+        move.size,
+        move.traffic,
+        move.is_pinned,
+        MoveState(move.state),
+    )
+
+
+def _move_details(move: LastMove) -> MoveDetails:
+    replicas = (list(move.before), list(move.after))
+    return MoveDetails(
+        move.goal, move.reason, move.started_ms, *replicas, move.size, move.traffic, move.is_pinned, move.state
+    )
+
+
+def _with_move(partition: PartitionImage, record: PartitionChangeRecord) -> PartitionImage:
+    """Begin or end the partition's last move. Any other assignment than its target ends it as cancelled."""
+    move = _last_move(record.move[0]) if record.move else partition.last_move
+    if move is None or move.state is not MoveState.RUNNING:
+        return partition
+    if tuple(id for id in partition.replicas if id not in partition.removing) != move.after:
+        move = move._replace(state=MoveState.CANCELLED)
+    elif not partition.adding and not partition.removing:
+        move = move._replace(state=MoveState.DONE)
+    return partition._replace(last_move=move)
 
 
 def _open_partition(topic: TopicDelta, index: int) -> PartitionImage:
@@ -146,7 +183,7 @@ def apply_partition_change(old: PartitionImage, record: PartitionChangeRecord) -
     adding = old.adding if record.adding_replicas is None else tuple(record.adding_replicas)
     removing = old.removing if record.removing_replicas is None else tuple(record.removing_replicas)
     original = old.original if old.adding or old.removing else old.replicas
-    return PartitionImage(
+    partition = PartitionImage(
         record.leader if led else old.leader,
         old.leader_epoch + led,
         old.partition_epoch + 1,
@@ -161,7 +198,9 @@ def apply_partition_change(old: PartitionImage, record: PartitionChangeRecord) -
         if record.leader_recovery_state == _NO_RECOVERY_STATE_CHANGE
         else record.leader_recovery_state,
         original if adding or removing else (),
+        old.last_move,
     )
+    return _with_move(partition, record)
 
 
 def _replay_change(draft: MetadataDelta, record: PartitionChangeRecord) -> None:
@@ -223,4 +262,5 @@ def dump(image: MetadataImage) -> Iterator[MetadataRecord]:
                 eligible_leader_replicas=list(partition.eligible) or None,
                 last_known_elr=list(partition.last_known_eligible) or None,
                 original_replicas=list(partition.original),
+                move=[] if partition.last_move is None else [_move_details(partition.last_move)],
             )

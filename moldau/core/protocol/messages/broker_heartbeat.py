@@ -2,9 +2,26 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import EXTENSION_TAGS_FROM, array, boolean, int16, int32, int64, message, struct, uuid
+from struct import Struct
+
+from moldau.core.protocol.schema import (
+    EXTENSION_TAGS_FROM,
+    array,
+    boolean,
+    int16,
+    int32,
+    int64,
+    message,
+    octets,
+    string,
+    struct,
+    uuid,
+)
 
 UNUSABLE_LOG = -1  # as the end offset of a replica that is offline, or knows that it has lost its newest records
+# Topic id, partition, size and traffic. These rows are packed, so that the controller's loop need not decode them.
+REPLICA_LOAD = Struct(">16siqq")
+UNMEASURED = -1  # as the traffic of a new replica
 
 
 @struct
@@ -30,6 +47,31 @@ class ReplicaLogEnd:
     epochs: list[EpochStart] = array(EpochStart)
 
 
+@struct
+class ReplicaSize:
+    topic_id: bytes = uuid()
+    partition: int = int32()
+    size: int = int64()
+
+
+@struct
+class BrokerLoadReport:
+    """Moldau's: a broker's disks, and its replicas in total and as `REPLICA_LOAD` rows. Traffic is in bytes per second.
+
+    `deleted_bytes` are still on the disks. `moving` repeats the replicas of partitions that are being reassigned.
+    `own_topic` has its audit log, which it must lead.
+    """
+
+    disk_bytes: int = int64()
+    used_bytes: int = int64()
+    deleted_bytes: int = int64()
+    replica_bytes: int = int64()
+    traffic: int = int64()
+    own_topic: str = string()
+    replicas: bytes = octets()
+    moving: list[ReplicaSize] = array(ReplicaSize)
+
+
 @message("request", 63, "0-2", flexible="0+")
 class BrokerHeartbeatRequest:
     """The broker's metadata offset, its desired state, and its offline and cordoned directories."""
@@ -42,6 +84,7 @@ class BrokerHeartbeatRequest:
     offline_log_dirs: list[bytes] = array(uuid(), "1+", tag=0)
     cordoned_log_dirs: list[bytes] | None = array(uuid(), "2+", tag=1, nullable="2+", default=None)
     log_ends: list[ReplicaLogEnd] = array(ReplicaLogEnd, tag=EXTENSION_TAGS_FROM)  # Apache Kafka skips the field
+    loads: list[BrokerLoadReport] = array(BrokerLoadReport, tag=EXTENSION_TAGS_FROM + 1)  # one, every few seconds
 
 
 @message("response", 63, "0-2", flexible="0+")

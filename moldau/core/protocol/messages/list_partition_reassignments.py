@@ -2,7 +2,17 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import array, int16, int32, message, string, struct
+from moldau.core.protocol.schema import (
+    EXTENSION_TAGS_FROM,
+    array,
+    boolean,
+    int16,
+    int32,
+    message,
+    octets,
+    string,
+    struct,
+)
 
 
 @struct
@@ -19,6 +29,7 @@ class ListPartitionReassignmentsRequest:
     topics: list[ListPartitionReassignmentsTopics] | None = array(
         ListPartitionReassignmentsTopics, nullable="0+", default=None
     )
+    wants_balancer: bool = boolean(tag=EXTENSION_TAGS_FROM)  # Apache Kafka skips the field
 
 
 @struct
@@ -41,3 +52,4 @@ class ListPartitionReassignmentsResponse:
     error_code: int = int16()
     error_message: str | None = string(nullable="0+")
     topics: list[OngoingTopicReassignment] = array(OngoingTopicReassignment)
+    balancer: bytes = octets(tag=EXTENSION_TAGS_FROM)  # a `BalancerStatus` as JSON

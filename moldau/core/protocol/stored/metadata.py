@@ -26,6 +26,24 @@ class TopicRecord:
     topic_id: bytes = uuid()
 
 
+@struct
+class MoveDetails:
+    """Moldau's: why a reassignment began. `goal` is the planner's, or 0 for an operator's request.
+
+    `is_pinned`: the balancer must not undo it for a while. `state` is only set in snapshots.
+    """
+
+    goal: int = int8()
+    reason: str = string()
+    started_ms: int = int64()
+    before: list[int] = array(int32(), entity="brokerId")
+    after: list[int] = array(int32(), entity="brokerId")
+    size: int = int64()
+    traffic: int = int64()
+    is_pinned: bool = boolean()
+    state: int = int8()
+
+
 @message("metadata", 3, "0-2", flexible="0+")
 class PartitionRecord:
     """A partition was created; in a snapshot, its complete state."""
@@ -47,6 +65,7 @@ class PartitionRecord:
     last_known_elr: list[int] | None = array(int32(), "2+", nullable="2+", default=None, tag=2, entity="brokerId")
     # Moldau's, only in snapshots: the replicas before the reassignment in progress. Apache Kafka skips the field.
     original_replicas: list[int] = array(int32(), tag=EXTENSION_TAGS_FROM, entity="brokerId")
+    move: list[MoveDetails] = array(MoveDetails, tag=EXTENSION_TAGS_FROM + 1)  # at most one: the latest
 
 
 @message("metadata", 4, "0", flexible="0+")
@@ -74,6 +93,7 @@ class PartitionChangeRecord:
         int32(), "2+", nullable="2+", default=None, tag=6, entity="brokerId"
     )
     last_known_elr: list[int] | None = array(int32(), "2+", nullable="2+", default=None, tag=7, entity="brokerId")
+    move: list[MoveDetails] = array(MoveDetails, tag=EXTENSION_TAGS_FROM + 1)  # one, if this change begins it
 
 
 @message("metadata", 9, "0", flexible="0+")

@@ -115,6 +115,7 @@ class IsrState:
         "leader_epoch",
         "lost",
         "maximal",
+        "min_isr_cap",
         "partition_epoch",
         "pending",
         "replicas",
@@ -135,6 +136,7 @@ class IsrState:
 
     def _take(self, state: PartitionImage, now_ms: int) -> None:
         self.replicas = state.replicas
+        self.min_isr_cap = state.min_isr_cap
         self.isr = state.isr
         self.maximal = frozenset(state.isr)
         self.partition_epoch = state.partition_epoch
@@ -151,6 +153,8 @@ class IsrState:
         """Adopt the metadata of the same leader epoch, if its partition epoch is newer."""
         if state.partition_epoch > self.partition_epoch:
             self._take(state, now_ms)
+        else:  # the response to our change has not said whether it completed a reassignment
+            self.min_isr_cap = state.min_isr_cap
 
     @property
     def complete(self) -> bool:

@@ -20,7 +20,7 @@ from moldau.core.base.executors import do_nothing
 from moldau.core.base.peer_contact import LONG_AGO_MS
 from moldau.core.base.pending import Pending
 from moldau.core.net.node_client import ControllerChannel, RequestFailure
-from moldau.core.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest, ReplicaLogEnd
+from moldau.core.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest, BrokerLoadReport, ReplicaLogEnd
 from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest
 
 log = logging.getLogger("moldau.server")
@@ -64,6 +64,8 @@ class BrokerLifecycleManager:
         self.is_unregistered: Callable[[], bool] = _never  # this broker was unregistered
         self.predecessor: Callable[[], int] = _no_epoch  # epoch of a dead incarnation that is still registered
         self.log_ends: Callable[[], list[ReplicaLogEnd]] = list  # of its partitions that have no leader
+        self.loads: Callable[[], list[BrokerLoadReport]] = list  # a report that has not been sent yet
+        self.on_duplicate: Callable[[], None] = do_nothing  # another running broker has this id
         self.registered: Pending[bool] = Pending()
         self.caught_up: Pending[bool] = Pending()
         self.unfenced: Pending[bool] = Pending()
@@ -181,6 +183,7 @@ class BrokerLifecycleManager:
             offline_log_dirs=list(self.offline),
             cordoned_log_dirs=None if self.cordoned is None else list(self.cordoned),
             log_ends=self.log_ends() if self._ready else [],
+            loads=self.loads(),
         )
         self._sent_ms = self._now_ms()
         self._channel.ask(request, self._on_heartbeat_response, self._interval_ms)
@@ -207,6 +210,8 @@ class BrokerLifecycleManager:
         if isinstance(outcome, RequestFailure) or outcome.error_code != ErrorCode.DUPLICATE_BROKER_REGISTRATION:
             return False
         epoch = self.predecessor()
+        if epoch == -1:
+            self.on_duplicate()
         if epoch in (-1, self._reported):
             return False
         self._reported = epoch

@@ -18,6 +18,7 @@ from moldau.core.metadata.configs.dead_letters import DeadLetterConfig
 from moldau.core.metadata.configs.resource_configs import client_metrics_options, group_options
 from moldau.core.metadata.controller.config import ControllerConfig
 from moldau.core.metadata.tenants.limits_config import TenantLimitsConfig
+from moldau.core.placement.config import BalancerConfig
 from moldau.core.quorum.config import QuorumConfig
 from moldau.core.replication.config import ReplicationConfig
 from moldau.core.server.authentication.delegation_tokens import DelegationTokenOptions
@@ -52,6 +53,7 @@ _TABLES: tuple[type[Any], ...] = (
     AuditConfig,
     ControllerConfig,
     TenantLimitsConfig,
+    BalancerConfig,
 )
 
 
@@ -79,6 +81,7 @@ class NodeConfig:
     controller: ControllerConfig = ControllerConfig()  # noqa: RUF009 - frozen
     tenant_limits: TenantLimitsConfig = TenantLimitsConfig()  # noqa: RUF009 - frozen
     share: ShareConfig = ShareConfig()  # noqa: RUF009 - frozen
+    balancer: BalancerConfig = BalancerConfig()  # noqa: RUF009 - frozen
 
 
 def options() -> dict[str, Option]:
@@ -136,6 +139,7 @@ def parse_node_config(settings: Mapping[str, str]) -> NodeConfig:
         _pick(ControllerConfig, settings),
         _pick(TenantLimitsConfig, settings),
         share,
+        _pick(BalancerConfig, settings),
     )
 
 

@@ -26,6 +26,8 @@ if TYPE_CHECKING:
     from moldau.core.replication.fetch_sessions import FetchSessionCache
     from moldau.core.replication.replica_manager import ReplicaManager
     from moldau.core.server.authentication.login_services import LoginServices
+    from moldau.core.server.balancer.balancer import Balancer
+    from moldau.core.server.balancer.load_reporter import LoadReporter
     from moldau.core.server.config.broker_config import BrokerConfig, ListenerAddress
     from moldau.core.server.dispatch.api_registry import DispatchTable
     from moldau.core.server.dispatch.response_cache import ResponseCache
@@ -63,6 +65,8 @@ class BrokerServices:
     fetch_sessions: FetchSessionCache
     cold_reads: Executor
     share: ShareServices
+    balancer: Balancer
+    load: LoadReporter
     authorizer: Authorizer | None = None
     audit: AuditEventQueue | None = None
     trial: Callable[[Mapping[str, str]], str | None] | None = None  # checks new settings against the running broker

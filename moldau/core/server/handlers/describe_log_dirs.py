@@ -1,7 +1,7 @@
 """DescribeLogDirs v1-5: log directories and their replicas. v3: top-level error. v4: disk space. v5: cordoning.
 
 Null topics mean all. Partitions without a replica here are omitted, as in Kafka, and so is the metadata log.
-Deviations: none known.
+Deviations: a tagged field has the traffic of each replica.
 """
 
 from __future__ import annotations
@@ -10,7 +10,6 @@ import logging
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.log.log_dirs.log_directory import LogDirectory
-from moldau.core.log.log_dirs.replica_moves import AlterLogDirsManager
 from moldau.core.metadata.topics.topic_names import CLUSTER_METADATA
 from moldau.core.protocol.messages.describe_log_dirs import (
     DescribeLogDirsPartition,
@@ -37,14 +36,12 @@ def describe_log_dirs(ctx: RequestContext, request: DescribeLogDirsRequest, vers
         for topic in request.topics:
             if topic.topic in ctx.replicas.by_name:  # this broker has no replicas of the others
                 wanted.setdefault(topic.topic, set()).update(topic.partitions)
-    moves = ctx.replicas.directories.moves
-    results = [_directory(directory, wanted, moves, version) for directory in ctx.replicas.directories.all]
+    results = [_directory(ctx, directory, wanted, version) for directory in ctx.replicas.directories.all]
     return DescribeLogDirsResponse(results=results)
 
 
-def _directory(
-    directory: LogDirectory, wanted: Wanted, moves: AlterLogDirsManager | None, version: int
-) -> DescribeLogDirsResult:
+def _directory(ctx: RequestContext, directory: LogDirectory, wanted: Wanted, version: int) -> DescribeLogDirsResult:
+    moves, load = ctx.replicas.directories.moves, ctx.services.load
     if directory.offline:
         return DescribeLogDirsResult(ErrorCode.KAFKA_STORAGE_ERROR, directory.path)
     topics: dict[str, DescribeLogDirsTopic] = {}
@@ -52,7 +49,9 @@ def _directory(
         if name == CLUSTER_METADATA or (wanted is not None and index not in wanted.get(name, ())):
             continue
         topic = topics.setdefault(name, DescribeLogDirsTopic(name))
-        topic.partitions.append(DescribeLogDirsPartition(index, partition_log.size))
+        topic.partitions.append(
+            DescribeLogDirsPartition(index, partition_log.size, traffic=load.traffic_of(partition_log))
+        )
     for move in moves.to(directory) if moves is not None else ():
         name, index = move.key
         if wanted is None or index in wanted.get(name, ()):

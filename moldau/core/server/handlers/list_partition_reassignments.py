@@ -1,12 +1,16 @@
 """ListPartitionReassignments v0: the reassignments in progress.
 
-Deviations: none known.
+Deviations: a tagged field asks for the status of the balancer.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
+import msgspec
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.base.pending import Pending
 from moldau.core.metadata.image.metadata_image import MetadataImage, PartitionImage
 from moldau.core.protocol.messages.list_partition_reassignments import (
     ListPartitionReassignmentsRequest,
@@ -14,14 +18,17 @@ from moldau.core.protocol.messages.list_partition_reassignments import (
     OngoingPartitionReassignment,
     OngoingTopicReassignment,
 )
+from moldau.core.server.balancer.report import balancer_status
 from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
+
+PLAN_WAIT_S = 3
 
 
 @handles(ListPartitionReassignmentsRequest)
 def list_partition_reassignments(
     ctx: RequestContext, request: ListPartitionReassignmentsRequest, version: int
-) -> ListPartitionReassignmentsResponse:
+) -> ListPartitionReassignmentsResponse | Pending[ListPartitionReassignmentsResponse]:
     response = ListPartitionReassignmentsResponse(error_message=None)
     for name, indexes in _requested_partitions(ctx.image, request):
         parts = [
@@ -31,7 +38,19 @@ def list_partition_reassignments(
         ]
         if parts:
             response.topics.append(OngoingTopicReassignment(name, parts))
-    return response
+    if not request.wants_balancer or ctx.tenant is not None:
+        return response
+    balancer, planned = ctx.services.balancer, ctx.services.balancer.when_planned()
+
+    def with_status(_: bool) -> ListPartitionReassignmentsResponse:
+        if not ctx.controller.writer.active:
+            return ListPartitionReassignmentsResponse(error_code=ErrorCode.NOT_CONTROLLER)
+        response.balancer = msgspec.json.encode(balancer_status(balancer))
+        return response
+
+    if not planned.done:
+        ctx.services.loop.call_later(PLAN_WAIT_S, planned.complete, False)
+    return planned.map(with_status)
 
 
 def _requested_partitions(

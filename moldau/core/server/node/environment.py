@@ -12,12 +12,13 @@ from functools import cached_property
 from typing import TYPE_CHECKING, TypeVar
 
 from moldau.core.base.clock import Clock, SystemClock
-from moldau.core.base.executors import Executor, ThreadExecutor
+from moldau.core.base.executors import DoneCallback, Executor, ThreadExecutor
 from moldau.core.base.files import Files, OsFiles
 from moldau.core.base.pending import Pending
 from moldau.core.log.log_dirs.log_directory import DirectoryExecutors, LogDirectory
 from moldau.core.net.network_client import NetworkClient
 from moldau.core.server.authentication.inter_node_login import inter_node_logins
+from moldau.core.server.subprocesses.planner_process import PlannerProcess
 from moldau.core.server.subprocesses.recompression_pool import RecompressionPool
 
 if TYPE_CHECKING:
@@ -44,6 +45,7 @@ class NodeEnvironment:
         logins = inter_node_logins(configs.given, configs.broker, configs.cluster)
         self.links = NetworkClient(self.loop, f"node-{configs.broker.node_id}", logins)
         self.recoder = RecompressionPool(self.loop, configs.broker.recoder_processes_max)
+        self._planner = PlannerProcess(lambda: self.worker("planner"))
         self._workers: list[ThreadExecutor] = []
         self._directories: list[LogDirectory] = []
 
@@ -64,6 +66,10 @@ class NodeEnvironment:
     def cold_reads(self) -> Executor:
         """The pool for reads that may block."""
         return self.worker("cold-reads", COLD_READ_THREADS)
+
+    def run_planner(self, job: bytes, done: DoneCallback) -> None:
+        """Run a job of the balancer in a child process."""
+        self._planner.run(job, done)
 
     def log_directory(self, path: str) -> LogDirectory:
         """Create the object of a log directory, with its threads, without opening it."""
@@ -89,6 +95,7 @@ class NodeEnvironment:
         """Release connections to other nodes, child processes, threads, files and directory locks."""
         self.links.close()
         self.recoder.close()
+        self._planner.close()
         for worker in self._workers:
             worker.close()
         for directory in self._directories:

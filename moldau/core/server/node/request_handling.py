@@ -10,6 +10,8 @@ from moldau.core.server.audit.auditor import create_auditor
 from moldau.core.server.authentication.login_services import LoginServices
 from moldau.core.server.authorization.guards import create_authorizer, install_guards
 from moldau.core.server.authorization.topic_guards import install_produce_fast_path
+from moldau.core.server.balancer.balancer import Balancer
+from moldau.core.server.balancer.load_reporter import LoadReporter
 from moldau.core.server.config.broker_config import BROKER
 from moldau.core.server.dispatch.api_registry import DispatchTable
 from moldau.core.server.dispatch.forwarding import install_forwarding
@@ -85,6 +87,8 @@ class RequestHandling:
             ),
             cold_reads=env.cold_reads,
             share=coordinators.share,
+            balancer=Balancer(env, controller, lambda: live.current.balancer),
+            load=LoadReporter(replicas.directories, controller, live),
             authorizer=create_authorizer(config, self._acl_image(controller.image)),
             logins=self.logins,
             to_controller=member.channel("forwarding"),
@@ -98,6 +102,7 @@ class RequestHandling:
             (config.node_id, os.urandom(8).hex()),
             replicas.peers.send if replicas.peers is not None and BROKER in config.process_roles else None,
         )
+        member.lifecycle.loads = services.load.take
         controller.on_limit_reached = self.tenant_limits.rejected
         coordinators.share.dead_letter_topics.tenant_limit_problem = self.tenant_limits.add_dead_letters
         self.auditor = create_auditor(configs.audit, services, table, (env.files, env.worker), env.random(4).hex())

@@ -24,6 +24,13 @@ def test_one_broker_leads_everything() -> None:
     assert place(brokers(1), 3, 1, 17) == [[1], [1], [1]]
 
 
+def test_nearly_full_brokers_are_used_only_for_the_factor_or_a_rack() -> None:
+    assert {id for replicas in place(brokers(3), 6, 2, 0, {2}) for id in replicas} == {1, 3}
+    assert {id for replicas in place(brokers(3), 6, 3, 0, {2}) for id in replicas} == {1, 2, 3}
+    racks = [BrokerImage(id=id, epoch=0, fenced=False, rack=rack) for id, rack in enumerate("aab", 1)]
+    assert all(3 in replicas for replicas in place(racks, 6, 2, 0, {3}))
+
+
 def test_leaders_are_placed_round_robin() -> None:
     placed = place(brokers(3), 4, 1, 1)
     assert placed == [[2], [3], [1], [2]]

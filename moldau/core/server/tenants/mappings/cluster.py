@@ -41,7 +41,7 @@ declare(SaslHandshakeRequest, plain="mechanism mechanisms")
 declare(SaslAuthenticateRequest, plain="auth_bytes", response={"error_message": PLAIN})  # logins use full names
 declare(DescribeClusterRequest, plain="host rack")
 declare(DescribeLogDirsRequest, plain="log_dir", outside=_without_disk_space)
-declare(ListPartitionReassignmentsRequest)
+declare(ListPartitionReassignmentsRequest, plain="balancer")  # it stays empty for a tenant
 
 reject(
     AddRaftVoterRequest,

@@ -1,0 +1,24 @@
+"""The balancer's status. Rejections are raised as KafkaError."""
+
+from __future__ import annotations
+
+import msgspec
+
+from moldau.client.errors import raise_for_error
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.placement.status import BalancerStatus
+from moldau.core.protocol.messages.list_partition_reassignments import (
+    ListPartitionReassignmentsRequest,
+    ListPartitionReassignmentsResponse,
+)
+
+
+def balancer_status(brokers: BrokerPool) -> BalancerStatus | None:
+    """Needs DESCRIBE on the cluster. None for a tenant, and if the cluster runs Apache Kafka or an earlier release.
+
+    While the balancer is off, the controller plans for this call, and responds within a few seconds.
+    """
+    request = ListPartitionReassignmentsRequest(topics=[], wants_balancer=True)
+    response = brokers.any.ask(request, ListPartitionReassignmentsResponse)
+    raise_for_error(response.error_code, response.error_message)
+    return msgspec.json.decode(response.balancer, type=BalancerStatus) if response.balancer else None

@@ -1,0 +1,206 @@
+"""Runs on the active controller: plans in every interval, and has the planned moves started.
+
+A plan is carried out to its end, because its moves build on each other. Meanwhile only the goals that keep data safe
+are planned, and such a plan replaces it. It is dropped when a setting or a broker's state changes. While the balancer
+is off, it plans only when somebody asks for its status.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple, Protocol
+
+import msgspec
+
+from moldau.core.base.clock import Clock
+from moldau.core.base.errors import some_of
+from moldau.core.base.executors import DoneCallback
+from moldau.core.base.pending import Pending
+from moldau.core.metadata.image.metadata_image import BrokerImage
+from moldau.core.placement.config import THROTTLE, BalancerConfig
+from moldau.core.placement.model import BrokerState
+from moldau.core.server.balancer.moves import Moves
+from moldau.core.server.balancer.plan_job import PlanResult
+from moldau.core.server.balancer.survey import Survey
+
+if TYPE_CHECKING:
+    from moldau.core.metadata.controller.quorum_controller import QuorumController
+
+log = logging.getLogger("moldau.balancer")
+
+REPORT_WAIT_MS = 60_000  # after this, a missing load report is a problem
+
+
+class BalancerHost(Protocol):
+    """The part of a node's environment that the balancer uses."""
+
+    @property
+    def clock(self) -> Clock: ...
+
+    def soon(self, call: Callable[[], None]) -> None: ...
+
+    def run_planner(self, job: bytes, done: DoneCallback) -> None: ...
+
+
+class Findings(NamedTuple):
+    """Of the last plan. `pause` says why no move may start."""
+
+    result: PlanResult = PlanResult()
+    pause: str | None = None
+    problems: tuple[str, ...] = ()
+    notes: tuple[str, ...] = ()
+
+
+class Balancer:
+    """`findings` is None until there is a plan for the present settings and brokers."""
+
+    def __init__(self, env: BalancerHost, controller: QuorumController, config: Callable[[], BalancerConfig]) -> None:
+        self.config = config()
+        self.controller = controller
+        self.moves = Moves(controller, env.clock)
+        self.states: dict[int, BrokerState] = {}
+        self.findings: Findings | None = None
+        self.is_active = False
+        self._env = env
+        self._current_config = config
+        self._down_since: dict[tuple[int, int], int] = {}  # by broker id and epoch
+        self._changed_ms = self._due_ms = 0
+        self._generation = 0  # rises whenever a plan would be outdated
+        self._is_planning = False
+        self._waiting: list[Pending[bool]] = []
+
+    def tick(self, now_ms: int) -> None:
+        """Every controller notes since when brokers are down, so that a new active one need not start over."""
+        brokers = self.controller.latest.brokers.values()
+        down = ((broker.id, broker.epoch) for broker in brokers if not broker.live)
+        self._down_since = {key: self._down_since.get(key, now_ms) for key in down}
+        if self.is_active != self.controller.writer.active:
+            self._change_role()
+        if not self.is_active:
+            return
+        config, self.config = self.config, self._current_config()
+        states, self.states = self.states, {broker.id: self._state_of(broker) for broker in brokers}
+        if states != self.states or (config is not self.config and config != self.config):
+            self._drop_plan()
+        self.moves.follow()
+        if (self.config.enabled or self._waiting) and now_ms >= self._due_ms and not self._is_planning:
+            self._begin_plan(now_ms)
+        if self.config.enabled and self.findings is not None and self.findings.pause is None and self.moves.planned:
+            self.moves.start(self.config)
+
+    def when_planned(self) -> Pending[bool]:
+        """Completes when there are current findings, or there can be none for now."""
+        result: Pending[bool] = Pending()
+        self._waiting = [waiting for waiting in self._waiting if not waiting.done]
+        if self.findings is not None and (self.config.enabled or self._env.clock.monotonic_ms() < self._due_ms):
+            result.complete(True)
+        else:
+            self._waiting.append(result)
+        return result
+
+    def heal_in_ms(self, broker: BrokerImage) -> int | None:
+        """None for a broker that is running."""
+        since_ms = self._down_since.get((broker.id, broker.epoch))
+        return (
+            None if since_ms is None else max(0, since_ms + self.config.heal_after_ms - self._env.clock.monotonic_ms())
+        )
+
+    def unreported(self) -> list[int]:
+        """The running brokers whose load is unknown."""
+        loads = self.controller.membership.loads
+        return [broker.id for broker in self.controller.latest.live_brokers() if loads.of(broker) is None]
+
+    def _state_of(self, broker: BrokerImage) -> BrokerState:
+        if broker.live:
+            return BrokerState.ACTIVE if broker.accepts_new_replicas else BrokerState.CORDONED
+        return BrokerState.DOWN if self.heal_in_ms(broker) else BrokerState.GONE
+
+    def _change_role(self) -> None:
+        self.is_active = not self.is_active
+        self._drop_plan()
+        self.moves.forget()
+        if self.is_active:
+            self.moves.adopt(self.controller.latest)
+        else:
+            self._release_waiting()
+
+    def _drop_plan(self) -> None:
+        self._generation += 1
+        self._changed_ms = self._due_ms = self._env.clock.monotonic_ms()
+        self.findings = None
+        self.moves.planned.clear()
+
+    def _release_waiting(self) -> None:
+        waiting, self._waiting = self._waiting, []
+        for result in waiting:
+            result.complete(True)
+
+    # Planning
+
+    def _begin_plan(self, now_ms: int) -> None:
+        controller, image = self.controller, self.controller.latest
+        if unreported := self.unreported():
+            if now_ms >= self._changed_ms + REPORT_WAIT_MS:
+                names = some_of([str(id) for id in unreported])
+                self._finish(Findings(pause=f"broker {names} reports no load, as Apache Kafka and earlier releases do"))
+            return
+        self._is_planning, self._due_ms = True, now_ms + self.config.interval_ms
+        reports = {
+            id: report for id, broker in image.brokers.items() if (report := controller.membership.loads.of(broker))
+        }
+        factors = {name: topic.replication_factor for name, topic in controller.settings.internal_topics.items()}
+        side_by_side, wall_ms = controller.settings.side_by_side, self._env.clock.wall_ms()
+        survey = Survey(image, self.config, self.states, reports, factors, side_by_side, wall_ms, self.moves.departures)
+        self._scan(self._generation, survey, survey.scan())
+
+    def _scan(self, generation: int, survey: Survey, slices: Iterator[None]) -> None:
+        self._is_planning = False  # also if the scan fails
+        if generation != self._generation:
+            return
+        is_scanned = next(slices, True)
+        self._is_planning = True
+        if not is_scanned:
+            self._env.soon(partial(self._scan, generation, survey, slices))
+            return
+        is_continuing = bool(self.config.enabled and self.moves.planned and self.findings and not self.findings.pause)
+        planned = partial(self._planned, generation, survey, is_continuing)
+        if len(survey.holders | survey.states.keys()) < 2:  # a single node needs no process
+            planned(msgspec.msgpack.encode(PlanResult()), None)
+        else:
+            self._env.run_planner(survey.job(evens_out=not is_continuing), planned)
+
+    def _planned(
+        self, generation: int, survey: Survey, is_continuing: bool, encoded: bytes, failure: BaseException | None
+    ) -> None:
+        self._is_planning = False
+        if generation != self._generation:
+            return
+        if failure is not None:
+            self.moves.planned.clear()
+            self._finish(Findings(problems=(f"planning has failed: {failure}",)))
+            return
+        result, pause = msgspec.msgpack.decode(encoded, type=PlanResult), survey.pause()
+        problems = [*survey.problems(), *result.plan.impossible, *result.plan.warnings]
+        if stalled := [f"{topic}-{index}" for topic, index in self.moves.stalled()]:
+            problems.append(
+                f"these moves make no progress: {some_of(stalled)}. Check their brokers, or raise {THROTTLE}"
+            )
+        if is_continuing and not result.plan.moves and self.findings is not None:
+            result = self.findings.result
+        else:
+            self.moves.planned.clear()
+            self.moves.planned.extend(result.plan.moves)
+        if self.config.enabled and pause is None:
+            self.moves.cancel_hopeless(self.states)
+        self._finish(Findings(result, pause, tuple(problems), tuple(survey.notes())))
+
+    def _finish(self, findings: Findings) -> None:
+        before, self.findings = self.findings or Findings(), findings
+        if self.config.enabled:
+            if findings.pause not in (None, before.pause):
+                log.warning("the balancer is paused: %s", findings.pause)
+            for problem in set(findings.problems).difference(before.problems):
+                log.warning("%s", problem)
+        self._release_waiting()

@@ -1,0 +1,200 @@
+"""Starts planned moves within the limits, and follows the running ones.
+
+The metadata says which reassignments are the balancer's, so a new controller continues them and brokers throttle them.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter, deque
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING, Literal, TypeAlias
+
+from moldau.core.base.clock import Clock
+from moldau.core.base.executors import do_nothing
+from moldau.core.metadata.image.metadata_image import NO_LEADER, LastMove, MetadataImage, MoveState, PartitionImage
+from moldau.core.metadata.partitions.partition_reassignment import ReassignmentTarget
+from moldau.core.placement.config import BalancerConfig
+from moldau.core.placement.layout import DISK_FULL
+from moldau.core.placement.model import BrokerState, Goal, PartitionMove
+from moldau.core.protocol.stored.metadata import MoveDetails
+
+if TYPE_CHECKING:
+    from moldau.core.metadata.controller.quorum_controller import QuorumController
+
+log = logging.getLogger("moldau.balancer")
+
+Place: TypeAlias = tuple[str, int]
+MoveEvent: TypeAlias = Literal["started", "done", "cancelled"]
+
+LOOKAHEAD = 200  # planned moves that are examined in one tick
+STALL_MS = 300_000
+
+
+class Moves:
+    """`planned` wait for their turn. `on_event` is called for each of the balancer's moves.
+
+    `departures` has the brokers that each partition has left for balance, and when. The metadata has only its latest
+    move, which may be a later one.
+    """
+
+    def __init__(self, controller: QuorumController, clock: Clock) -> None:
+        self.planned: deque[PartitionMove] = deque()
+        self.running: dict[Place, LastMove] = {}
+        self.departures: dict[Place, dict[int, int]] = {}
+        self.counters: Counter[MoveEvent] = Counter()
+        self.on_event: Callable[[MoveEvent, Place, LastMove], None] = do_nothing
+        self._controller = controller
+        self._clock = clock
+        self._least_left: dict[Place, tuple[int, int]] = {}  # the fewest bytes left so far, and since when
+
+    def adopt(self, image: MetadataImage) -> None:
+        """Take over the moves of an earlier controller."""
+        for topic in image.topics_by_id.values():
+            for index, state in enumerate(topic.partitions):
+                if state.last_move is not None:
+                    self._note_departure((topic.name, index), state.last_move)
+                    if state.is_balancing:
+                        self.running[topic.name, index] = state.last_move
+
+    def forget(self) -> None:
+        self.planned.clear()
+        self.running.clear()
+        self.departures.clear()
+        self._least_left.clear()
+
+    def follow(self) -> None:
+        """Notice the moves that have ended, or that an operator has taken over."""
+        for place, move in list(self.running.items()):
+            state = self._controller.latest.partition(*place)
+            if state is None or state.last_move != move:
+                del self.running[place]
+                self._least_left.pop(place, None)
+                is_done = state is not None and state.last_move == move._replace(state=MoveState.DONE)
+                self._note("done" if is_done else "cancelled", place, move)
+                self._controller.membership.rebalance_leaders_soon()
+
+    def cancel_hopeless(self, states: Mapping[int, BrokerState]) -> None:
+        """Cancel moves to a broker that is gone, so that they can be planned again.
+
+        New replicas that are in sync stay, because one of them may lead, and the ISR would shrink without them.
+        """
+        cancelled, shortened = [], []
+        for place, state in list(self._partitions()):
+            gone = [id for id in state.adding if states.get(id, BrokerState.GONE) is BrokerState.GONE]
+            if not gone or state.leader == NO_LEADER:
+                continue
+            if set(state.adding).isdisjoint(state.isr):
+                cancelled.append(ReassignmentTarget(*place, None))
+                continue
+            move = self.running[place]
+            kept = sorted(state.removing, key=lambda id: id not in state.isr)[: len(gone)]
+            details = MoveDetails(move.goal, move.reason, size=move.size, traffic=move.traffic)
+            shortened.append(ReassignmentTarget(*place, [*(id for id in move.after if id not in gone), *kept], details))
+        if cancelled:
+            self._controller.reassign(cancelled, factor_may_change=True)
+        if shortened:
+            self._submit(shortened)
+
+    def start(self, config: BalancerConfig) -> None:
+        """Start the first planned moves for which there is room. Those that no longer apply are dropped."""
+        image = self._controller.latest
+        # A move that waits for a broker to return must not hold up the others.
+        copying = [
+            (state.adding, self.running[place].size)
+            for place, state in self._partitions()
+            if state.leader != NO_LEADER and all(id in image.brokers and image.brokers[id].live for id in state.adding)
+        ]
+        targets, waiting = [], []
+        counts = Counter(id for adding, _ in copying for id in adding)
+        for _ in range(min(LOOKAHEAD, len(self.planned))):
+            if len(copying) >= config.moves_max:
+                break
+            move = self.planned.popleft()
+            if any(counts[id] >= config.broker_moves_max for id in move.adding):
+                waiting.append(move)
+            elif self._applies(move, image) and self._fits(move, copying, config):
+                copying += [(tuple(move.adding), move.size)] * bool(move.adding)
+                counts.update(move.adding)
+                details = MoveDetails(move.goal, move.reason, size=move.size, traffic=move.traffic)
+                targets.append(ReassignmentTarget(move.topic, move.partition, move.after, details))
+        self.planned.extendleft(reversed(waiting))
+        if targets:
+            self._submit(targets)
+
+    def _submit(self, targets: list[ReassignmentTarget]) -> None:
+        """A change that is rejected or lost is not repeated here: the next plan has it again."""
+        before = self._controller.latest
+        self._controller.reassign(targets, factor_may_change=True)
+        for topic, index, *_ in targets:
+            old, new = (image.partition(topic, index) for image in (before, self._controller.latest))
+            if old is not None and new is not None and new.last_move is not None and new.last_move != old.last_move:
+                if replaced := self.running.get((topic, index)):
+                    self._note("cancelled", (topic, index), replaced)
+                move = self.running[topic, index] = new.last_move._replace(state=MoveState.RUNNING)
+                self._note_departure((topic, index), move)
+                self._note("started", (topic, index), move)
+
+    def _note_departure(self, place: Place, move: LastMove) -> None:
+        if Goal.DISK <= move.goal < Goal.LEADERS:
+            left = {id: move.started_ms for id in move.before if id not in move.after}
+            self.departures[place] = self.departures.get(place, {}) | left
+
+    def _applies(self, move: PartitionMove, image: MetadataImage) -> bool:
+        state = image.partition(move.topic, move.partition)
+        if state is None or state.replicas != move.before or state.adding or state.removing:
+            return False
+        return state.leader != NO_LEADER and (move.goal <= Goal.FACTOR or len(state.isr) == len(state.replicas))
+
+    def _fits(
+        self, move: PartitionMove, copying: Iterable[tuple[tuple[int, ...], int]], config: BalancerConfig
+    ) -> bool:
+        """A disk may have filled since the plan. Required moves are planned anew in each interval."""
+        if move.goal <= Goal.RACKS or not move.adding:
+            return True
+        sources_are_full = any(self._usage(id, 0) > config.disk_percent_max / 100 for id in move.before)
+        limit = DISK_FULL if sources_are_full else config.disk_percent_max / 100
+        sizes = {id: move.size + sum(size for adding, size in copying if id in adding) for id in move.adding}
+        return all(self._usage(id, size) <= limit for id, size in sizes.items())
+
+    def _usage(self, broker_id: int, more_bytes: int) -> float:
+        broker = self._controller.latest.brokers.get(broker_id)
+        report = None if broker is None else self._controller.membership.loads.of(broker)
+        return (report.used_bytes + more_bytes) / report.disk_bytes if report and report.disk_bytes else 0
+
+    def _partitions(self) -> Iterator[tuple[Place, PartitionImage]]:
+        for place in self.running:
+            if (state := self._controller.latest.partition(*place)) is not None and state.is_balancing:
+                yield place, state
+
+    def _note(self, event: MoveEvent, place: Place, move: LastMove) -> None:
+        self.counters[event] += 1
+        log.info("%s-%d from %s to %s %s: %s", *place, list(move.before), list(move.after), event, move.reason)
+        self.on_event(event, place, move)
+
+    # Progress
+
+    def sizes(self) -> dict[tuple[bytes, int], dict[int, int]]:
+        """The reported size of each replica of the moving partitions."""
+        sizes: dict[tuple[bytes, int], dict[int, int]] = {}
+        for broker in self._controller.latest.brokers.values():
+            report = self._controller.membership.loads.of(broker)
+            for replica in report.moving if report else ():
+                sizes.setdefault((replica.topic_id, replica.partition), {})[broker.id] = replica.size
+        return sizes
+
+    def stalled(self) -> list[Place]:
+        """The running moves that have come no closer to their end for a while. Call it regularly."""
+        now_ms, sizes, topics = self._clock.monotonic_ms(), self.sizes(), self._controller.latest.topics_by_name
+        for place, state in self._partitions():
+            left = sum(bytes_left(state, sizes.get((topics[place[0]].id, place[1]), {})).values())
+            if place not in self._least_left or left < self._least_left[place][0]:
+                self._least_left[place] = (left, now_ms)
+        return [place for place, (_, since_ms) in self._least_left.items() if now_ms - since_ms >= STALL_MS]
+
+
+def bytes_left(state: PartitionImage, sizes: Mapping[int, int]) -> dict[int, int]:
+    """What each new replica of a moving partition has yet to copy."""
+    known = [size for id, size in sizes.items() if id in state.isr]
+    whole = max(known, default=state.last_move.size if state.last_move else 0)
+    return {id: 0 if id in state.isr else max(0, whole - sizes.get(id, 0)) for id in state.adding}

@@ -1,0 +1,164 @@
+"""Turns the metadata into the planner's input: decides what each partition may do, and whether to pause. Pure."""
+
+from __future__ import annotations
+
+import fnmatch
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+
+import msgspec
+
+from moldau.core.metadata.image.metadata_image import (
+    NO_LEADER,
+    MetadataImage,
+    MoveState,
+    PartitionImage,
+    ResourceType,
+    TopicImage,
+)
+from moldau.core.metadata.topics.placement_constraints import moldau_configs, supporting_brokers
+from moldau.core.placement.config import INTERNAL_REPLICAS, BalancerConfig
+from moldau.core.placement.model import Broker, BrokerState, Goal, Mobility, Partition
+from moldau.core.protocol.messages.broker_heartbeat import BrokerLoadReport
+from moldau.core.server.balancer.plan_job import PlanJob
+
+PARTITIONS_PER_SLICE = 500  # about two milliseconds
+
+
+@dataclass(slots=True)
+class Survey:
+    """`states` and `reports` are by broker. `factors`: the configured ones of the coordinators' topics.
+
+    `side_by_side`: the brokers of a rack share a machine, where further replicas add no safety.
+    `departures`: see `Moves`.
+    """
+
+    image: MetadataImage
+    config: BalancerConfig
+    states: Mapping[int, BrokerState]
+    reports: Mapping[int, BrokerLoadReport]
+    factors: Mapping[str, int]
+    side_by_side: bool
+    wall_ms: int
+    departures: Mapping[tuple[str, int], Mapping[int, int]] = field(default_factory=dict)
+    holders: set[int] = field(default_factory=set)  # the brokers that have replicas
+    stranded: Counter[int] = field(default_factory=Counter)  # leaderless partitions, by broker that is gone
+    held_back: int = 0  # partitions that an operator has recently moved
+    _chunks: list[bytes] = field(default_factory=list)
+
+    def scan(self) -> Iterator[None]:
+        """Read all partitions, and yield after each slice."""
+        config = self.config
+        excluded, internal = _matcher(config.excluded_topics), _matcher(config.internal_topics)
+        own_topics = {report.own_topic for report in self.reports.values()}
+        able = [self.image.brokers[id] for id, state in self.states.items() if state is BrokerState.ACTIVE]
+        places = len({(broker.rack or broker.id) if self.side_by_side else broker.id for broker in able})
+        rows: list[Partition] = []
+        for topic in self.image.topics_by_id.values():
+            is_fixed = topic.name in own_topics or bool(excluded.fullmatch(topic.name))
+            wanted = self.factors.get(topic.name, INTERNAL_REPLICAS if internal.fullmatch(topic.name) else 0)
+            hosts = self._hosts(topic)
+            for index, state in enumerate(topic.partitions):
+                rows.append(self._partition(topic.name, index, state, hosts, min(wanted, places), is_fixed=is_fixed))
+                if len(rows) == PARTITIONS_PER_SLICE:
+                    self._chunks.append(msgspec.msgpack.encode(rows))
+                    rows = []
+                    yield
+        self._chunks.append(msgspec.msgpack.encode(rows))
+
+    def _hosts(self, topic: TopicImage) -> tuple[int, ...] | None:
+        settings = self.image.config(ResourceType.TOPIC, topic.name)
+        if not moldau_configs(settings):
+            return None
+        hosts = tuple(broker.id for broker in supporting_brokers(self.image, settings))
+        return hosts if len(hosts) < len(self.image.brokers) else None
+
+    def _partition(
+        self,
+        topic: str,
+        index: int,
+        state: PartitionImage,
+        hosts: tuple[int, ...] | None,
+        factor: int,
+        *,
+        is_fixed: bool,
+    ) -> Partition:
+        self.holders.update(state.replicas)
+        replicas, move = tuple(id for id in state.replicas if id not in state.removing), state.last_move
+        mobility = Mobility.LOAD
+        avoided: tuple[int, ...] = ()
+        if state.leader == NO_LEADER:
+            self.stranded.update(id for id in replicas if self.states.get(id, BrokerState.GONE) is BrokerState.GONE)
+        if state.leader == NO_LEADER or state.adding or state.removing:
+            mobility = Mobility.NONE
+        elif is_fixed or len(state.isr) < len(replicas):
+            mobility = Mobility.REQUIRED
+        elif move is not None and self.wall_ms < move.started_ms + self.config.cooldown_ms:
+            left = tuple(id for id in move.before if id not in replicas)
+            if move.state is MoveState.CANCELLED or move.is_pinned:
+                mobility = Mobility.REQUIRED
+                self.held_back += 1
+            elif Goal.DISK <= move.goal < Goal.LEADERS:
+                mobility, avoided = Mobility.COUNTS, left
+        if mobility >= Mobility.COUNTS and (departures := self.departures.get((topic, index))):
+            recent = {id for id, left_ms in departures.items() if self.wall_ms < left_ms + self.config.cooldown_ms}
+            if recent:
+                mobility, avoided = Mobility.COUNTS, tuple(sorted(recent.union(avoided)))
+        raised = factor if factor > len(replicas) and not is_fixed else 0
+        return Partition(topic, index, replicas, 0, move.traffic if move else 0, mobility, raised, hosts, avoided)
+
+    # After the scan
+
+    def job(self, *, evens_out: bool) -> bytes:
+        """The input of `run_job`."""
+        brokers = []
+        for id, state in self.states.items():
+            report = self.reports.get(id) or BrokerLoadReport()
+            rack = self.image.brokers[id].rack or ""
+            brokers.append(Broker(id, rack, state, report.disk_bytes, report.used_bytes, report.deleted_bytes))
+        job = PlanJob(
+            self.config.tolerances(evens_out=evens_out and not self._with_replicas(BrokerState.DOWN)),
+            brokers,
+            {id: report.replicas for id, report in self.reports.items()},
+            {topic.name: topic.id for topic in self.image.topics_by_id.values()},
+            self._chunks,
+        )
+        return msgspec.msgpack.encode(job)
+
+    def pause(self) -> str | None:
+        """Why no move may start."""
+        if nodes := self.config.maintenance_nodes:
+            return f"maintenance of node {', '.join(nodes)}. `moldau cluster maintenance {nodes[0]} --end` ends it"
+        down = self._with_replicas(BrokerState.DOWN) + self._with_replicas(BrokerState.GONE)
+        total = len(down) + sum(state <= BrokerState.CORDONED for state in self.states.values())
+        if down and 100 * len(down) >= self.config.down_percent_max * total:
+            return (
+                f"{len(down)} of {total} brokers are down, so a network split is likely. "
+                "`moldau cluster leave ID` removes a broker that is lost"
+            )
+        return None
+
+    def problems(self) -> list[str]:
+        return [
+            f"broker {id} is gone, and {count} of its partitions have no leader to copy from. Bring it back, or accept "
+            "the loss with `moldau cluster elect --unclean`"
+            for id, count in sorted(self.stranded.items())
+        ]
+
+    def notes(self) -> list[str]:
+        notes = [f"load is not evened out while broker {id} is down" for id in self._with_replicas(BrokerState.DOWN)]
+        if self.held_back:
+            notes.append(
+                f"{self.held_back} partitions stay where they are for moldau.balancer.cooldown.ms, because an operator "
+                "has reassigned them or their move was cancelled"
+            )
+        return notes
+
+    def _with_replicas(self, wanted: BrokerState) -> list[int]:
+        return sorted(id for id, state in self.states.items() if state is wanted and id in self.holders)
+
+
+def _matcher(patterns: Iterable[str]) -> re.Pattern[str]:
+    return re.compile("|".join(map(fnmatch.translate, patterns)))

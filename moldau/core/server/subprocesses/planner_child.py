@@ -1,0 +1,27 @@
+"""Main module of the balancer's child process: reads one job from stdin, and writes its plan to stdout."""
+
+from __future__ import annotations
+
+import gc
+import os
+import signal
+import sys
+
+from moldau.core.base.orphans import signal_when_orphaned
+from moldau.core.server.balancer.plan_job import run_job
+
+NICE = 10
+
+
+def main() -> None:
+    parent = os.getppid()
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, signal.SIG_IGN)  # these are meant for the broker, which then stops this process
+    os.nice(NICE)
+    signal_when_orphaned(parent, signal.SIGKILL)
+    gc.disable()  # it creates many objects, but no garbage in cycles
+    sys.stdout.buffer.write(run_job(sys.stdin.buffer.read()))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,34 @@
+"""Which copies the balancer's throttle applies to, and at which rate."""
+
+from types import SimpleNamespace
+
+from moldau.core.protocol.stored.metadata import MoveDetails
+from moldau.core.replication.move_throttle import MoveThrottle
+from tests.support.metadata.moves import cluster, moved
+
+KEY, REPLICA = (b"id", 0), SimpleNamespace(topic_id=b"id", index=0)
+
+
+def throttle_of(node_id, details):
+    throttle = MoveThrottle(node_id)
+    throttle.set_rate(1000)
+    throttle.note(KEY, moved(cluster(t=[[1, 2]]), [1, 3], details).partition("t", 0))
+    return throttle
+
+
+def test_only_the_new_replica_is_throttled_and_its_traffic_is_added():
+    leader, new = (throttle_of(node_id, MoveDetails(6, "why", traffic=500)) for node_id in (1, 3))
+    assert (leader.of(REPLICA, 3).rate, new.of(REPLICA, 3).rate, leader.of(REPLICA, 2)) == (1500, 1500, None)
+    leader.note(KEY, None)
+    assert leader.of(REPLICA, 3) is None
+
+
+def test_an_operators_move_is_not_throttled():
+    assert throttle_of(1, None).of(REPLICA, 3) is None
+
+
+def test_the_start_of_another_move_does_not_forgive_copied_bytes():
+    leader = throttle_of(1, MoveDetails(6, "why", traffic=500))
+    leader.of(REPLICA, 3).record(1_000_000, 0)
+    leader.note((b"other", 0), leader.moves[KEY])
+    assert leader.of(REPLICA, 3).exceeded(10_000)
