@@ -7,7 +7,7 @@ import textwrap
 from collections.abc import Iterator, Sequence
 
 from moldau.cli.common.output import OutputRow, table
-from moldau.core.placement.model import size_text
+from moldau.core.base.quantities import size_text
 from moldau.core.placement.status import BalancerStatus, BrokerLoad, MoveStatus
 
 WIDTH = 100

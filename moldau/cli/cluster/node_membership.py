@@ -16,7 +16,7 @@ from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import message
 from moldau.client.admin.admin_client import Admin
-from moldau.client.admin.configs import alter_broker_configs, describe_broker_configs
+from moldau.client.admin.configs import alter_broker_configs, alter_default_list, describe_broker_configs
 from moldau.client.admin.propagation import read_until
 from moldau.client.admin.quorum import (
     NO_CONTROLLER,
@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from moldau.core.server.cluster.join_security import JoinSecurity
     from moldau.core.server.cluster.join_settings import ExistingCluster
 
+DEPARTED = "moldau.departed.nodes"
 LEAVE_REQUESTED = "moldau.leave.requested.ms"
 AGAIN = "run this command again"
 AUTO_JOIN = "controller.quorum.auto.join.enable"
@@ -140,8 +141,8 @@ def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> Non
     Reassigns its partitions to other brokers, removes it from the voters, and unregisters it. A running node then exits
     with code 0, and does so at every start until you delete the file `left-cluster` in its data directory.
 
-    It is safe to interrupt and repeat, and succeeds if the node has left already. If one of the node's partitions has
-    no leader, the command reports that and changes nothing. A node that is down is removed too, but it would join again
+    It is safe to interrupt and repeat, also after a running node has left. If one of the node's partitions has no
+    leader, the command reports that and changes nothing. A node that is down is removed too, but it would join again
     if it were started.
 
     Some nodes cannot end by themselves: those of Apache Kafka, of earlier releases, and of `serve --brokers`.
@@ -152,7 +153,10 @@ def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> Non
     found, state = nodes(connection), quorum(connection)
     voters = {each.id: each.directory_id for each in state.voters}
     if node not in found.brokers and node not in voters:
-        message(f"node {node} is not in the cluster: it has left, or never joined; `moldau cluster brokers` lists them")
+        if not _has_departed(connection, node):
+            hint = "`moldau cluster brokers` lists them"
+            raise CliError(f"node {node} was not found", code=Exit.NOT_FOUND, hint=hint)
+        message(f"node {node} has left the cluster")
         return
     running = found.brokers.keys() - found.away
     admin = Admin(connection)
@@ -204,10 +208,19 @@ def _check_voter_removal(state: QuorumInfo, node: int, *, stays_voter: bool = Fa
         )
 
 
+def _has_departed(connection: Connection, node: int) -> bool:
+    """Scripts for earlier releases call `leave` again after they have stopped the node."""
+    with suppress(MoldauError), BrokerPool(connection) as brokers:
+        entries = describe_broker_configs(brokers, None, [DEPARTED])
+        return any(str(node) in (entry.value or "").split(",") for entry in entries)
+    return False
+
+
 def _request_departure(connection: Connection, node: int) -> None:
     """Tell a running node that it is about to be removed, and wait until it knows."""
     now_ms = str(time.time_ns() // 1_000_000)
     with BrokerPool(connection) as brokers:
+        alter_default_list(brokers, DEPARTED, str(node), is_listed=True)
         alter_broker_configs(brokers, node, {LEAVE_REQUESTED: now_ms})
 
         def knows() -> bool:

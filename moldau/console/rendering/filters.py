@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
+from moldau.core.base.quantities import size_text
+
 NONE = "\u2013"
-_SIZES = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 _MINUTE, _HOUR, _DAY = 60, 3600, 86400
 # Not "printable" for Python, but part of ordinary text: no-break and wide spaces, and the joiners of scripts and emoji.
 _ORDINARY = frozenset("\u00a0\u202f\u3000\u200c\u200d") | {chr(code) for code in range(0x2000, 0x200B)}
@@ -25,11 +26,7 @@ def size(value: float | None) -> str:
     """Bytes: 1536 -> 1.5 KiB."""
     if value is None or value < 0:
         return NONE
-    for unit in _SIZES:
-        if value < 1024 or unit == _SIZES[-1]:
-            return f"{value:.0f} {unit}" if unit == "B" or value >= 100 else f"{value:.1f} {unit}"
-        value /= 1024
-    raise AssertionError
+    return size_text(value)
 
 
 def duration(seconds: float | None) -> str:

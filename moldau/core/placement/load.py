@@ -12,8 +12,9 @@ from collections.abc import Callable, Iterator, Sequence
 from math import ceil, floor
 from typing import NamedTuple
 
+from moldau.core.base.quantities import size_text
 from moldau.core.placement.layout import Layout
-from moldau.core.placement.model import Goal, Mobility, size_text
+from moldau.core.placement.model import Goal, Mobility
 
 TRAFFIC_SECONDS = 10  # `min_bytes` in this time is the least traffic that matters
 # How many replicas are examined in vain: for each measure, for all pairs of brokers, and at least for one pair.
@@ -146,12 +147,15 @@ class _Search:
         if not layout.may_move(number, giver, taker):
             return False
         if self._keeps_topic_counts(number, giver, taker) and self._helps(giver, taker, number):
-            self._move(number, giver, taker, (giver, taker))
+            self._move(number, giver, taker, self._reason(giver, taker))
             return True
         for partner in self._partners(number, giver, taker):
             if self._helps(giver, taker, number, partner) and layout.may_move(partner, taker, giver):
-                self._move(number, giver, taker, (giver, taker))
-                self._move(partner, taker, giver, (giver, taker))
+                self._move(number, giver, taker, self._reason(giver, taker))
+                heavier = layout.partitions[number]
+                self._move(
+                    partner, taker, giver, f"it changes places with {heavier.topic}-{heavier.index}, which is heavier"
+                )
                 return True
         return False
 
@@ -188,9 +192,11 @@ class _Search:
             and all(earlier.change(giver, taker, net(earlier)) <= 0 for earlier in self._earlier)
         )
 
-    def _move(self, number: int, giver: int, taker: int, pair: tuple[int, int]) -> None:
-        heavy, light = (self._measure.text(self._initial[id]) for id in pair)
-        reason = f"broker {pair[0]} has {heavy}, and broker {pair[1]} has {light}"
+    def _reason(self, giver: int, taker: int) -> str:
+        heavy, light = (self._measure.text(self._initial[id]) for id in (giver, taker))
+        return f"broker {giver} would have {heavy}, and broker {taker} {light}"
+
+    def _move(self, number: int, giver: int, taker: int, reason: str) -> None:
         candidate, topic = self._candidate(number), self._layout.partitions[number].topic
         for candidates in (self._candidates_of(giver), self._of_topic[giver, topic]):
             del candidates[bisect_left(candidates, candidate)]

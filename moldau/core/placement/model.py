@@ -125,12 +125,3 @@ def disk_usage(spaces: Iterable[tuple[int, int]]) -> tuple[int, int]:
     """
     known = {(total, usable) for total, usable in spaces if total > 0}
     return sum(total for total, _ in known), sum(total - usable for total, usable in known)
-
-
-def size_text(size: float) -> str:
-    """For example 12 MB."""
-    for unit in ("B", "kB", "MB", "GB"):
-        if size < 999.5:
-            return f"{size:.3g} {unit}"
-        size /= 1000
-    return f"{size:.3g} TB"

@@ -6,8 +6,9 @@ from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterable
 
+from moldau.core.base.quantities import size_text
 from moldau.core.placement.layout import DISK_FULL, DISK_HEADROOM, Layout
-from moldau.core.placement.model import BrokerState, Goal, Mobility, size_text
+from moldau.core.placement.model import BrokerState, Goal, Mobility
 
 
 def place_required(layout: Layout) -> list[str]:

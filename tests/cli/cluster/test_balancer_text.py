@@ -10,17 +10,17 @@ def test_load_moves_and_the_time_left_are_shown() -> None:
     moving = status(state="moving", summary="busy", running=[move()], bytes_left=GB, seconds_left=300, notes=["wait"])
     assert [" ".join(line.split()) for line in status_lines(moving, 30_000)] == [
         "Balancer moving: busy",
-        "Time left: about 5 min for 1 GB",
+        "Time left: about 5 min for 954 MiB",
         "note: wait",
         "",
         "BROKER RACK STATE REPLICAS LEADERS BYTES TRAFFIC DISK",
-        "1 eu-west-1a active 1200 400 850 GB 12 MB/s 86 % of 1 TB",
+        "1 eu-west-1a active 1200 400 792 GiB 11.4 MiB/s 86 % of 931 GiB",
         "2 eu-west-1b active 10 0 0 B 0 B/s -",
         "3 eu-west-1c down, gone in 10 min 1200 0 - - -",
         "",
         "Running moves",
         "PARTITION REPLICAS BYTES LEFT STARTED REASON",
-        "orders-0 1 -> 2 2 GB 1 GB 30 s ago the disk of broker 1 is 86 % full",
+        "orders-0 1 -> 2 1.9 GiB 954 MiB 30 s ago the disk of broker 1 is 86 % full",
     ]
 
 

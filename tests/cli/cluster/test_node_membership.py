@@ -146,9 +146,13 @@ def test_a_voter_stays_while_the_majority_needs_it(
     assert run(["cluster", "leave", "3", "--yes"]) == Exit.OK
 
 
-def test_leave_succeeds_for_a_node_that_has_left(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
+def test_leave_succeeds_for_a_node_that_has_left_but_not_for_an_unknown_one(rig, capsys, monkeypatch) -> None:
+    monkeypatch.setattr(
+        commands, "describe_broker_configs", lambda *_: [ConfigDescription(commands.DEPARTED, "7,88", "")]
+    )
+    assert run(["cluster", "leave", "8"]) == Exit.NOT_FOUND
     assert run(["cluster", "leave", "7"]) == Exit.OK
-    assert "node 7 is not in the cluster: it has left, or never joined" in capsys.readouterr().err
+    assert "node 7 has left the cluster" in capsys.readouterr().err
     assert rig.asked == []
 
 

@@ -77,7 +77,7 @@ def test_a_small_disk_is_not_overfilled():
     nodes = [Broker(1, disk_bytes=1000 * MB, used_bytes=44 * MB), Broker(2, disk_bytes=16 * MB)]
     assert plan(nodes, topic("t", *[(1,)] * 8, size=5_500_000)).copied_bytes == 11 * MB
     leaving = [replace(nodes[0], state=BrokerState.LEAVING), nodes[1]]
-    assert "t-2 has 5.5 MB, and no broker" in plan(leaving, topic("t", *[(1,)] * 3, size=5_500_000)).impossible[0]
+    assert "t-2 has 5.2 MiB, and no broker" in plan(leaving, topic("t", *[(1,)] * 3, size=5_500_000)).impossible[0]
 
 
 def test_a_full_disk_is_relieved_with_the_smallest_replica_that_is_enough():

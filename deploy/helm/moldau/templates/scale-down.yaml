@@ -50,8 +50,9 @@ spec:
                 moldau cluster alter "$id" --set 'cordoned.log.dirs=*' || echo "node $id is not cordoned yet" >&2
               done
               {{- end }}
+              # The exit code 3 means that the node is not in the cluster.
               for id in {{ join " " $leaving }}; do
-                moldau cluster leave "$id" --yes{{ with (.Values.scaleDown).throttle }} --throttle {{ include "moldau.text" . | squote }}{{ end }}
+                moldau cluster leave "$id" --yes{{ with (.Values.scaleDown).throttle }} --throttle {{ include "moldau.text" . | squote }}{{ end }} || [ $? = 3 ]
               done
           env:
             # The controllers, because they stay.

@@ -13,8 +13,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from msgspec.structs import replace
-
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata.decision import Decision, MetadataRecord
 from moldau.core.metadata.image.metadata_image import OPERATOR, MetadataImage, PartitionImage, ResourceType, TopicImage
@@ -90,11 +88,11 @@ def _details(
     before = list(state.original or state.replicas)
     if given is None:
         left = [image.brokers.get(id) for id in before if id not in after]
-        is_pinned = sorted(before) == sorted(after) or any(
-            old and old.live and old.accepts_new_replicas for old in left
-        )
+        leaves_usable = any(old is not None and old.live and old.accepts_new_replicas for old in left)
+        is_pinned = leaves_usable or sorted(before) == sorted(after)
         given = MoveDetails(OPERATOR, "an operator's reassignment", is_pinned=is_pinned)
-    return replace(given, started_ms=wall_ms, before=before, after=after)
+    sizes = (given.size, given.traffic)
+    return MoveDetails(given.goal, given.reason, wall_ms, before, after, *sizes, given.is_pinned)
 
 
 def _reassign(

@@ -9,9 +9,10 @@ from itertools import islice
 from typing import Literal
 
 from moldau.core.base.errors import some_of
+from moldau.core.base.quantities import count_text, size_text
 from moldau.core.metadata.image.metadata_image import OPERATOR, BrokerImage, LastMove, MoveState
 from moldau.core.placement.config import ENABLE
-from moldau.core.placement.model import BrokerState, Goal, PartitionMove, size_text
+from moldau.core.placement.model import BrokerState, Goal, PartitionMove
 from moldau.core.placement.status import BalancerState, BalancerStatus, BrokerLoad, MoveStatus
 from moldau.core.server.balancer.balancer import Balancer, Findings
 from moldau.core.server.balancer.moves import Place, bytes_left
@@ -36,7 +37,9 @@ def balancer_status(balancer: Balancer) -> BalancerStatus:
     replicas: Counter[int] = Counter()
     leaders: Counter[int] = Counter()
     incoming, outgoing = Counter(findings.result.omitted_bytes), Counter[int]()
-    running, past = [], []
+    own: list[MoveStatus] = []
+    of_operators: list[MoveStatus] = []
+    past = []
     for topic in image.topics_by_id.values():
         replicas.update([id for state in topic.partitions for id in state.replicas])
         leaders.update([state.leader for state in topic.partitions])
@@ -44,7 +47,9 @@ def balancer_status(balancer: Balancer) -> BalancerStatus:
             move = state.last_move
             if move is not None and move.state is MoveState.RUNNING:
                 left = bytes_left(state, sizes.get((topic.id, index), {}))
-                running.append(_started((topic.name, index), move, sum(left.values())))
+                (own if state.is_balancing else of_operators).append(
+                    _started((topic.name, index), move, sum(left.values()))
+                )
                 if state.is_balancing:
                     incoming.update(left)
                     outgoing[state.leader] += sum(left.values())
@@ -59,7 +64,7 @@ def balancer_status(balancer: Balancer) -> BalancerStatus:
         balancer.config.enabled,
         *_state(balancer, count, total),
         [_broker(balancer, image.brokers[id], replicas[id], leaders[id]) for id in sorted(image.brokers)],
-        running[:LISTED_MAX],
+        own + of_operators[:LISTED_MAX],
         [_planned(move) for move in islice(balancer.moves.planned, LISTED_MAX)],
         count,
         total,
@@ -90,11 +95,11 @@ def _state(balancer: Balancer, planned: int, total: int) -> tuple[BalancerState,
         summary = findings.pause
     elif not balancer.config.enabled and planned:
         summary = (
-            f"it would move {planned} partitions and copy {size_text(total)}. "
+            f"it would move {count_text(planned, 'partition')} and copy {size_text(total)}. "
             f"`moldau cluster alter --default --set {ENABLE}=true` turns it on"
         )
     elif running or planned:
-        summary = f"{running} moves are running and {planned} are planned, with {size_text(total)} left to copy"
+        summary = f"{count_text(running, 'move')} running and {planned} planned, with {size_text(total)} left to copy"
     else:
         summary = "nothing more can be moved" if findings.problems or findings.notes else "nothing needs to move"
     return current_state(balancer), summary
@@ -107,7 +112,7 @@ def _broker(balancer: Balancer, broker: BrokerImage, replicas: int, leaders: int
     report = balancer.controller.membership.loads.of(broker)
     if report is None:
         return BrokerLoad(*known, heal_in_ms=balancer.heal_in_ms(broker))
-    disk = (report.disk_bytes, report.used_bytes) if report.disk_bytes else (None, None)
+    disk = (report.disk_bytes or None, report.used_bytes if report.disk_bytes else None)
     return BrokerLoad(*known, report.replica_bytes, report.traffic, *disk, balancer.heal_in_ms(broker))
 
 

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 
 import msgspec
 
+from moldau.core.base.quantities import count_text
 from moldau.core.metadata.image.metadata_image import (
     NO_LEADER,
     MetadataImage,
@@ -151,8 +152,8 @@ class Survey:
         notes = [f"load is not evened out while broker {id} is down" for id in self._with_replicas(BrokerState.DOWN)]
         if self.held_back:
             notes.append(
-                f"{self.held_back} partitions stay where they are for moldau.balancer.cooldown.ms, because an operator "
-                "has reassigned them or their move was cancelled"
+                f"it leaves {count_text(self.held_back, 'partition')} alone for moldau.balancer.cooldown.ms, after an "
+                "operator's reassignment or a cancelled move"
             )
         return notes
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from moldau.core.base.errors import ConfigError
-from moldau.core.base.options import PER_BROKER, int32_option, option
+from moldau.core.base.options import CLUSTER_WIDE, PER_BROKER, int32_option, option
 from moldau.core.server.config.broker_config import (
     BROKER,
     CONTROLLER,
@@ -24,6 +24,7 @@ from moldau.core.server.config.broker_config import (
 )
 
 VOTERS, BOOTSTRAP = "controller.quorum.voters", "controller.quorum.bootstrap.servers"
+DEPARTED = "moldau.departed.nodes"
 LEAVE_REQUESTED = "moldau.leave.requested.ms"
 _ADDRESS = re.compile(r"(?:\[([^\[\]]+)\]|([^\[\]:/\s]+)):(\d+)")
 
@@ -97,6 +98,12 @@ class ClusterConfig:
         update=PER_BROKER,
         doc="Set by `moldau cluster leave`, to the current time. The broker then does not join the voters, and shuts "
         "down for good when it is unregistered. A restart cancels the request.",
+    )
+    departed_nodes: tuple[str, ...] = option(
+        DEPARTED,
+        (),
+        update=CLUSTER_WIDE,
+        doc="The running nodes that `moldau cluster leave` has removed. Repeating it for one of them succeeds.",
     )
 
 
