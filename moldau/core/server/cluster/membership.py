@@ -262,7 +262,8 @@ class ClusterMembership:
         self.lifecycle.register(self.registration_request(registration, directories.metadata.last_broker_epoch))
         timeout_ms = self._configs.cluster.registration_timeout_ms
         try:
-            await asyncio.wait_for(wait_for_pending(self.lifecycle.registered), timeout_ms / 1000)
+            async with asyncio.timeout(timeout_ms / 1000):  # in Python 3.11, `wait_for` can lose a cancellation
+                await wait_for_pending(self.lifecycle.registered)
         except TimeoutError:
             raise ConfigError(
                 f"this broker could not register with a controller in {timeout_ms} ms "
