@@ -41,7 +41,7 @@ CONFIGS = {
     THROTTLE: str(RATE),
     "moldau.balancer.interval.ms": "500",
     "moldau.balancer.heal.after.ms": "5000",
-    "moldau.balancer.traffic.window.ms": "1000",  # the first records come fast, and would raise the throttle
+    "moldau.balancer.traffic.window.ms": "1000",
     "moldau.balancer.tolerance.bytes": "1000000000",  # only the counts decide
     "moldau.balancer.max.disk.percent": "95",  # the nodes share this machine's disk
     "replica.fetch.max.bytes": str(FETCH_BYTES),
@@ -129,6 +129,16 @@ def running_moves(cluster: Cluster) -> set[tuple[str, int, int | None]]:
     return set()
 
 
+def is_traffic_low(cluster: Cluster) -> bool:
+    """The traffic of moving partitions is added to the throttle."""
+    with connect(cluster) as brokers:
+        status = balancer_status(brokers)
+    assert status is not None
+    # All first records are reported, and then their rate has faded.
+    stored = len(PARTITIONS) * AHEAD * 1000
+    return all((node.bytes or 0) > 1.2 * stored and (node.traffic or 0) < RATE / 5 for node in status.brokers)
+
+
 def set_throttle(cluster: Cluster, rate: int) -> None:
     with connect(cluster) as brokers:
         alter_broker_configs(brokers, None, {THROTTLE: str(rate)})
@@ -155,6 +165,7 @@ def test_a_new_node_gets_its_share_and_a_killed_controller_is_replaced_under_loa
             make_topic(cluster.bootstrap, TRIPLE, 4, replicas=[[1, 2, 3], [2, 3, 1], [3, 1, 2], [1, 3, 2]])
             loads = {topic: pool.submit(load, cluster.bootstrap, topic, ahead[topic], stop) for topic in ahead}
             assert all(event.wait(60) for event in ahead.values())
+            wait_until("the first records no longer count as traffic", lambda: is_traffic_low(cluster))
             probing = pool.submit(probe, cluster, stop_probe)
 
             new = add_broker(cluster, tmp_path / f"node-{NEW}")

@@ -21,7 +21,8 @@ COOLDOWN_MS = 6000
 CLOCK_ERROR_MS = 200  # between any two machines
 DISK_BYTES, DISK_LIMIT, DISK_FILL = 400_000, 0.8, 0.75
 TOLERANCE, TOLERANCE_BYTES = 0.1, 4000
-WORTHWHILE = 0.2  # of the bytes that are copied: what a move must gain to be required
+# A move for bytes is required only if it gains this share of what it copies, and this many bytes.
+WORTHWHILE, WORTHWHILE_BYTES = 0.2, TOLERANCE_BYTES // 4
 FOR_BALANCE = (Goal.DISK, Goal.TOPIC_COUNT, Goal.BYTES, Goal.TRAFFIC, Goal.COUNT)
 
 
@@ -106,9 +107,13 @@ class MoveRules:
             raise Broken(f"the operator's reassignment of {place} was undone: {new.last_move}")
 
     def _check_isr(self, place: Place, old: PartitionImage, new: PartitionImage, image: MetadataImage) -> None:
-        """The same decision may also fence a broker."""
-        live = {broker.id for broker in image.live_brokers()}
-        if len(new.isr) < len(live.intersection(old.isr).difference(old.adding)):
+        """A completed move is compared with the original replicas that are in sync, and any other step with all.
+
+        The same decision may also fence a broker.
+        """
+        in_sync = {broker.id for broker in image.live_brokers()}.intersection(old.isr)
+        target = tuple(id for id in old.replicas if id not in old.removing)
+        if len(new.isr) < min(len(in_sync.difference(old.adding) if new.replicas == target else in_sync), len(target)):
             raise Broken(f"a move lowered the ISR of {place} from {old} to {new}")
 
     def _note_end(self, place: Place, old: PartitionImage, new: PartitionImage) -> None:
@@ -183,7 +188,8 @@ class RestingCluster:
             return False
         returned = [self.sizes[other] for other in self._movable(taker, giver) if other[0] == topic]
         returned += [0] * (self._count(topic, giver) > self._count(topic, taker))
-        return any(min(size - back, gap - size + back) > WORTHWHILE * (size + back) for back in returned)
+        gains = ((min(size - back, gap - size + back), size + back) for back in returned)
+        return any(gain > max(WORTHWHILE * copied, WORTHWHILE_BYTES) for gain, copied in gains)
 
     def _outliers(self) -> set[int]:
         totals = self._totals()

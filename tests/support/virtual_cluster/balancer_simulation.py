@@ -242,10 +242,18 @@ class BalancedWorld(World):
         id = leaving[0]
         self._configure(str(id), "cordoned.log.dirs", "*")
         self.wait("it is cordoned", lambda: (own := self._broker(id)) and not own.accepts_new_replicas)
-        self.wait(f"broker {id} is drained", lambda: self._drain(id))
+        self.wait(f"broker {id} is drained", lambda: self._is_stuck_on(id) or self._drain(id))
+        if self._is_stuck_on(id):
+            self._configure(str(id), "cordoned.log.dirs", None)
+            return
         self.machines.pop(id).stop(power=False)
         self.wait("it is unregistered", lambda: not self._broker(id) or not self.controller().unregister_broker(id))
         self.seen["shrunk"] += 1
+
+    def _is_stuck_on(self, id: int) -> bool:
+        """Whether it has a partition that cannot move until the killed node returns."""
+        leaderless = (state.replicas for state in self.partitions().values() if state.leader == NO_LEADER)
+        return any(id in replicas and not set(self._up()).issuperset(replicas) for replicas in leaderless)
 
     def _drain(self, leaving: int) -> bool:
         controller = self.controller()
