@@ -18,8 +18,8 @@ Moldau's readers pass the origin to the registry, as in `topic=dlq,red-orders@TO
 A stream program stops at a copy whose id means another schema in its own tenant.
 
 Other tools neither read nor write this header. For their dead letters, the origin is the name in
-`__connect.errors.topic` or `__streams.errors.topic`, unless the record's own topic has a subject with the id. Do not
-reuse a share's name while such records are still to be read.
+`__connect.errors.topic`, `__streams.errors.topic` or `__dlq.errors.topic`, unless the record's own topic has a subject
+with the id. Do not reuse a share's name while such records are still to be read.
 
 A copy without any of these headers is read as a record of its new topic, possibly with the wrong schema. It cannot be
 rejected, because a copy of your own record can have the same bytes. Moldau's readers log a warning if the topic has no

@@ -31,7 +31,8 @@ ID_BYTES, GUID_BYTES = 5, 17  # including the first byte
 KEY_HEADER, VALUE_HEADER = "__key_schema_id", "__value_schema_id"
 UNIQUE_IDS_FROM = 1_000_000  # lower ids are imported, so they can mean another schema in another tenant
 ORIGIN_HEADER = "moldau.schema.origin"  # NAME@ID:KEYCRC:VALUECRC, the topic that these bytes were copied from
-ORIGIN_HEADERS = (ORIGIN_HEADER, "__connect.errors.topic", "__streams.errors.topic")  # Kafka's have only the name
+# Kafka's headers have only the name.
+ORIGIN_HEADERS = (ORIGIN_HEADER, "__connect.errors.topic", "__streams.errors.topic", "__dlq.errors.topic")
 ORIGINS_MAX = 4
 TOPIC_SEPARATOR, TOPIC_ID_SEPARATOR = ",", "@"  # no topic has them in its name
 TO_WRITE = "*"  # after a topic that is named for a lookup: the record is yet to be written, so it need not exist

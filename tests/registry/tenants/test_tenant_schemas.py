@@ -497,6 +497,10 @@ def test_a_dead_letter_is_read_with_the_schema_of_its_origin(served: Served) -> 
     assert decoded(served, "root", "blue.dlq", "red-pay") == OF_RED
 
 
+def test_a_share_groups_dead_letter_names_its_origin() -> None:
+    assert schema_topics("dlq.jobs", [("__dlq.errors.topic", b"red-pay")], PAYMENT) == "dlq.jobs,red-pay"
+
+
 def test_a_repaired_dead_letter_is_read_with_the_schema_of_its_new_topic(served: Served) -> None:
     colliding_payments(served)
     assert decoded(served, "blue/admin", "pay", "red-pay") == OF_BLUE
