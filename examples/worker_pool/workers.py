@@ -35,6 +35,7 @@ def work() -> None:
         "group.id": "hashers",
         "share.acknowledgement.mode": "explicit",
         "max.poll.records": 1,  # leave the next batch to another worker
+        "fetch.wait.max.ms": 10,  # brokers are asked in turn, so one without jobs must not hold up the others
     }
     with ShareConsumer(settings) as consumer:  # it is not thread-safe, so each worker has its own
         consumer.subscribe(["files"])
