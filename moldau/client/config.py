@@ -251,7 +251,10 @@ class Connection:
             )
         self.check()
         self._ask_for_brokers()
-        return confluent_kafka.ShareConsumer({**_CONSUMER, **self._settings(extra)})
+        try:
+            return confluent_kafka.ShareConsumer({**_CONSUMER, **self._settings(extra)})
+        except ValueError as error:  # a setting that share consumers do not have
+            raise ConfigError(str(error)) from None
 
     def _settings(self, extra: Mapping[str, Any]) -> dict[str, Any]:
         """Adds a callback for a given or file-based access token: librdkafka accepts one in no other way."""

@@ -111,7 +111,12 @@ def kafka_error(error: BaseException) -> tuple[int, str] | None:
     if library is None or not isinstance(error, library.KafkaException) or not error.args:
         return None
     inner = error.args[0]
-    return (inner.code(), inner.str() or inner.name()) if isinstance(inner, library.KafkaError) else (1, str(inner))
+    if not isinstance(inner, library.KafkaError):
+        return 1, str(inner)
+    text = inner.str() or inner.name()
+    if text.endswith(": "):  # librdkafka appends the broker's message, which may be empty
+        text += library.KafkaError(inner.code()).str()
+    return inner.code(), text
 
 
 def error_text(error: BaseException) -> str:

@@ -143,7 +143,8 @@ class GroupDescription:
 
     Of a share group, `committed` has the start offsets: all records before them are finished. `share_lag` has every
     partition that the group has state for, with its unfinished offsets, or None if the broker does not know them.
-    `offsets_problem` says why some or all of its offsets could not be read.
+    `offsets_problem` says why some or all of its offsets could not be read. `share_configs` has its own configs, or is
+    None if they could not be read.
     """
 
     name: str
@@ -158,6 +159,7 @@ class GroupDescription:
     assignment_epoch: int | None = None
     share_lag: Mapping[PartitionKey, int | None] = field(default_factory=dict)
     offsets_problem: str = ""
+    share_configs: Mapping[str, str] | None = None
 
     @property
     def partitions(self) -> list[PartitionKey]:

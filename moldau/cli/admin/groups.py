@@ -11,16 +11,18 @@ from typing import Any
 
 import click
 
+from moldau.cli.admin.group_retry import retry
 from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.offset_ranges import offset_ranges_of, warn_if_not_milliseconds
 from moldau.cli.common.options import KEY_VALUE, connection_options, connection_options_without_x, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
-from moldau.client.errors import NotFound
-from moldau.client.groups.group_admin import CONSUMER, SHARE
-from moldau.client.groups.group_configs import alter_group_configs, describe_group_configs
-from moldau.client.groups.lag import PartitionLag, unfinished_records, unread_records
+from moldau.client.errors import NotFound, UnsupportedApi
+from moldau.client.groups.group_admin import CONSUMER, SHARE, SHARE_GROUPS_DISABLED
+from moldau.client.groups.group_configs import SHARE_PREFIXES, alter_group_configs, describe_group_configs
+from moldau.client.groups.in_flight import BLOCKED_HINT, blocked_dead_letters
+from moldau.client.groups.lag import PartitionLag, unread_records
 from moldau.client.groups.offset_reset import (
     OffsetBounds,
     OffsetChange,
@@ -35,6 +37,7 @@ from moldau.client.groups.offset_reset import (
 from moldau.client.groups.share_offsets import delete_share_offsets, require_share_groups, reset_share_offsets
 from moldau.client.model import GroupDescription, MemberDescription, PartitionKey
 from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import KafkaError
 from moldau.core.base.text import decode_text
 
 _NO_SHARE_GROUPS = "share groups cannot be read with this login; use PEM files, PLAIN, SCRAM or OAUTHBEARER"
@@ -47,6 +50,9 @@ def group() -> None:
     All commands support the classic group protocol, KIP-848 (group.protocol=consumer) and share groups. A share
     group has a start offset in place of a committed one: all records before it are finished.
     """
+
+
+group.add_command(retry)
 
 
 @group.command("list")
@@ -71,8 +77,9 @@ def describe(connection: Connection, output: str, name: str) -> None:
 
     For a KIP-848 group, it also shows the epochs, and each member's protocol and target assignment.
 
-    A share group's lag counts the records that are waiting or in flight. While some records after the start offset are
-    finished, it can include markers and compacted offsets. In JSON, the start offset is named committed.
+    A share group's lag counts the records that are waiting or in flight, also aborted ones unless the group is
+    read_committed. While some records after the start offset are finished, it can include markers and compacted
+    offsets. In JSON, the start offset is named committed. Dead letters that cannot be written cause a warning.
 
     \b
     Example:
@@ -154,6 +161,7 @@ def reset(connection: Connection, output: str, name: str, **given: Any) -> None:
     missing or does not respond, nothing is changed.
 
     A share group also forgets its acknowledgements and delivery counts: it gets every record from the new offset on.
+    A group that does not exist is created: as a share group with --share, or if it has configs for one.
 
     \b
     Examples:
@@ -164,6 +172,8 @@ def reset(connection: Connection, output: str, name: str, **given: Any) -> None:
         raise CliError("give --to or --from-file", code=Exit.USAGE)
     cluster = Admin(connection)
     committed, shared = _offsets(cluster, name)
+    if shared is None and not committed and _is_configured_share_group(cluster, name):
+        given["share"] = True
     if given["share"] and shared is None:
         _check_new_share_group(connection, cluster, name)
     with usage_errors():
@@ -327,12 +337,24 @@ def _offsets(cluster: Admin, name: str) -> tuple[Mapping[PartitionKey, int], Gro
     """The offsets that a change starts from, and the group if it is a share group."""
     committed = cluster.committed(name)
     shared = None if committed else cluster.share_group(name)
+    if shared and shared.offsets_problem == SHARE_GROUPS_DISABLED:
+        raise CliError(SHARE_GROUPS_DISABLED)
     if shared and shared.offsets_problem:
         raise CliError(
             f"the offsets of share group {name} cannot be read: {shared.offsets_problem}",
             hint="`moldau cluster health` shows partitions without a leader",
         )
     return shared.committed if shared else committed, shared
+
+
+def _is_configured_share_group(cluster: Admin, name: str) -> bool:
+    """Whether the name awaits its first worker. A consumer group of that name would lock the workers out."""
+    with suppress(NotFound):
+        cluster.group(name)
+        return False
+    with suppress(KafkaError, UnsupportedApi):  # the user may not describe configs, or groups have none
+        return cluster.reads_share_groups and any(key.startswith(SHARE_PREFIXES) for key in cluster.group_configs(name))
+    return False
 
 
 def _check_new_share_group(connection: Connection, cluster: Admin, name: str) -> None:
@@ -388,9 +410,7 @@ def group_details(connection: Connection, cluster: Admin, name: str) -> dict[str
     owners = {} if is_shared else item.owners
     keys = sorted({*committed, *item.partitions})
     ends = cluster.offsets(keys, latest=True)
-    unread = unread_records(connection, committed, ends)
-    if is_shared:
-        unread = {key: unfinished_records(count, item.share_lag[key]) for key, count in unread.items()}
+    unread = unread_records(connection, committed, ends, item if is_shared else None)
     offsets = [
         {
             "topic": key[0],
@@ -416,7 +436,16 @@ def group_details(connection: Connection, cluster: Admin, name: str) -> dict[str
         "lag_is_exact": all(count.is_exact for count in unread.values())
         and ends.keys() >= set(keys)
         and not item.offsets_problem,
-        **({"offsets_problem": item.offsets_problem or None} if is_shared else {}),
+        **(_share_details(connection, item) if is_shared else {}),
+    }
+
+
+def _share_details(connection: Connection, item: GroupDescription) -> dict[str, Any]:
+    with BrokerPool(connection) as brokers:
+        blocked = blocked_dead_letters(brokers, [item]).get(item.name, {})
+    return {
+        "offsets_problem": item.offsets_problem or None,
+        "blocked_dead_letters": {_text(key): count for key, count in sorted(blocked.items())},
     }
 
 
@@ -445,6 +474,11 @@ def _has_offline(item: dict[str, Any]) -> bool:
 def _warn_of_unknown_lag(item: dict[str, Any]) -> None:
     if problem := item.get("offsets_problem"):
         message(f"warning: not all offsets of share group {item['name']} could be read: {problem}")
+    if blocked := item.get("blocked_dead_letters"):
+        message(
+            f"warning: share group {item['name']} cannot write {sum(blocked.values())} dead letters, so "
+            f"{', '.join(blocked)} will stall; {BLOCKED_HINT}"
+        )
     parts = (PartitionLag(row["topic"], row["partition"], row["committed"], row["end"]) for row in item["offsets"])
     if places := [f"{part.topic}-{part.partition}" for part in parts if part.is_after_end]:
         message(
@@ -457,6 +491,8 @@ def _group_lines(item: dict[str, Any]) -> Iterator[str]:
     lag = f"{'' if item['lag_is_exact'] else 'at most '}{item['lag']}"
     if _has_offline(item):
         lag = f"{item['lag']} + offline partitions"
+    if item.get("offsets_problem") == SHARE_GROUPS_DISABLED:
+        lag = "unknown"
     epochs = "" if item["epoch"] is None else f"epoch {item['epoch']}  "
     if item["assignment_epoch"] != item["epoch"]:
         epochs += f"assignment of epoch {item['assignment_epoch']}  "

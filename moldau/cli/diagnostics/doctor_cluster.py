@@ -11,6 +11,7 @@ The most common problem is an advertised address that clients cannot reach, so e
 | Log directories | A disk is full or has failed | A broker is fenced |
 | Quorum | | Two voters; a voter does not fetch |
 | Balancer | | It has a problem or is paused; a node is in maintenance |
+| Dead letters | A share group cannot write them | |
 | With `--write` | The record does not arrive; the clocks differ by a minute | The clocks differ by a second |
 """
 
@@ -39,6 +40,8 @@ from moldau.client.diagnostics.replica_health import (
     unclean_election_hint,
 )
 from moldau.client.errors import Unreachable, error_text
+from moldau.client.groups.group_admin import find_share_group, share_groups
+from moldau.client.groups.in_flight import BLOCKED_HINT, blocked_dead_letters
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import MoldauError, some_of
 from moldau.core.placement.config import ENABLE
@@ -109,6 +112,7 @@ def cluster(connection: Connection, *, write: bool) -> Iterator[CheckResult]:
     yield log_dirs(connection)
     yield from controllers(connection)
     yield from balancer(connection)
+    yield from dead_letters(connection)
     if write:
         yield from round_trip(connection)
 
@@ -309,6 +313,20 @@ def voters(replicas: Sequence[QuorumNodeInfo]) -> Iterator[CheckResult]:
     else:
         hint = "the failure of either stops the cluster: add a third with `moldau cluster join --controller HOST:PORT`"
         yield check_result("quorum", text, None if spare else CheckStatus.WARN, hint)
+
+
+def dead_letters(connection: Connection) -> Iterator[CheckResult]:
+    """The share groups that cannot write their dead letters, among those that the user may describe."""
+    try:
+        with BrokerPool(connection.with_timeout_at_most(PROBE_TIMEOUT_S)) as brokers:
+            groups = [find_share_group(brokers, group.name) for group in share_groups(brokers)]
+            blocked = blocked_dead_letters(brokers, filter(None, groups)) if groups else {}
+    except (MoldauError, OSError) as error:
+        yield CheckResult("dead letters", CheckStatus.SKIPPED, str(error))
+        return
+    if blocked:
+        text = f"cannot be written, so these share groups will stall: {some_of(sorted(blocked))}"
+        yield CheckResult("dead letters", CheckStatus.FAIL, text, BLOCKED_HINT)
 
 
 # -- round trip

@@ -216,6 +216,11 @@ def consume(
     prints the rest of the producer's last batch, because returning those records would count as a failed delivery.
     -o, -p, --exit and filters do not apply.
 
+    Unless the output is a regular file, a share group takes one producer's batch at a time, and the next only after a
+    pipe's reader has read it. A pipe cannot tell what its reader has processed: if that exits, as `head` does, the last
+    batch and whatever it had read ahead stay accepted. If printing a batch outlasts its lock, the command stops. For
+    jobs that must not be lost, write a worker.
+
     By default, only the value is printed. A null key or value prints as nothing, and its length is -1. Headers print as
     k=v,k=v. JSON output has the fields topic, partition, offset, timestamp, key, value and headers. Data that is not
     UTF-8 is in key_base64 and value_base64.

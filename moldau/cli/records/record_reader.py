@@ -28,6 +28,9 @@ from moldau.client.consumer.start_offset import StartKind, StartOffset, parse_st
 from moldau.client.consumer.topic_ids import TopicIdWatch
 from moldau.client.diagnostics.connectivity import FailureWatch
 from moldau.client.errors import COORDINATOR_NOT_READY, UNKNOWN_TOPIC, LogDirUnwritable, NotFound
+from moldau.client.groups.group_admin import find_share_group
+from moldau.client.net.authentication import can_log_in
+from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.net.tls_renewal import TlsWatch
 from moldau.core.base.errors import MoldauError
 
@@ -80,6 +83,7 @@ class CliConsumer:
         self._revoked: set[Key] = set()  # partitions revoked while the last batch was collected
 
     def __enter__(self) -> Self:
+        self._check_group_type()
         self._certificates = TlsWatch(self._connection.settings)
         self._consumer = self._make_consumer()
         try:
@@ -145,6 +149,14 @@ class CliConsumer:
             # The partitions were revoked meanwhile: their next owner reads these records again.
             if error.args[0].code() != KafkaError._STATE:
                 raise
+
+    def _check_group_type(self) -> None:
+        if self._group is None or not can_log_in(self._connection.settings):
+            return
+        # The consumer reports an outage or a denial, with a better explanation.
+        with suppress(MoldauError), BrokerPool(self._connection.with_timeout_at_most(_LOOKUP_S)) as brokers:
+            if find_share_group(brokers, self._group):
+                raise CliError(f"{self._group} is a share group", hint="use --share-group, or choose another name")
 
     def _watch_topic_ids(self) -> None:
         """A plain read to the end is short, and is spared the second client."""

@@ -3,35 +3,53 @@
 A record is accepted only after it was printed. Every record that was acquired is printed, also beyond -n: a release
 counts as a delivery, so a few runs would exhaust records that nobody has seen. librdkafka cannot acquire less than a
 producer's batch.
+
+A pipe's reader can stop or be slow at any time. So one batch is acquired at a time, once the last one was read.
 """
 
 from __future__ import annotations
 
+import sys
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING, Self
 
 from confluent_kafka import KafkaError, KafkaException, Message
 
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.output import ClientErrorPrinter, message
+from moldau.cli.records.output_target import is_regular_file, unread_bytes
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.topic_ids import TopicIdWatch
 from moldau.client.diagnostics.connectivity import FailureWatch
-from moldau.client.errors import COORDINATOR_NOT_READY, LogDirUnwritable, NotFound, error_text
+from moldau.client.errors import COORDINATOR_NOT_READY, LogDirUnwritable, NotFound, error_text, kafka_error
 from moldau.client.groups.group_configs import OFFSET_RESET
 from moldau.client.groups.share_offsets import require_share_groups
 from moldau.client.net.authentication import can_log_in
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.net.tls_renewal import TlsWatch
-from moldau.core.base.errors import MoldauError
+from moldau.core.base.errors import ErrorCode, MoldauError
 
 if TYPE_CHECKING:
     from confluent_kafka import ShareConsumer
 
 _POLL_S = 0.2  # also delays Ctrl-C
 _FETCH_WAIT_MS = 100  # closing waits for the fetch in flight
+_SINGLE_FETCH_WAIT_MS = 10  # brokers are asked in turn, so one without records delays every batch
+_PIPE_WAIT_S = 0.002
+# Settings of ordinary consumers, which librdkafka rejects for a share consumer. A client's config file may have them.
+_CONSUMER_ONLY = frozenset(
+    {
+        *("auto.offset.reset", "isolation.level", "enable.auto.commit", "auto.commit.interval.ms"),
+        *("enable.auto.offset.store", "enable.partition.eof", "session.timeout.ms", "heartbeat.interval.ms"),
+        *("group.instance.id", "group.protocol", "group.protocol.type", "group.remote.assignor"),
+        *("partition.assignment.strategy", "queued.min.messages", "queued.max.messages.kbytes"),
+        *("fetch.queue.backoff.ms", "fetch.error.backoff.ms"),
+    }
+)
 _RECOVERABLE = COORDINATOR_NOT_READY | {KafkaError._MAX_POLL_EXCEEDED}
 
 
@@ -43,7 +61,10 @@ class CliShareConsumer:
             raise CliError("--share-group is empty", code=Exit.USAGE)
         self.prepare: Callable[[Message], None] | None = None  # called with each record before it is yielded
         self.on_replaced: Callable[[str], None] = lambda _: None  # called with a topic that was recreated
-        self._connection = connection
+        if ignored := sorted(_CONSUMER_ONLY & connection.settings.keys()):
+            message(f"note: a share group ignores {', '.join(ignored)}; `moldau group alter` changes its own configs")
+        settings = {key: value for key, value in connection.settings.items() if key not in _CONSUMER_ONLY}
+        self._connection = replace(connection, settings=settings)
         self._topics = list(dict.fromkeys(topics))
         self._group = group
         self._count = count
@@ -71,6 +92,9 @@ class CliShareConsumer:
         printed = 0
         while self._count is None or printed < self._count:
             between()
+            if unread_bytes(sys.stdout):
+                time.sleep(_PIPE_WAIT_S)
+                continue
             polled = self._poll()
             batch = self._held = [record for record in polled if record.error() is None]
             if batch:
@@ -84,17 +108,26 @@ class CliShareConsumer:
             message(f"note: {printed} records were printed and accepted, because the broker delivers whole batches")
 
     def accept(self) -> None:
-        """Accept the last batch, and wait for the broker's confirmation."""
+        """Accept the last batch, and wait for the broker's confirmation. Raises CliError if a lock has expired."""
         for record in self._held:
             self._consumer.acknowledge(record)
         results = self._consumer.commit_sync(self._connection.timeout_s)
         self._held = ()
+        expired = []
         for place, error in results.items():
-            if error is not None:
+            if error is not None and _code(error) == ErrorCode.INVALID_RECORD_STATE:
+                expired.append(f"{place.topic}-{place.partition}")
+            elif error is not None:
                 message(
                     f"warning: printed records of {place.topic}-{place.partition} may be delivered again, because "
                     f"their acceptance was not confirmed: {error_text(error)}"
                 )
+        if expired:  # going on would use up the deliveries of these records
+            raise CliError(
+                f"the lock on printed records of {', '.join(expired)} expired before they were accepted, so they "
+                "count as failed deliveries and may be delivered again",
+                hint="write to a file, produce smaller batches, or raise the group's share.record.lock.duration.ms",
+            )
 
     def _check_group(self, cluster: Admin) -> None:
         """Report what would leave the consumer waiting without an explanation."""
@@ -108,17 +141,27 @@ class CliShareConsumer:
         group = cluster.share_group(self._group)
         started = {topic for topic, _ in group.committed} if group else set()
         if new := [topic for topic in self._topics if topic not in started]:
-            message(
-                f"note: {self._group} has not read {', '.join(new)} before. It starts at the end, unless its config "
-                f"{OFFSET_RESET} says otherwise; `moldau group reset` moves it"
-            )
+            self._note_start(cluster, new)
+
+    def _note_start(self, cluster: Admin, topics: Sequence[str]) -> None:
+        """Say so if the group may skip the records that these topics already have."""
+        try:
+            if cluster.group_configs(self._group).get(OFFSET_RESET, "latest").strip().lower() != "latest":
+                return
+            reason = f"because its config {OFFSET_RESET} is latest"
+        except MoldauError:  # the user may not describe configs
+            reason = f"unless its config {OFFSET_RESET} says otherwise"
+        message(
+            f"note: {self._group} has not read {', '.join(topics)} before. It starts at the end, {reason}; "
+            "`moldau group reset` moves it"
+        )
 
     def _subscribed_consumer(self) -> ShareConsumer:
         # The user must not override these: implicit acknowledgements accept records that were not printed.
         fixed = {"group.id": self._group, "share.acknowledgement.mode": "explicit"}
         settings: dict[str, object] = {"error_cb": self._on_error, "fetch.wait.max.ms": _FETCH_WAIT_MS}
-        if self._count is not None:
-            settings["max.poll.records"] = 1
+        if self._count is not None or not is_regular_file(sys.stdout):
+            settings |= {"max.poll.records": 1, "fetch.wait.max.ms": _SINGLE_FETCH_WAIT_MS}
         consumer = self._connection.with_settings(fixed).share_consumer(settings)
         consumer.subscribe(self._topics)
         return consumer
@@ -157,3 +200,7 @@ class CliShareConsumer:
     def _on_error(self, error: KafkaError) -> None:
         self._warnings(error)
         self._trouble(error)
+
+
+def _code(error: KafkaError | KafkaException) -> int:
+    return error.code() if isinstance(error, KafkaError) else (kafka_error(error) or (0,))[0]

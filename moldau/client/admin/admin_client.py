@@ -44,6 +44,7 @@ from moldau.client.diagnostics.connectivity import FailureWatch
 from moldau.client.errors import COORDINATOR_NOT_READY, UNKNOWN_TOPIC, NotFound, OffsetsUnknown, require_offsets
 from moldau.client.groups import group_admin
 from moldau.client.groups.committed_offsets import fetch_committed
+from moldau.client.groups.group_configs import describe_group_configs
 from moldau.client.model import (
     BrokerNode,
     ConfigDescription,
@@ -336,6 +337,11 @@ class Admin:
             return None
         with BrokerPool(self._connection) as brokers:
             return group_admin.find_share_group(brokers, name)
+
+    def group_configs(self, name: str) -> dict[str, str]:
+        """The configs that are set for a group, which need not exist. Raises KafkaError."""
+        with BrokerPool(self._connection) as brokers:
+            return {entry.name: entry.value or "" for entry in describe_group_configs(brokers, name) if entry.own}
 
     def committed(self, group: str) -> dict[PartitionKey, int]:
         """Every offset the group has committed."""

@@ -67,11 +67,14 @@ class RangeScan:
     first: int | None = None
     size: int = 0  # the bytes from the first record on; what precedes it is skipped at any length
     stable: int | None = None  # the last stable offset, as of the last fetch
+    aborted: int = 0  # the records of aborted transactions, which `records` leaves out
+    aborted_before_first: int = 0
+    first_aborted: int | None = None
 
-    def count(self, end: int) -> RecordCount:
+    def count(self, end: int, *, with_aborted: bool = False) -> RecordCount:
         """The records from `start` to `end`."""
         rest = max(0, end - self.reached)
-        return RecordCount(self.records + rest, not rest)
+        return RecordCount(self.records + rest + (self.aborted if with_aborted else 0), not rest)
 
     def take(self, data: PartitionData, end: int) -> None:
         """Add the batches of a fetch at `reached` that begin before `end`. Raises CorruptData."""
@@ -87,6 +90,15 @@ class RangeScan:
                 self.first = offsets[0]
             self.records += len(offsets)
             self.size += batch.size if offsets else 0
+        committed = {batch.base_offset for batch, _ in delivered}
+        for batch in within:
+            if not batch.is_control and batch.base_offset not in committed:
+                offsets = _offsets_in(batch, self.reached, end)
+                if offsets and self.first_aborted is None:
+                    self.first_aborted = offsets[0]
+                self.aborted += len(offsets)
+                if self.first is None or batch.base_offset < self.first:
+                    self.aborted_before_first += len(offsets)
         self.stable = data.last_stable_offset
         if batches:
             self.reached = min(end, batches[-1].next_offset)
@@ -131,12 +143,18 @@ class RecordCounter:
             if scan.reached > max(offset, ends[key]):  # the log was truncated
                 began_s, scan = now_s, RangeScan(key, offset, offset)
             elif scan.first is not None and now_s - began_s > _RECOUNT_S:
-                began_s, scan = now_s, RangeScan(key, offset, max(offset, scan.first))
+                began_s, scan = now_s, _from_first_record(scan, scan.first)
             self._scans[place] = began_s, scan
             if not self._waits or place in former or ends[key] - offset <= _FEW_OFFSETS:
                 due.append((scan, ends[key]))
         _advance(brokers, by_name, due, self._bytes_max, self._bytes_max // _PARTITION_SHARE)
         return {place[1]: replace(scan) for place, (_, scan) in self._scans.items()}
+
+
+def _from_first_record(scan: RangeScan, first: int) -> RangeScan:
+    """A scan that counts again. What precedes the first committed record is not fetched again."""
+    reached = max(scan.start, first)
+    return replace(scan, reached=reached, records=0, first=None, size=0, stable=None, aborted=scan.aborted_before_first)
 
 
 class RecordMeter:

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.declarative.items import GROUP_SETTING, SETTING, TOPIC
-from moldau.client.declarative.planner import DELETE, PlannedChange, dead_letter_topics
-from moldau.client.groups.group_configs import alter_group_configs
+from moldau.client.declarative.planner import CREATE, DELETE, PlannedChange, dead_letter_topics
+from moldau.client.groups.group_configs import ACCEPTS_DEAD_LETTERS, alter_group_configs
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError
 
+_CLEANUP_POLICY = "cleanup.policy"
 _REJECTIONS = (ErrorCode.INVALID_CONFIG, ErrorCode.INVALID_REQUEST, ErrorCode.POLICY_VIOLATION)
 
 
@@ -18,19 +20,46 @@ def group_problems(connection: Connection, changes: Sequence[PlannedChange]) -> 
     """What the broker would reject. It cannot yet check a dead-letter topic that the same plan creates or changes."""
     planned = {change.key.name for change in changes if change.key.kind in (TOPIC, SETTING)}
     groups: dict[str, list[PlannedChange]] = {}
+    problems = []
     for change in changes:
         if change.key.kind == GROUP_SETTING:
-            is_early = not planned.isdisjoint(dead_letter_topics(change.key, change.value))
-            groups.setdefault(change.key.name, []).append(change._replace(sign=DELETE) if is_early else change)
-    problems = []
-    for group_changes in groups.values():
-        try:
-            change_group(connection, group_changes, validate_only=True)
-        except KafkaError as error:
-            if error.code not in _REJECTIONS:
-                raise
-            problems.append(error.message or error.code.name)
-    return problems
+            topics = [topic for topic in dead_letter_topics(change.key, change.value) if topic in planned]
+            if topics:
+                problems.append(_name_problem(connection, change) or _topic_problem(connection, topics[-1], changes))
+            groups.setdefault(change.key.name, []).append(change._replace(sign=DELETE) if topics else change)
+    problems += [_rejection(connection, group_changes) for group_changes in groups.values()]
+    return list(dict.fromkeys(filter(None, problems)))
+
+
+def _rejection(connection: Connection, changes: Sequence[PlannedChange]) -> str:
+    try:
+        change_group(connection, changes, validate_only=True)
+    except KafkaError as error:
+        if error.code not in _REJECTIONS:
+            raise
+        return error.message or error.code.name
+    return ""
+
+
+def _name_problem(connection: Connection, change: PlannedChange) -> str:
+    """The broker's objection to a dead-letter topic, unless it is about the topic's present configs or absence."""
+    rejection = _rejection(connection, [change])
+    return "" if ACCEPTS_DEAD_LETTERS in rejection or _CLEANUP_POLICY in rejection else rejection
+
+
+def _topic_problem(connection: Connection, topic: str, changes: Sequence[PlannedChange]) -> str:
+    """Why a topic cannot take dead letters after the changes, if so."""
+    own = [change for change in changes if change.key.name == topic]
+    is_new = any(change.key.kind == TOPIC and change.sign == CREATE for change in own)
+    configs = {} if is_new else {entry.name: entry.value or "" for entry in Admin(connection).topic_configs(topic)}
+    for change in own:
+        if change.key.kind == SETTING:
+            configs[change.key.part] = "" if change.sign == DELETE else str(change.value)
+    if configs.get(ACCEPTS_DEAD_LETTERS, "").strip().lower() != "true":
+        return f"topic {topic} does not allow dead letters: declare its config {ACCEPTS_DEAD_LETTERS} = true"
+    if "compact" in configs.get(_CLEANUP_POLICY, ""):
+        return f"topic {topic} is compacted, so it cannot take dead letters: declare {_CLEANUP_POLICY} = delete"
+    return ""
 
 
 def change_group(connection: Connection, changes: Sequence[PlannedChange], *, validate_only: bool = False) -> None:

@@ -14,7 +14,8 @@ from typing import Any
 
 from moldau.client.config import Connection
 from moldau.client.errors import COORDINATOR_NOT_READY, NotFound, Unreachable, UnsupportedApi, raise_for_error
-from moldau.client.model import GroupDescription, MemberDescription, PartitionKey
+from moldau.client.groups.group_configs import own_group_configs
+from moldau.client.model import GroupDescription, MemberDescription, PartitionKey, is_authorized
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import GROUP_KEY, BrokerPool, find_coordinator
 from moldau.core.base.errors import ErrorCode
@@ -56,10 +57,14 @@ from moldau.core.protocol.messages.offset_fetch import (
 )
 from moldau.core.protocol.messages.share_group_describe import Assignment as ShareAssignment
 from moldau.core.protocol.messages.share_group_describe import ShareGroupDescribeRequest, ShareGroupDescribeResponse
+from moldau.security.acl import AclOperation
 
 _Results = Iterator[tuple[GroupDescription, int, str | None]]  # with the error code and message
 
 CLASSIC, CONSUMER, SHARE, STREAMS = "classic", "consumer", "share", "streams"
+SHARE_GROUPS_DISABLED = (
+    "share groups are disabled in this cluster: `moldau cluster upgrade --feature share.version=1` enables them"
+)
 # The protocol type of consumers. Other classic groups, such as Connect's workers, have other assignment formats.
 CONSUMER_PROTOCOL_TYPE = "consumer"
 # Request versions that name topics instead of using their ids. OffsetFetch 8 also takes several groups.
@@ -153,10 +158,22 @@ def find_share_group(brokers: BrokerPool, name: str) -> GroupDescription | None:
         if code not in COORDINATOR_NOT_READY:
             break
         time.sleep(COORDINATOR_WAIT_S)
-    if code in (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.UNSUPPORTED_VERSION, ErrorCode.INVALID_GROUP_ID):
+    if code == ErrorCode.UNSUPPORTED_VERSION:
+        return _disabled_share_group(link, node_id, name)
+    if code in (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.INVALID_GROUP_ID):
         return None
     raise_for_error(code, message, resource=f"group {name}")
-    return next(_with_share_offsets(link, {name: group}))
+    return next(_with_share_offsets(link, _with_share_configs(link, {name: group})))
+
+
+def _disabled_share_group(link: BrokerConnection, node_id: int, name: str) -> GroupDescription | None:
+    """After a downgrade of share.version, its groups are listed but cannot be described."""
+    for group in link.ask(ListGroupsRequest(), ListGroupsResponse).groups:
+        if group.group_id == name and group.group_type.lower() == SHARE:
+            return GroupDescription(
+                name, group.group_state.lower(), SHARE, node_id, offsets_problem=SHARE_GROUPS_DISABLED
+            )
+    return None
 
 
 def coordinator_of(brokers: BrokerPool, group: str) -> tuple[BrokerConnection, int]:
@@ -188,7 +205,7 @@ def _describe_listed(
     for name, committed in _committed(link, wanted).items():
         groups[name] = replace(groups[name], committed=committed)
     if shared := {name: group for name, group in groups.items() if group.kind == SHARE}:
-        groups.update((group.name, group) for group in _with_share_offsets(link, shared))
+        groups.update((group.name, group) for group in _with_share_offsets(link, _with_share_configs(link, shared)))
     return groups
 
 
@@ -291,6 +308,13 @@ def _committed(link: BrokerConnection, names: list[str]) -> dict[str, dict[Parti
     }
 
 
+def _with_share_configs(link: BrokerConnection, groups: Mapping[str, GroupDescription]) -> dict[str, GroupDescription]:
+    # A denied request would be audited at every poll.
+    names = [name for name, group in groups.items() if is_authorized(group.operations, AclOperation.DESCRIBE_CONFIGS)]
+    configs = own_group_configs(link, names)
+    return {name: replace(group, share_configs=configs.get(name)) for name, group in groups.items()}
+
+
 def _with_share_offsets(link: BrokerConnection, groups: Mapping[str, GroupDescription]) -> Iterator[GroupDescription]:
     request = DescribeShareGroupOffsetsRequest([DescribeShareGroupOffsetsRequestGroup(name, None) for name in groups])
     try:
@@ -306,6 +330,8 @@ def _with_share_offsets(link: BrokerConnection, groups: Mapping[str, GroupDescri
         lags = {key: part.lag if key in starts and part.lag >= 0 else None for key, part in parts.items()}
         code = group.error_code or next((part.error_code for part in parts.values() if part.error_code), 0)
         problem = ErrorCode(code).name if code else ""
+        if code == ErrorCode.UNSUPPORTED_VERSION:
+            problem = SHARE_GROUPS_DISABLED
         yield replace(groups[group.group_id], committed=starts, share_lag=lags, offsets_problem=problem)
 
 

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 from moldau.client.admin.configs import GROUP_RESOURCE, alter_configs, config_descriptions, describe_configs
 from moldau.client.errors import UnsupportedApi, raise_for_error
 from moldau.client.model import ConfigDescription
+from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import KafkaError
 from moldau.core.protocol.messages.list_config_resources import ListConfigResourcesRequest, ListConfigResourcesResponse
 from moldau.core.protocol.schema import schema_of
 
 OFFSET_RESET = "share.auto.offset.reset"
+ISOLATION_LEVEL = "share.isolation.level"
 DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name"
 DEAD_LETTER_COPY = "errors.deadletterqueue.copy.record.enable"
 ACCEPTS_DEAD_LETTERS = "errors.deadletterqueue.group.enable"  # a config of the topic
@@ -33,6 +35,15 @@ def describe_group_configs(brokers: BrokerPool, group: str) -> list[ConfigDescri
     (result,) = describe_configs(brokers.any, GROUP_RESOURCE, [group], details=True)
     raise_for_error(result.error_code, result.error_message, resource=f"group {group}")
     return config_descriptions(result)
+
+
+def own_group_configs(link: BrokerConnection, groups: Sequence[str]) -> dict[str, dict[str, str]]:
+    """The configs that are set for each group. Groups whose configs the user may not describe are omitted."""
+    return {
+        result.resource_name: {entry.name: entry.value or "" for entry in config_descriptions(result) if entry.own}
+        for result in (describe_configs(link, GROUP_RESOURCE, groups, details=True) if groups else ())
+        if not result.error_code
+    }
 
 
 def alter_group_configs(

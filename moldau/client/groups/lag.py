@@ -1,7 +1,8 @@
 """Consumer lag in records and seconds, for all groups in a few requests.
 
-Transaction markers and aborted records are no lag. Seconds are the age of the oldest unread record. They are estimated
-only for partitions with lag, and cached while the committed offset stays the same.
+Transaction markers are no lag, and aborted records only for a share group that gets them. Seconds are the age of the
+oldest unread record. They are estimated only for partitions with lag, and cached while the committed offset stays the
+same.
 """
 
 from __future__ import annotations
@@ -13,6 +14,8 @@ from moldau.client.admin.metadata import all_topics
 from moldau.client.admin.offsets import list_offsets, partition_offsets
 from moldau.client.config import Connection
 from moldau.client.consumer.record_counts import RangeScan, RecordCount, RecordCounter
+from moldau.client.groups.group_admin import SHARE
+from moldau.client.groups.group_configs import ISOLATION_LEVEL
 from moldau.client.groups.lag_time import record_times
 from moldau.client.model import EARLIEST, LATEST, GroupDescription, PartitionKey, TopicDescription
 from moldau.client.net.authentication import can_log_in
@@ -44,14 +47,17 @@ class PartitionLag:
     no_record_before: int = 0  # the offsets from `committed` to this one are known to have had no records
     is_shared: bool = False  # of a share group, so that records after `committed` may be finished
     share_lag: int | None = None
+    gets_aborted: bool | None = False  # None if unknown
 
     @property
     def count(self) -> RecordCount | None:
         if self.end is None or (self.committed is None and (self.start is None or not self.from_start)):
             return None
         offset = max(self.committed or 0, self.start or 0)
-        unread = (self.scan or RangeScan((self.topic, self.partition), offset, offset)).count(self.end)
-        return unfinished_records(unread, self.share_lag) if self.is_shared else unread
+        scan = self.scan or RangeScan((self.topic, self.partition), offset, offset)
+        if self.is_shared:
+            return unfinished_records(scan, self.end, self.share_lag, self.gets_aborted)
+        return scan.count(self.end)
 
     @property
     def records(self) -> int | None:
@@ -149,7 +155,8 @@ class LagReader:
         waiting = [(key, max(offset, starts.get(key, 0))) for _, key, offset in behind]
         self._scans = self._counter.scan(brokers, topics, waiting, ends)
         self._note_gaps([(key, offset) for _, key, offset in behind], starts)
-        waiting = [(key, _next_record(self._scans[key, offset])) for key, offset in waiting]
+        kinds = {gets_aborted(group) is not False for group in groups.values()}
+        waiting = [(key, _next_record(self._scans[key, offset], kind)) for key, offset in waiting for kind in kinds]
         waiting = [(key, offset) for key, offset in waiting if offset < ends[key]]
         self._times = self._found_times(
             brokers, leaders, list(dict.fromkeys(waiting))[:TIME_LAG_PARTITIONS_MAX], now_ms
@@ -197,8 +204,11 @@ class LagReader:
         is_known = committed is not None or from_start
         scan = self._scans.get((key, max(committed or 0, start or 0))) if is_known else None
         share_lag = group.share_lag.get(key)
-        since_ms = None if scan is None or share_lag == 0 else self._times.get((key, _next_record(scan)))
-        no_record_before = self._no_record_before.get((key, committed or 0), 0)
+        aborted = gets_aborted(group)
+        since_ms = None
+        if scan is not None and share_lag != 0:
+            since_ms = self._times.get((key, _next_record(scan, aborted is not False)))
+        no_record_before = self._no_record_before.get((key, committed or 0), 0) if aborted is False else 0
         return PartitionLag(
             *key,
             committed,
@@ -210,16 +220,20 @@ class LagReader:
             no_record_before,
             key in group.share_lag,
             share_lag,
+            aborted,
         )
 
 
 def unread_records(
-    connection: Connection, committed: Mapping[PartitionKey, int], ends: Mapping[PartitionKey, int]
+    connection: Connection,
+    committed: Mapping[PartitionKey, int],
+    ends: Mapping[PartitionKey, int],
+    share_group: GroupDescription | None = None,
 ) -> dict[PartitionKey, RecordCount]:
     """The records after one group's committed offsets, in the partitions that have an end offset.
 
-    With a login that only librdkafka supports, they are upper bounds. Raises Unreachable, LoginFailed, KafkaError,
-    ConfigError.
+    Of a `share_group`, only the unfinished records count. With a login that only librdkafka supports, they are upper
+    bounds. Raises Unreachable, LoginFailed, KafkaError, ConfigError.
     """
     counts = {key: RecordCount(0) for key in committed if key in ends}
     behind = {key: offset for key, offset in committed.items() if offset < ends.get(key, 0)}
@@ -231,22 +245,39 @@ def unread_records(
         starts = partition_offsets(brokers, {key: node for key, node in leaders.items() if node >= 0}, behind, EARLIEST)
         waiting = [(key, max(offset, starts.get(key, 0))) for key, offset in behind.items()]
         scans = RecordCounter(waits=False).scan(brokers, topics, waiting, ends)
-    return counts | {key: scan.count(ends[key]) for (key, _), scan in scans.items()}
+    if share_group is None:
+        return counts | {key: scan.count(ends[key]) for (key, _), scan in scans.items()}
+    lags, aborted = share_group.share_lag, gets_aborted(share_group)
+    return counts | {
+        key: unfinished_records(scan, ends[key], lags.get(key), aborted) for (key, _), scan in scans.items()
+    }
 
 
-def unfinished_records(after_start: RecordCount, share_lag: int | None) -> RecordCount:
+def gets_aborted(group: GroupDescription) -> bool | None:
+    """Whether aborted records count as the group's lag. None if a share group's configs could not be read."""
+    if group.kind != SHARE:
+        return False
+    if group.share_configs is None:
+        return None
+    return group.share_configs.get(ISOLATION_LEVEL, "").strip().lower() != "read_committed"
+
+
+def unfinished_records(scan: RangeScan, end: int, share_lag: int | None, with_aborted: bool | None) -> RecordCount:
     """A share group's lag in a partition, from the records after its start offset and the lag that the broker reports.
 
     The first includes finished records. The second includes offsets without a record that the group has not reached.
     """
+    after_start = scan.count(end, with_aborted=with_aborted is not False)
     if share_lag is None:
         return RecordCount(after_start.records, is_exact=not after_start.records)
-    return RecordCount(share_lag) if share_lag <= after_start.records else after_start
+    count = RecordCount(share_lag) if share_lag <= after_start.records else after_start
+    return count._replace(is_exact=False) if with_aborted is None and scan.aborted and count.records else count
 
 
-def _next_record(scan: RangeScan) -> int:
+def _next_record(scan: RangeScan, with_aborted: bool = False) -> int:
     """The first offset that has a record, or may have one."""
-    return scan.reached if scan.first is None else scan.first
+    first = scan.reached if scan.first is None else scan.first
+    return min(first, scan.first_aborted) if with_aborted and scan.first_aborted is not None else first
 
 
 def _next_offsets(group: GroupDescription) -> Mapping[PartitionKey, int]:

@@ -8,7 +8,12 @@ from typing import TypeVar
 
 from moldau.client.admin.features import describe_features
 from moldau.client.errors import COORDINATOR_NOT_READY, NotFound, raise_for_error
-from moldau.client.groups.group_admin import COORDINATOR_TRIES, COORDINATOR_WAIT_S, coordinator_of
+from moldau.client.groups.group_admin import (
+    COORDINATOR_TRIES,
+    COORDINATOR_WAIT_S,
+    SHARE_GROUPS_DISABLED,
+    coordinator_of,
+)
 from moldau.client.model import PartitionKey
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode, MoldauError
@@ -35,9 +40,7 @@ def require_share_groups(brokers: BrokerPool) -> None:
     if feature is None:
         raise MoldauError("this cluster does not support share groups: upgrade its brokers (Apache Kafka: to 4.2)")
     if not feature.level:
-        raise MoldauError(
-            f"share groups are disabled in this cluster: `moldau cluster upgrade --feature {FEATURE}=1` enables them"
-        )
+        raise MoldauError(SHARE_GROUPS_DISABLED)
 
 
 def reset_share_offsets(brokers: BrokerPool, group: str, offsets: Mapping[PartitionKey, int]) -> None:

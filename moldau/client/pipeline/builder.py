@@ -11,7 +11,8 @@ from moldau.client.admin.metadata import ClusterState
 from moldau.client.connect_rest import ConnectorStatus, connector_topics, sink_group
 from moldau.client.consumer.record_counts import MeterKey, ReadOffset, RecordCount, total_count
 from moldau.client.groups.group_admin import SHARE
-from moldau.client.groups.lag import SINK_GROUP_PREFIX, unfinished_records
+from moldau.client.groups.group_configs import DEAD_LETTER_TOPIC
+from moldau.client.groups.lag import SINK_GROUP_PREFIX, gets_aborted, unfinished_records
 from moldau.client.model import GroupDescription, PartitionKey
 from moldau.client.pipeline.discovery import (
     MOLDAU_STREAMS,
@@ -32,6 +33,7 @@ from moldau.client.pipeline.model import (
 from moldau.client.pipeline.parts import ConnectStatus, PartStatus
 from moldau.client.pipeline.read_lag import LogExtents
 from moldau.client.pipeline.reports import EXPECTED_DROPS, ConnectorActivity, ProgramReport, ProjectionReport
+from moldau.security.tenants.tenant import NAME_SEPARATOR
 
 RateOf = Callable[[Hashable, int | None], float | None]
 R = TypeVar("R", ProgramReport, ProjectionReport)
@@ -215,6 +217,7 @@ class _GraphBuilder:
                 continue  # such as the group of Kafka Connect's workers
             elif group.kind == SHARE:
                 node = replace(node, detail=f"share group, {members}")
+                self._dead_letters(node, group)
             elif not group.committed and all(topic.startswith("_") for topic in topics_of(group)):
                 continue  # the group in which schema registries elect their leader
             elif self._sample.connect is None and name.startswith(SINK_GROUP_PREFIX):
@@ -222,6 +225,13 @@ class _GraphBuilder:
             if node.id in taken:  # a configured program has the name of another one's group
                 node = replace(node, kind=NodeKind.GROUP)
             self._nodes.append(self._group_reads(node, group))
+
+    def _dead_letters(self, node: PipelineNode, group: GroupDescription) -> None:
+        if topic := (group.share_configs or {}).get(DEAD_LETTER_TOPIC, "").strip():
+            # An operator sees a tenant's group and topic with a prefix, which the config lacks.
+            owner, separator, _ = group.name.partition(NAME_SEPARATOR)
+            prefixed = owner + separator + topic
+            self._writes(node, prefixed if separator and prefixed in self._topics else topic, None, dead_letter=True)
 
     def _group_reads(self, node: PipelineNode, group: GroupDescription) -> PipelineNode:
         return self._reads(node, topics_of(group), group.committed, {}, from_start=node.kind is not NodeKind.GROUP)
@@ -307,7 +317,9 @@ class _GraphBuilder:
         unread, group = self._sample.extents.unread(key, offset), self._sample.groups.get(node.group or "")
         if unread is None or group is None or group.kind != SHARE:
             return unread
-        return unfinished_records(unread, group.share_lag.get(key))
+        extents = self._sample.extents
+        scan = extents.scan(key, offset)
+        return unfinished_records(scan, extents.ends[key], group.share_lag.get(key), gets_aborted(group))
 
     def _writes(self, node: PipelineNode, topic: str, rate: float | None, *, dead_letter: bool = False) -> None:
         if self._link(topic):

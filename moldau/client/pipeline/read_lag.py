@@ -27,10 +27,12 @@ class LogExtents(NamedTuple):
 
     def unread(self, key: PartitionKey, offset: int) -> RecordCount | None:
         """The records from an offset to the end; None if the partition's leader did not respond."""
-        if key not in self.ends:
-            return None
+        return self.scan(key, offset).count(self.ends[key]) if key in self.ends else None
+
+    def scan(self, key: PartitionKey, offset: int) -> RangeScan:
+        """What is known of the records from an offset, or from the log start offset if that is later."""
         offset = max(offset, self.starts.get(key, 0))
-        return (self.scans.get((key, offset)) or RangeScan(key, offset, offset)).count(self.ends[key])
+        return self.scans.get((key, offset)) or RangeScan(key, offset, offset)
 
 
 class ExtentReader:

@@ -19,12 +19,12 @@ from moldau.client.admin.quorum import QuorumInfo, quorum_state
 from moldau.client.consumer.record_counts import MeterKey, RecordMeter
 from moldau.client.errors import Unreachable, UnsupportedApi
 from moldau.client.groups.group_admin import all_groups
+from moldau.client.groups.in_flight import InFlight, records_in_flight
 from moldau.client.groups.lag import GroupLag, LagReader
 from moldau.client.model import LATEST, is_authorized
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.console.auth.cache import CachedValue
 from moldau.console.auth.sessions import ClusterLogin
-from moldau.console.monitoring.in_flight import InFlight, records_in_flight
 from moldau.console.monitoring.internal_topics import all_internal_topics
 from moldau.console.monitoring.trends import TimeSeries, Trends
 from moldau.core.base.errors import KafkaError

@@ -16,9 +16,9 @@ from moldau.client.admin.quorum import QuorumInfo
 from moldau.client.connect_rest import ConnectorStatus
 from moldau.client.diagnostics.balancer_copies import NO_COPIES, Copies, copies_of, lagging_replicas
 from moldau.client.diagnostics.connectivity import FULL_BYTES
+from moldau.client.groups.in_flight import InFlight
 from moldau.client.groups.lag import GroupLag
 from moldau.console.monitoring.cluster_monitor import ClusterSnapshot, disk_name
-from moldau.console.monitoring.in_flight import InFlight
 from moldau.console.monitoring.trends import TrendDirection, Trends
 from moldau.core.base.errors import ErrorCode, some_of
 from moldau.core.placement.status import BalancerStatus

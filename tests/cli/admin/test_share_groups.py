@@ -1,22 +1,31 @@
 """`moldau group`, `consume`, `apply` and the pipeline map with share groups."""
 
+import subprocess
+import sys
+import time
 from contextlib import closing
 
 import confluent_kafka
 import pytest
 
-from moldau.cli.common.errors import Exit
+from moldau.cli.common.errors import Exit, describe_error
+from moldau.cli.diagnostics.doctor_cluster import dead_letters
 from moldau.cli.records.formatters import FormatSink
 from moldau.client.admin import admin_client
+from moldau.client.admin.metadata import cluster_state
 from moldau.client.config import Connection
+from moldau.client.groups.group_admin import all_groups
+from moldau.client.groups.lag import LagReader
+from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.pipeline.monitor import PipelineMonitor
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from moldau.testing.threaded import ThreadedBroker
 from tests.support.cli.commands import Commands
+from tests.support.clients.group_members import wait_until
 from tests.support.coordinators.share_queue import Queue, share_broker
 from tests.support.wire.simple_requests import new_topic
 
-ACCEPT = 1
+ACCEPT, REJECT = 1, 3
 QUICK = {"group.share.heartbeat.interval.ms": "100", "group.share.min.heartbeat.interval.ms": "100"}
 TOPIC = '[topics."dlq.mail".config]\n"errors.deadletterqueue.group.enable" = true\n'
 GROUP = """[groups.mailers.config]
@@ -75,6 +84,7 @@ def test_a_group_is_changed_only_without_members(moldau, queue):
 
 def test_a_consumer_group_is_not_used_as_a_share_group(moldau, queue):
     reset = f"group reset {queue.group} -t {queue.topic.name} --to 0 --yes"
+    moldau(f"group alter {queue.group} --reset share.auto.offset.reset")
     moldau(reset)
     for command in (f"{reset} --share", consume(queue)):
         assert "is a consumer group" in moldau(command, Exit.ERROR)
@@ -195,3 +205,121 @@ def test_an_export_without_the_right_to_list_group_configs_says_so(capsys):
         broker.faults.fail("ListConfigResources", "CLUSTER_AUTHORIZATION_FAILED", times=None)
         assert "group configs are not exported" in moldau("export")
         moldau("export groups", Exit.DENIED)
+
+
+def pipeline(moldau):
+    with closing(PipelineMonitor(Connection.build(moldau.bootstrap, ""), timeout_s=30)) as monitor:
+        return monitor.sample()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("isolation", "lag"), [("read_uncommitted", 3), ("read_committed", 0)])
+def test_aborted_records_are_lag_if_the_group_gets_them(moldau, queue, isolation, lag):
+    queue.configure({"share.isolation.level": isolation})
+    moldau(f"group reset {queue.group} --share -t {queue.topic.name} --to 0 --yes")
+    connection = Connection.build(moldau.bootstrap, "")
+    producer = connection.producer({"transactional.id": queue.group})
+    producer.init_transactions(30)
+    producer.begin_transaction()
+    for _ in range(3):
+        producer.produce(queue.topic.name, b"job")
+    producer.flush(30)
+    producer.abort_transaction(30)
+    wait_until("it is aborted", lambda: moldau.json(f"group describe {queue.group}")["offsets"][0]["end"] == 4)
+    described = moldau.json(f"group describe {queue.group}")
+    assert (described["lag"], described["lag_is_exact"]) == (lag, True)
+    assert [node.lag for node in pipeline(moldau).nodes if node.group == queue.group] == [lag]
+    with BrokerPool(connection) as brokers:
+        state, now_ms = cluster_state(brokers), time.time_ns() // 1_000_000
+        polled = LagReader().read(brokers, state.leaders, all_groups(brokers).groups, now_ms, state.topics)[queue.group]
+    assert polled.records == lag
+    assert polled.seconds(now_ms) is not None
+
+
+def test_a_reset_creates_a_share_group_if_the_name_has_configs_for_one(moldau, queue):
+    moldau(f"group reset {queue.group} -t {queue.topic.name} --to 0 --yes")
+    assert moldau.json(f"group describe {queue.group}")["type"] == "share"
+    assert "use --share-group" in moldau(f"consume {queue.topic.name} -g {queue.group} --exit", Exit.ERROR)
+
+
+def test_share_groups_are_listed_described_and_deleted_after_a_downgrade(capsys):
+    with ThreadedBroker() as broker:
+        moldau = Commands(broker.bootstrap_servers, capsys)
+        moldau(f"group reset shared --share -t {broker.create_topic('t')} --to 0 --yes")
+        moldau("group reset plain -t t --to 0 --yes")
+        moldau("cluster downgrade --feature share.version=0 --yes")
+        assert {row["name"]: row["lag_is_exact"] for row in moldau.json("group lag")} == {
+            "plain": True,
+            "shared": False,
+        }
+        assert "share.version=1" in moldau("group describe shared")
+        assert "share.version=1" in moldau("group reset shared --to 0 --yes", Exit.ERROR)
+        moldau("group delete shared --yes")
+        assert [row["name"] for row in moldau.json("group list")] == ["plain"]
+
+
+def test_settings_of_ordinary_consumers_are_ignored_or_named(moldau, queue):
+    queue.produce(1)
+    settings = "-X auto.offset.reset=earliest -X enable.auto.commit=false -X session.timeout.ms=45000"
+    notes = moldau(f"{consume(queue)} -n 1 {settings}")
+    assert "ignores auto.offset.reset, enable.auto.commit, session.timeout.ms" in notes
+    assert "starts at the end" not in notes
+    assert "topic.blacklist" in moldau(f"{consume(queue)} -n 1 -X topic.blacklist=x", Exit.USAGE)
+
+
+def test_a_denied_fetch_has_a_reason():
+    code = confluent_kafka.KafkaError.TOPIC_AUTHORIZATION_FAILED
+    error = confluent_kafka.KafkaException(confluent_kafka.KafkaError(code, "ShareFetch failed for mail [0]: "))
+    assert "authorization failed" in describe_error(error).message
+
+
+@pytest.mark.slow
+def test_a_pipe_that_is_not_read_takes_one_batch(moldau, queue):
+    queue.produce(*[1] * 20)
+    command = [sys.executable, "-m", "moldau", "consume", queue.topic.name, "--share-group", queue.group]
+    with subprocess.Popen([*command, "-b", moldau.bootstrap], stdout=subprocess.PIPE) as process:
+        try:
+            wait_until("a job is accepted", lambda: (queue.progress() or (0,))[0] > 0)
+            time.sleep(0.5)  # the reader is busy
+            process.stdout.close()
+            process.wait(30)
+        finally:
+            process.kill()
+    assert queue.member().fetch() == [(1, 19, 1)]
+
+
+@pytest.mark.slow
+def test_an_expired_lock_stops_the_command(moldau, queue, monkeypatch):
+    queue.configure({"share.record.lock.duration.ms": "1000"})
+    queue.produce(1, 1)
+    monkeypatch.setattr(FormatSink, "write", lambda *_: time.sleep(2))
+    assert "expired" in moldau(f"{consume(queue)} -n 2", Exit.ERROR)
+
+
+@pytest.mark.parametrize(
+    ("topic", "problem"),
+    [
+        ('[topics."dlq.mail"]\n', "does not allow dead letters"),
+        (TOPIC + '"cleanup.policy" = "compact"\n', "is compacted"),
+        (TOPIC.replace("dlq.mail", "failed"), "must start with"),
+    ],
+)
+def test_nothing_is_applied_if_a_new_topic_cannot_take_dead_letters(moldau, tmp_path, topic, problem):
+    file = tmp_path / "queue.toml"
+    file.write_text("[topics.mail]\n" + topic + (GROUP if "dlq" in topic else GROUP.replace("dlq.mail", "failed")))
+    assert problem in moldau(f"apply -f {file} --yes", Exit.ERROR)
+    assert "mail" not in [row["name"] for row in moldau.json("topic list")]
+
+
+def test_the_dead_letter_topic_is_mapped_and_its_loss_is_reported(moldau, queue):
+    topic = new_topic(queue.wire, name=f"dlq.{queue.group}", errors_deadletterqueue_group_enable="true").name
+    queue.configure({"errors.deadletterqueue.topic.name": topic})
+    queue.produce(1)
+    member = queue.member()
+    member.fetch()
+    assert any(edge.dead_letter and edge.target.endswith(topic) for edge in pipeline(moldau).edges)
+    moldau(f"topic delete {topic} --yes")
+    member.acknowledge(0, 0, REJECT)
+    assert "cannot write 1 dead letters" in moldau(f"group describe {queue.group}")
+    (finding,) = dead_letters(Connection.build(moldau.bootstrap, ""))
+    assert queue.group in finding.found

@@ -6,8 +6,8 @@ import pytest
 
 from moldau.client.admin import acls
 from moldau.client.groups.group_admin import one_group
+from moldau.client.groups.in_flight import records_in_flight
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.console.monitoring.in_flight import records_in_flight
 from moldau.core.coordinators.share.in_flight import ACCEPT, REJECT
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from moldau.security import acl_text

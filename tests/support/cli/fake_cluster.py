@@ -95,6 +95,11 @@ class FakeCluster:
             raise NotFound(f"group {name} does not exist")
         return GroupDescription("billing", "stable", "classic", 1, "range", (member,))
 
+    reads_share_groups = True
+
+    def group_configs(self, name: str) -> dict[str, str]:
+        return {}
+
     def share_groups(self) -> list[GroupDescription]:
         return []
 

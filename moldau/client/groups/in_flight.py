@@ -6,8 +6,10 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
+from moldau.client.admin.metadata import all_topics
 from moldau.client.errors import Unreachable, UnsupportedApi
 from moldau.client.groups.group_admin import GROUPS_MAX, SHARE
+from moldau.client.groups.group_configs import ACCEPTS_DEAD_LETTERS
 from moldau.client.model import GroupDescription, PartitionKey
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.batching import batched
@@ -17,6 +19,8 @@ from moldau.core.protocol.messages.describe_share_group_offsets import (
     DescribeShareGroupOffsetsRequestTopic,
     DescribeShareGroupOffsetsResponse,
 )
+
+BLOCKED_HINT = f"check that the dead-letter topic exists, has {ACCEPTS_DEAD_LETTERS}=true and can be written"
 
 
 class InFlight(NamedTuple):
@@ -45,6 +49,13 @@ def records_in_flight(
             for some in batched(led.items(), GROUPS_MAX):
                 _add(brokers.node(leader).ask(_request(some), DescribeShareGroupOffsetsResponse), result)
     return result
+
+
+def blocked_dead_letters(brokers: BrokerPool, groups: Iterable[GroupDescription]) -> dict[str, dict[PartitionKey, int]]:
+    """The dead letters that cannot be written, by share group and partition. Groups without any are omitted."""
+    topics = all_topics(brokers).values()
+    leaders = {(topic.name, part.id): part.leader for topic in topics for part in topic.partitions if part.leader >= 0}
+    return {name: held.blocked for name, held in records_in_flight(brokers, leaders, groups).items() if held.blocked}
 
 
 def _request(groups: Iterable[tuple[str, dict[str, list[int]]]]) -> DescribeShareGroupOffsetsRequest:

@@ -1,0 +1,81 @@
+"""`moldau group retry`: queues the jobs of a share group's dead letters again."""
+
+from __future__ import annotations
+
+from contextlib import closing, suppress
+
+import click
+
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.options import connection_options, output_option
+from moldau.cli.common.output import emit_rows, message
+from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.tenants import TenantsUnsupported, list_tenants
+from moldau.client.config import Connection
+from moldau.client.groups.dead_letter_retry import DeadLetterRetry, RetryResult
+from moldau.client.groups.group_configs import DEAD_LETTER_TOPIC
+from moldau.core.base.errors import KafkaError
+from moldau.security.tenants.tenant import NAME_SEPARATOR
+
+
+@click.command()
+@click.argument("name")
+@click.option(
+    "--from", "topic", metavar="TOPIC", help="The dead-letter topic.  [default: the one in the group's config]"
+)
+@click.option("--dry-run", is_flag=True, help="Show what would be queued and change nothing.")
+@connection_options
+@output_option
+def retry(connection: Connection, output: str, name: str, topic: str | None, dry_run: bool) -> None:
+    """Queue the jobs of a share group's dead letters again.
+
+    Each job is appended to the topic and partition that it came from, without the __dlq.errors.* headers. So every
+    other group that reads this topic gets the job again too. Dead letters of other groups are skipped.
+
+    If a dead letter has no copy of its job, the original is read. A job that cannot be recovered is reported once, and
+    the exit code is 1. A job that cannot be written stops the command, and the next run continues with it.
+
+    The consumer group NAME-moldau-retry stores the progress after the jobs are written. A job can be queued twice after
+    a crash, by two runs at once, or if that group's offsets have expired. The command needs READ on that group and on
+    the dead-letter topic, and READ and WRITE on the jobs' topics.
+
+    \b
+    Example:
+      moldau group retry mailers --dry-run
+    """
+    prefix = _tenant_prefix(connection, name)
+    topic = topic or prefix + _dead_letter_topic(connection, name)
+    results: list[RetryResult] = []
+    try:
+        with DeadLetterRetry(connection, name, prefix, dry_run=dry_run) as retrier, closing(retrier.run(topic)) as run:
+            for result in run:
+                results.append(result)
+                if result.problem:
+                    message(f"warning: the job of {result.letter} cannot be recovered: {result.problem}")
+    finally:
+        lost = sum(bool(result.problem) for result in results)
+        if queued := len(results) - lost:
+            verb = "would queue" if dry_run else "queued"
+            message(f"{verb} {queued} jobs again; other groups that read their topics get them too")
+    rows = [{"dead_letter": row.letter, "source": row.source, "problem": row.problem or None} for row in results]
+    emit_rows(output, ("dead_letter", "source", "problem"), rows)
+    if lost:
+        raise CliError(f"{lost} jobs cannot be recovered", hint=f"their dead letters stay in {topic}")
+    if not results:
+        message(f"{topic} has no new dead letters of group {name}")
+
+
+def _dead_letter_topic(connection: Connection, group: str) -> str:
+    if topic := Admin(connection).group_configs(group).get(DEAD_LETTER_TOPIC, "").strip():
+        return topic
+    raise CliError(f"group {group} has no dead-letter topic", code=Exit.NOT_FOUND, hint="name one with --from TOPIC")
+
+
+def _tenant_prefix(connection: Connection, group: str) -> str:
+    """The prefix of the tenant that owns the group, for an operator. A tenant's own names have none."""
+    owner, separator, _ = group.partition(NAME_SEPARATOR)
+    if separator and not connection.tenant:
+        with suppress(TenantsUnsupported, KafkaError):  # the user is not an operator
+            if any(tenant.name == owner for tenant in list_tenants(connection)):
+                return owner + separator
+    return ""

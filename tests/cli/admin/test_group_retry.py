@@ -1,0 +1,120 @@
+"""`moldau group retry`."""
+
+import pytest
+
+from moldau.cli.common.errors import Exit
+from moldau.client.config import Connection
+from moldau.core.coordinators.share.in_flight import REJECT
+from tests.support.cli.commands import Commands
+from tests.support.coordinators.share_queue import SETTINGS, Queue, share_broker
+from tests.support.security.user_queue import UserQueue
+from tests.support.tenants import tenant_broker
+from tests.support.wire.simple_requests import new_topic
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def broker(tmp_path_factory):
+    with share_broker(tmp_path_factory.mktemp("broker")) as running:
+        yield running
+
+
+@pytest.fixture
+def moldau(broker, capsys):
+    return Commands(f"127.0.0.1:{broker.port}", capsys)
+
+
+@pytest.fixture
+def queue(broker):
+    with Queue(broker) as made:
+        made.letters = new_topic(made.wire, name=f"dlq.{made.group}", errors_deadletterqueue_group_enable="true").name
+        made.configure({"errors.deadletterqueue.topic.name": made.letters})
+        yield made
+
+
+def reject(queue, last, partition=0):
+    member = queue.member(partition)
+    member.fetch()
+    assert member.acknowledge(0, last, REJECT) == 0
+    member.leave()
+
+
+def write(moldau, topic, value, headers):
+    producer = Connection.build(moldau.bootstrap, "").producer({})
+    producer.produce(topic, value, headers=headers)
+    assert producer.flush(30) == 0
+
+
+def letter_headers(group, topic, offset=0):
+    context = {"group": group, "topic": topic, "partition": "0", "offset": str(offset)}
+    return {f"__dlq.errors.{name}": text for name, text in context.items()}
+
+
+def records(moldau, topic, form="%p:%v:%h"):
+    moldau(f"consume {topic} --exit -f '{form} '")
+    return moldau.out.split()
+
+
+@pytest.mark.parametrize("copy", ["true", "false"])
+def test_jobs_return_once_to_their_topic_and_partition(moldau, queue, copy):
+    queue.configure({"errors.deadletterqueue.copy.record.enable": copy})
+    first = queue.topic.name
+    write(moldau, first, b"job", {"trace": "7"})
+    reject(queue, 0)
+    queue.topic = new_topic(queue.wire, 3)
+    queue.produce(2, partition=2)
+    reject(queue, 1, partition=2)
+    write(moldau, queue.letters, b"foreign", letter_headers("another", first))
+
+    assert "would queue 3 jobs" in moldau(f"group retry {queue.group} --dry-run")
+    assert len(records(moldau, first)) == 1
+    assert "other groups" in moldau(f"group retry {queue.group}")
+    assert "no new dead letters" in moldau(f"group retry {queue.group}")
+    assert records(moldau, first) == ["0:job:trace=7"] * 2
+    assert records(moldau, queue.topic.name) == ["2:job-0:", "2:job-1:"] * 2
+
+
+def test_jobs_that_cannot_be_recovered_are_reported_and_not_queued(moldau, queue):
+    queue.produce(1, 1)
+    reject(queue, 1)
+    moldau(f"topic trim {queue.topic.name} --before 1 --yes")
+    write(moldau, queue.letters, b"job", letter_headers(queue.group, "gone"))
+    write(moldau, queue.letters, b"job", letter_headers(queue.group, queue.topic.name, "x"))
+    messages = moldau(f"group retry {queue.group}", Exit.ERROR)
+    for text in ("original was deleted", "does not exist", "do not name a record", "3 jobs cannot be recovered"):
+        assert text in messages
+    assert records(moldau, queue.topic.name, "%o:%v") == ["1:job-0", "2:job-0"]
+
+
+def test_a_record_of_a_recreated_topic_is_not_taken_for_the_original(moldau, queue):
+    producer = Connection.build(moldau.bootstrap, "").producer({})
+    producer.produce(queue.letters, None, headers=letter_headers(queue.group, queue.topic.name), timestamp=1000)
+    producer.flush(30)
+    write(moldau, queue.topic.name, b"unrelated", {})
+    assert "is newer" in moldau(f"group retry {queue.group}", Exit.ERROR)
+
+
+def test_the_next_run_continues_with_a_job_that_was_not_written(moldau, queue):
+    for value in (b"a", b"b" * 2000, b"c"):
+        write(moldau, queue.letters, value, letter_headers(queue.group, queue.topic.name))
+    moldau(f"topic alter {queue.topic.name} --set max.message.bytes=1000")
+    assert "cannot be written" in moldau(f"group retry {queue.group}", Exit.ERROR)
+    moldau(f"topic alter {queue.topic.name} --set max.message.bytes=10000")
+    moldau(f"group retry {queue.group}")
+    assert records(moldau, queue.topic.name, "%V") == ["1", "2000", "1"]
+
+
+def test_a_tenant_and_the_operator_retry_the_tenants_jobs(tmp_path, capsys):
+    with tenant_broker(tmp_path, SETTINGS, ("red",)) as site, UserQueue(site, "red/admin") as queue:
+        queue.add_dead_letter_topic()
+        member = queue.member()
+        for offset, (user, prefix) in enumerate([("red/admin", ""), ("root", "red.")]):
+            if not offset:
+                queue.produce(b"job")
+            member.fetch()
+            assert member.acknowledge(offset, offset, REJECT) == 0
+            connection = site.connection(user)
+            login = " ".join(f"-X {key}={value}" for key, value in connection.settings.items())
+            rows = Commands(connection.bootstrap, capsys).json(f"group retry {prefix}{queue.group} {login}")
+            assert [row["source"] for row in rows] == [f"{prefix}{queue.topic.name}-0@{offset}"]
