@@ -59,6 +59,7 @@ class LogBatch(NamedTuple):
     position: int = 0
     end_position: int = 0
     is_aborted: bool = False  # only set for a read_committed group
+    is_empty: bool = False  # a transaction marker, or emptied by compaction
 
 
 class Demand(NamedTuple):
@@ -157,6 +158,11 @@ class InFlightRecords:
                 for run in self._isolate(batch.first, batch.last):
                     if run.state == AVAILABLE:
                         self._finish(run, ARCHIVED)
+        if chosen and not _has_records(chosen, batches):
+            # librdkafka does not acknowledge a response without records, so their locks would hold up the partition.
+            for run in [run for first, last in chosen for run in self._isolate(first, last)]:
+                if run.state == AVAILABLE:
+                    self._finish(run, ARCHIVED)
         acquired: list[AcquiredRecords] = []
         previous = None
         for first, last in chosen:
@@ -264,6 +270,9 @@ class InFlightRecords:
         if not self.settings.share_renew_acknowledge_enable and RENEW in batch.acknowledge_types:
             return _invalid("Renewing acquisition locks is not enabled for the group.")
         return None
+
+    def holds_locks(self, member_id: str) -> bool:
+        return any(run.state == ACQUIRED and run.member_id == member_id for run in self._runs)
 
     def release_all(self, member_id: str) -> None:
         """The member's session has ended."""
@@ -411,6 +420,15 @@ def by_type(batch: Acknowledgement) -> Iterator[tuple[int, int, int]]:
         size = len(list(same))
         yield first, first + size - 1, kind
         first += size
+
+
+def _has_records(ranges: Sequence[tuple[int, int]], batches: Sequence[LogBatch]) -> bool:
+    for batch in batches:
+        if not (batch.is_empty or batch.is_aborted):
+            for first, last in ranges:
+                if first <= batch.last and batch.first <= last:
+                    return True
+    return False
 
 
 def _size(runs: Iterable[_Run]) -> int:

@@ -17,7 +17,8 @@ from moldau.core.metadata.features import moldau_controllers
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
 from moldau.core.metadata.topics.placement_constraints import DEAD_LETTER_PREFIX, is_moldau_broker
 from moldau.core.metadata.topics.topic_names import topic_name_problem
-from moldau.security.tenants.tenant import owner_of
+from moldau.core.protocol.stored.metadata import ConfigRecord
+from moldau.security.tenants.tenant import Tenant, owner_of
 
 ENABLE = "errors.deadletterqueue.group.enable"
 TOPIC = "errors.deadletterqueue.topic.name"
@@ -68,13 +69,14 @@ class DeadLetterPolicy(NamedTuple):
         changed = {key: text.strip() for key, text in settings.items() if text != before.get(key)}
         problem = mixed_cluster_problem(self.image, changed, self.voters)
         name = changed.get(TOPIC) if kind == ResourceType.GROUP else None
-        if problem is None and name and (reason := self.target_problem(resource, name)):
+        if problem is None and name and (reason := self.target_problem(resource, name, self.config.name_prefix)):
             problem = f"Invalid value for {TOPIC}: {reason}"
         return None if problem is None else Refusal(ErrorCode.INVALID_CONFIG, problem)
 
-    def target_problem(self, group_id: str, name: str) -> str | None:
+    def target_problem(self, group_id: str, name: str, prefix: str = "") -> str | None:
         """Why a group cannot write dead letters to the topic that its tenant knows as `name`, or None.
 
+        `prefix` is required only of a new setting: the kept topic of a deleted tenant starts with the tenant's name.
         Messages have the stored name. A tenant's responses are mapped to its own.
         """
         tenant = owner_of(self.image.tenants, group_id)
@@ -83,8 +85,8 @@ class DeadLetterPolicy(NamedTuple):
             return problem
         if name.startswith("__"):
             return "the name starts with '__', which is reserved for internal topics"
-        if not name.startswith(self.config.name_prefix):
-            return f"the name must start with '{self.config.name_prefix}' ({NAME_PREFIX})"
+        if not name.startswith(prefix):
+            return f"the name must start with '{prefix}' ({NAME_PREFIX})"
         if owner_of(self.image.tenants, stored) is not tenant or (tenant and tenant.stored_topic(name) != stored):
             return f"the topic {stored} has another owner than the group. Choose another name"
         if stored not in self.image.topics_by_name:
@@ -96,6 +98,17 @@ class DeadLetterPolicy(NamedTuple):
         if not config.takes_dead_letters:
             return f"{stored} does not allow dead letters. Run: moldau topic alter {stored} --set {ENABLE}=true"
         return None
+
+
+def records_for_kept_groups(image: MetadataImage, tenant: Tenant) -> list[ConfigRecord]:
+    """Give the groups of a tenant that is deleted with its data kept the full names of their dead-letter topics."""
+    return [
+        ConfigRecord(ResourceType.GROUP, group_id, TOPIC, tenant.prefix + name)
+        for (kind, group_id), settings in image.configs.items()
+        if kind == ResourceType.GROUP
+        and group_id.startswith(tenant.prefix)
+        and (name := settings.get(TOPIC, "").strip())
+    ]
 
 
 def mixed_cluster_problem(image: MetadataImage, keys: Iterable[str], voters: Collection[int] = ()) -> str | None:

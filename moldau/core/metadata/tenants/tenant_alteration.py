@@ -25,6 +25,7 @@ from moldau.core.metadata.configs.config_alteration import (
     ConfigChange,
     apply_alteration,
 )
+from moldau.core.metadata.configs.dead_letters import records_for_kept_groups
 from moldau.core.metadata.decision import Decision, MetadataRecord
 from moldau.core.metadata.features import controllers_with_tenants
 from moldau.core.metadata.image.metadata_image import CLUSTER_DEFAULT, NO_LEADER, MetadataImage, ResourceType
@@ -184,6 +185,8 @@ def _decide_deletion(image: MetadataImage, name: str, *, keep_data: bool) -> Dec
     if len(records) > OPERATIONS_MAX:
         text = f"Tenant {name} is too large for one request: repeat it."
         return Decision(records[:OPERATIONS_MAX], [Refusal(ErrorCode.THROTTLING_QUOTA_EXCEEDED, text)])
+    if keep_data and name in image.tenants:
+        records += records_for_kept_groups(image, image.tenants[name])
     records += [_remember_deletion(image, name), *_changes(name, settings, {})]
     if len(image.tenants) == 1:
         records.append(FeatureLevelRecord(name=TENANT_VERSION, feature_level=0))

@@ -6,6 +6,7 @@ from moldau.core.protocol.schema import (
     EXTENSION_TAGS_FROM,
     array,
     boolean,
+    int8,
     int16,
     int32,
     int64,
@@ -14,6 +15,8 @@ from moldau.core.protocol.schema import (
     struct,
     uuid,
 )
+
+STATE_CREATED, STATE_CHANGED = 1, 2  # notices to the leader of the partitions
 
 
 @struct
@@ -32,7 +35,8 @@ class ReadStateSummaryData:
 class ReadShareGroupStateSummaryRequest:
     group_id: str = string()
     topics: list[ReadStateSummaryData] = array(ReadStateSummaryData)
-    wants_backup_age: bool = boolean(tag=EXTENSION_TAGS_FROM)  # Apache Kafka skips the field
+    wants_backup_age: bool = boolean(tag=EXTENSION_TAGS_FROM)  # Apache Kafka skips these two
+    notice: int = int8(tag=EXTENSION_TAGS_FROM + 1)
 
 
 @struct

@@ -7,11 +7,14 @@ Extension: with the tagged field 10000, a leader returns the records in flight o
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import TypeAlias
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
+from moldau.core.coordinators.group.share import topic_state
 from moldau.core.coordinators.group.share.group import ShareGroup
+from moldau.core.coordinators.group.share.topic_state import TopicIdPartition
 from moldau.core.coordinators.pending_results import gather_pending, map_pending, when_complete, with_weight
 from moldau.core.coordinators.share.operations import SUMMARIZE
 from moldau.core.coordinators.share.state import ACQUIRED, UNSET, SharePartitionKey
@@ -75,7 +78,12 @@ def _group(ctx: RequestContext, asked: messages.DescribeShareGroupOffsetsRequest
 
     def describe_all(group: ShareGroup | Refusal) -> None:
         if not isinstance(group, Refusal):
-            _describe(ctx, group_id, [topic[1:] for topic in named_partitions(ctx, group.initialized)], result)
+            added = topic_state.added(group, ctx.image)
+            partitions = {topic_id: group.initialized.get(topic_id, frozenset()) for topic_id, _ in added}
+            for topic_id, index in added:
+                partitions[topic_id] |= {index}
+            wanted = [topic[1:] for topic in named_partitions(ctx, {**group.initialized, **partitions})]
+            _describe(ctx, group_id, wanted, result, added)
         elif group.code is ErrorCode.GROUP_ID_NOT_FOUND:
             result.complete(Group(group_id))
         else:
@@ -90,7 +98,14 @@ def _group(ctx: RequestContext, asked: messages.DescribeShareGroupOffsetsRequest
     return result
 
 
-def _describe(ctx: RequestContext, group_id: str, wanted: list[tuple[str, list[int]]], result: Pending[Group]) -> None:
+def _describe(
+    ctx: RequestContext,
+    group_id: str,
+    wanted: list[tuple[str, list[int]]],
+    result: Pending[Group],
+    added: Collection[TopicIdPartition] = (),
+) -> None:
+    """`added` have no state yet, and will start at 0."""
     group = Group(group_id)
     existing: dict[MetricsPartition, Part] = {}
     for name, indexes in wanted:
@@ -107,6 +122,8 @@ def _describe(ctx: RequestContext, group_id: str, wanted: list[tuple[str, list[i
         def respond(ends: dict[MetricsPartition, int]) -> None:
             for (place, part), state in zip(existing.items(), states, strict=True):
                 local = ctx.replicas.get(place.topic, place.partition)
+                if place[1:] in added:
+                    state.start_offset = state.delivery_complete_count = 0
                 _fill_in(part, state, ends.get(place) if local is None else local.high_watermark)
             result.complete(group)
 

@@ -2,8 +2,8 @@
 
 InitializeShareGroupState v0, ReadShareGroupState v0, WriteShareGroupState v0-1, DeleteShareGroupState v0, and
 ReadShareGroupStateSummary v0-1. v1: the number of finished records, for the lag.
-Deviations: a write never lowers the start offset or reopens a finished record, and needs the exact state epoch. A
-tagged field of ReadShareGroupStateSummary asks when a backup last took the state.
+Deviations: a write never lowers the start offset or reopens a finished record, and needs the exact state epoch.
+Tagged fields of ReadShareGroupStateSummary ask when a backup last took the state, or tell a leader of a change.
 """
 
 from __future__ import annotations
@@ -22,6 +22,9 @@ from moldau.core.server.dispatch.context import RequestContext
 def share_group_state(operation: StateOperation, ctx: RequestContext, request: Any, version: int) -> Any:
     if operation is SUMMARIZE and request.wants_backup_age:
         return operation.response(backup_age_ms=ctx.services.share.backups.age_ms())
+    if operation is SUMMARIZE and request.notice:
+        ctx.services.share.notices.receive(request)
+        return operation.response()
     if not request.group_id or not all(topic.partitions for topic in request.topics):
         return operation.response()
     coordinator = ctx.services.share.coordinator

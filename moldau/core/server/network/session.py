@@ -486,7 +486,9 @@ class ClientSession(asyncio.BufferedProtocol):
                 return "its request arrives too slowly while other connections wait for memory"
         if self._finishing and silent_ms > stall_ms:
             return "it did not read its last responses"
-        return "it was idle for longer than connections.max.idle.ms" if 0 <= idle_ms < silent_ms else ""
+        # Closing it would hand the records of a busy share consumer to another one.
+        is_idle = 0 <= idle_ms < silent_ms and not self._connections.services.share.sessions.holds_locks(self._ctx)
+        return "it was idle for longer than connections.max.idle.ms" if is_idle else ""
 
     def close(self) -> None:
         """Close the connection without waiting for pending responses."""

@@ -118,7 +118,8 @@ class BatchReader:
                 transaction.first_offset <= base <= transaction.last_offset
                 for transaction in by_producer.get(RecordBatch(data, position).producer_id, ())
             )
-            batches.append(LogBatch(base, base + header[LAST_OFFSET_DELTA], position, needed, is_aborted))
+            is_empty = bool(header[ATTRIBUTES] & CONTROL) or needed == position + HEADER_SIZE
+            batches.append(LogBatch(base, base + header[LAST_OFFSET_DELTA], position, needed, is_aborted, is_empty))
             position, needed = needed, needed + HEADER_SIZE
             if batches[-1].last >= last:
                 break

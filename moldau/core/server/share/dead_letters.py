@@ -66,6 +66,7 @@ class DeadLetterQueue:
         self._reader = BatchReader(partition, pool, on_progress)
         self._on_progress = on_progress
         self._is_writing = False
+        self._warned_of: set[str] = set()
         self._retry_at_ms = 0
         self._failing_since_ms: int | None = None
 
@@ -151,12 +152,20 @@ class DeadLetterQueue:
                     continue
                 if not copy:
                     yield make(reason, None)
-                elif isinstance(original, str):
-                    yield make(f"{reason} {original}", None)
-                elif _size(letter := make(reason, original)) <= to.max_bytes:
+                elif not isinstance(original, str) and _size(letter := make(reason, original)) <= to.max_bytes:
                     yield letter
                 else:
-                    yield make(f"{reason} {TOO_LARGE}", None)
+                    why = original if isinstance(original, str) else TOO_LARGE
+                    self._warn_of_missing_copy(offset, why)
+                    yield make(f"{reason} {why}", None)
+
+    def _warn_of_missing_copy(self, offset: int, why: str) -> None:
+        if why not in self._warned_of:
+            self._warned_of.add(why)
+            log.warning(
+                "share group %r, %s-%d: the dead letter of offset %d has no copy. %s",
+                *(self._key.group_id, self._partition.topic, self._key.partition, offset, why),
+            )
 
     def _letter(self, to: Destination, offset: int, deliveries: int, reason: str, original: Record | None) -> Record:
         context = {

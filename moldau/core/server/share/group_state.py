@@ -22,6 +22,8 @@ from moldau.core.coordinators.share.state import LogEpoch, SharePartitionKey
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.protocol.messages import delete_share_group_state as delete
 from moldau.core.protocol.messages import initialize_share_group_state as initialize
+from moldau.core.protocol.messages.read_share_group_state_summary import STATE_CHANGED, STATE_CREATED
+from moldau.core.server.share.leader_notices import LeaderNotices
 from moldau.core.server.share.persister import StatePersister, refusal_of
 
 log = logging.getLogger("moldau.groups")
@@ -34,9 +36,10 @@ _BUSY = Refusal(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, "The group's offsets are
 
 
 class ShareGroupStates:
-    def __init__(self, groups: GroupCoordinator, persister: StatePersister) -> None:
+    def __init__(self, groups: GroupCoordinator, persister: StatePersister, notices: LeaderNotices) -> None:
         self._groups = groups
         self._persister = persister
+        self._notices = notices
         self._busy: set[str] = set()
 
     def initialize(self, group_id: str) -> None:
@@ -52,7 +55,7 @@ class ShareGroupStates:
                     heartbeats.bump_epoch(draft, image)
             _end_initializing(draft, image, results)
 
-        self._change(group_id, INITIALIZE, begin, end)
+        self._change(group_id, INITIALIZE, begin, end, notice=STATE_CREATED)
 
     def alter(self, group_id: str, offsets: StartOffsets) -> Pending[Results | Refusal]:
         """Set start offsets of existing partitions in an empty or new group."""
@@ -104,6 +107,7 @@ class ShareGroupStates:
         end: Callable[[ShareGroup, MetadataImage, Results], Refusal | None],
         *,
         create: bool = False,
+        notice: int = STATE_CHANGED,
     ) -> Pending[Results | Refusal]:
         if group_id in self._busy:
             return completed(_BUSY)
@@ -127,10 +131,13 @@ class ShareGroupStates:
                 self._persister.run(operation, SharePartitionKey(group_id, *place), request)
                 for place, request in requests.items()
             ]
-            when_complete(gather_pending(calls), store)
+            when_complete(gather_pending(calls), notify)
 
-        def store(responses: list[Any]) -> None:
+        def notify(responses: list[Any]) -> None:
             results.update(zip(requests, map(refusal_of, responses), strict=True))
+            self._notices.send(notice, group_id, [place for place in results if not results[place].code], store)
+
+        def store() -> None:
             stored = self._groups.change_share_group(
                 group_id, lambda draft, image: end(draft, image, results), create=create
             )

@@ -13,6 +13,7 @@ from moldau.core.coordinators.share.coordinator import ShareCoordinator
 from moldau.core.server.share.backup_times import BackupTimes
 from moldau.core.server.share.dead_letter_topics import DeadLetterTopics
 from moldau.core.server.share.group_state import ShareGroupStates
+from moldau.core.server.share.leader_notices import LeaderNotices
 from moldau.core.server.share.lost_state import LostStateCheck
 from moldau.core.server.share.persister import StatePersister
 from moldau.core.server.share.sessions import ShareSessions
@@ -52,11 +53,12 @@ class ShareServices:
         self.counters: Counter[str] = Counter()
         self.coordinator = ShareCoordinator(config, clock, call_soon)
         self.persister = StatePersister(self.coordinator, controller, replicas, clock, config.state_timeout_ms)
-        self.states = ShareGroupStates(groups, self.persister)
         topics = self.dead_letter_topics = DeadLetterTopics(controller, replicas, view, clock, self.counters)
         self.sessions = ShareSessions(
             config, ShareEnvironment(clock, call_soon, env.cold_reads, self.persister, topics, self.counters)
         )
+        self.notices = LeaderNotices(self.sessions, replicas, lambda: controller.image)
+        self.states = ShareGroupStates(groups, self.persister, self.notices)
         self.backups = BackupTimes(controller, replicas, clock)
         lost_state = LostStateCheck(groups, self.persister)
         self.ticks = (self.coordinator.tick, self.persister.tick, self.sessions.tick, lost_state.tick)

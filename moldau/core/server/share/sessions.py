@@ -55,7 +55,7 @@ class ShareSessions:
 
     def open(self, group_id: str, member_id: str, connection: Hashable) -> ShareSession | None:
         """Start a member's session; None at the broker's limit. It keeps the records of a session that it replaces."""
-        group = self.groups.get(group_id) or ActiveGroup(group_id, self.config.of_group(self._image, group_id))
+        group = self._group(group_id)
         if member_id in group.sessions:
             self._remove(group.sessions[member_id])
         if self.count >= self.config.sessions_max:
@@ -98,6 +98,25 @@ class ShareSessions:
             found = group.partitions[place] = SharePartition(key, partition, group.settings, self.env)
         return found
 
+    def unload(self, group_id: str, place: TopicIdPartition) -> None:
+        """Its stored state has been reset or deleted."""
+        if share_partition := self._group(group_id).partitions.get(place):
+            share_partition.close(NOT_LEADER)
+
+    def fix_latest(self, group_id: str, partition: Partition) -> None:
+        """Store a new partition's start offset now: a member may be working long before it first fetches here."""
+        group = self._group(group_id)
+        if group.settings.share_auto_offset_reset == "latest":
+            self.groups[group_id] = group
+            self.share_partition(group, partition)
+
+    def holds_locks(self, connection: Hashable) -> bool:
+        return any(
+            share_partition.records.holds_locks(session.member_id)
+            for session in self._by_connection.get(connection, ())
+            for share_partition in session.group.partitions.values()
+        )
+
     def share_partitions(self) -> Iterator[SharePartition]:
         for group in self.groups.values():
             yield from group.partitions.values()
@@ -123,6 +142,9 @@ class ShareSessions:
                     share_partition.tick(now_ms)
             if not group.sessions and not group.partitions:
                 del self.groups[group.group_id]
+
+    def _group(self, group_id: str) -> ActiveGroup:
+        return self.groups.get(group_id) or ActiveGroup(group_id, self.config.of_group(self._image, group_id))
 
     def _remove(self, session: ShareSession) -> None:
         del session.group.sessions[session.member_id]

@@ -46,6 +46,8 @@ log = logging.getLogger("moldau.groups")
 
 CONFIRMED = Refusal(ErrorCode.NONE)
 NOT_LEADER = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+TOO_LATE = Refusal(ErrorCode.INVALID_RECORD_STATE, "The lock has ended, and a record was finished without this member.")
+REVALIDATE_MS = 30_000
 # The coordinator's errors as consumers see them. Others become UNKNOWN_SERVER_ERROR.
 _CLIENT_ERRORS = {
     **dict.fromkeys(UNAVAILABLE, ErrorCode.COORDINATOR_NOT_AVAILABLE),
@@ -90,6 +92,7 @@ class SharePartition:
         self._stored_start = UNSET
         self._is_current = False  # nothing is acquired until the stored state has been read
         self._request: Pending[Any] | None = None
+        self._contacted_ms = env.clock.monotonic_ms()
         self._is_scheduled = False
         self._has_warned_of_exhausted = False
         # Acknowledgements that wait for their dead letters (with their offsets), the next write, and the current one.
@@ -171,7 +174,11 @@ class SharePartition:
             for first, last, kind in by_type(batch):
                 self._env.counters[TYPE_NAMES[kind]] += max(0, last - max(first, start_offset) + 1)
         result: Pending[Refusal] = Pending()
-        if records.counts[ARCHIVING] > archiving:
+        first_kept = max(batches[0].first_offset, self.partition.log.start_offset)
+        if first_kept < start_offset and records.settings.dead_letter_topic:
+            # Kafka confirms these. With dead letters, an accepted record may then have one, or a rejected one none.
+            result.complete(TOO_LATE)
+        elif records.counts[ARCHIVING] > archiving:
             self._archiving.append((batches[0].first_offset, batches[-1].last_offset, result))
         else:
             self._unwritten.append(result)
@@ -189,6 +196,8 @@ class SharePartition:
             self._env.counters["expired"] += self.records.expire(now_ms)
         if self.records.changes or self.records.counts[ARCHIVING]:
             self._schedule()
+        if now_ms >= self._contacted_ms + REVALIDATE_MS and self._request is None:
+            self.revalidate()
 
     def advanced(self, partition: Partition) -> None:
         """FetchWaiter: more can be read, the leader epoch has changed, or the partition has gone."""
@@ -251,6 +260,7 @@ class SharePartition:
         self._send(WRITE, request, self._confirm)
 
     def _send(self, operation: StateOperation, request: object, then: Callable[[Any], None] | None) -> None:
+        self._contacted_ms = self._env.clock.monotonic_ms()
         self._request = self._env.persister.run(operation, self.key, request)
         self._request.then(partial(self._responded, then))
 
@@ -259,7 +269,7 @@ class SharePartition:
         if result.error_code:
             code = ErrorCode(result.error_code)
             if code is not ErrorCode.INVALID_REQUEST:  # any client can cause that one, by fetching without joining
-                self._warn(f"the share coordinator returned {code.name}: {result.error_message}")
+                self._warn(f"the share coordinator returned {code.name} {result.error_message or ''}".strip())
             self.close(Refusal(_CLIENT_ERRORS.get(code, ErrorCode.UNKNOWN_SERVER_ERROR), result.error_message))
             return
         if self._unwritten or self.records.changes or not self._is_current:

@@ -1,8 +1,11 @@
 """Dead letters and Apache Kafka's nodes exclude each other, and a tenant's dead letters stay with it."""
 
+from dataclasses import replace
+
 import pytest
 
 from moldau.core.base.errors import ErrorCode
+from moldau.core.log.config import LogConfig
 from moldau.core.metadata.configs import shadow_topic_configs
 from moldau.core.metadata.configs.config_alteration import AlterConfigOp, ConfigAlteration, ConfigChange
 from moldau.core.metadata.configs.dead_letters import (
@@ -12,6 +15,7 @@ from moldau.core.metadata.configs.dead_letters import (
     DeadLetterConfig,
     DeadLetterPolicy,
     mixed_cluster_problem,
+    records_for_kept_groups,
 )
 from moldau.core.metadata.image.metadata_image import ResourceType
 from moldau.core.metadata.partitions.partition_change import default_settings
@@ -93,3 +97,12 @@ def test_a_tenants_group_names_a_topic_of_that_tenant():
     assert policy.target_problem("red.workers", "dlq.jobs") is None
     policy = policy._replace(config=DeadLetterConfig(name_prefix="", creates_topics=True))
     assert "another owner" in policy.target_problem("workers", "red.dlq.jobs")
+
+
+def test_the_kept_groups_of_a_deleted_tenant_keep_their_dead_letter_topic():
+    image = with_topics(LETTERS._replace(name="red.dlq.jobs"), image=with_red({}))
+    image = replayed(image, [ConfigRecord(ResourceType.GROUP, group, TOPIC, "dlq.jobs") for group in ("red.a", "b")])
+    (record,) = records_for_kept_groups(image, image.tenants["red"])
+    assert (record.resource_name, record.value) == ("red.a", "red.dlq.jobs")
+    policy = DeadLetterPolicy(replace(image, tenants={}), lambda *_: LogConfig(takes_dead_letters=True))
+    assert policy.target_problem("red.a", record.value) is None

@@ -253,3 +253,12 @@ def test_a_groups_description_has_the_brokers_defaults(queue):
         ("", TOPIC),
         ("0", "group.share.assignment.interval.ms"),
     ]
+
+
+def test_a_late_acceptance_of_a_dead_letter_is_not_confirmed(queue):
+    enable(queue)
+    send(queue, b"job")
+    slow, other = queue.member(), queue.member()
+    assert acknowledge_all(slow, RELEASE) == 0
+    assert acknowledge_all(other, REJECT) == 0
+    assert slow.acknowledge(0, 0, ACCEPT) == ErrorCode.INVALID_RECORD_STATE

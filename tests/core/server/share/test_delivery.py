@@ -4,6 +4,7 @@ import select
 import shutil
 
 import pytest
+from confluent_kafka import Producer
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.coordinators.share.in_flight import ACCEPT, REJECT, RELEASE
@@ -17,7 +18,7 @@ from tests.support.brokers.in_process import HeldFiles
 from tests.support.clients.group_members import wait_until
 from tests.support.coordinators.share_queue import Queue, share_broker
 from tests.support.wire import batches
-from tests.support.wire.share_member import call, reset_offset
+from tests.support.wire.share_member import call, progress, reset_offset
 from tests.support.wire.simple_requests import new_topic
 
 
@@ -53,11 +54,40 @@ def test_an_expired_lock_gives_the_record_to_another_member(queue):
     assert one.acknowledge(0, 0, ACCEPT) == ErrorCode.INVALID_RECORD_STATE
 
 
-def test_latest_is_stored_before_any_acknowledgement(queue):
+def test_latest_is_stored_before_any_fetch(queue):
     queue.configure({"share.auto.offset.reset": "latest"})
     queue.produce(5)
-    assert queue.member().fetch(wait_ms=10) == []
+    member = queue.member()
     wait_until("the start offset is stored", lambda: queue.progress() == (5, 0))
+    queue.produce(1)
+    assert member.fetch() == [(5, 5, 1)]
+
+
+def test_a_marker_is_never_acquired_alone(queue):
+    producer = Producer({"bootstrap.servers": f"127.0.0.1:{queue.broker.port}", "transactional.id": queue.group})
+    producer.init_transactions(30)
+    producer.begin_transaction()
+    producer.produce(queue.topic.name, b"job")
+    producer.flush(30)
+    member = queue.member()
+    assert member.fetch() == [(0, 0, 1)]
+    assert member.acknowledge(0, 0, ACCEPT) == 0
+    producer.commit_transaction(30)
+    wait_until("the marker is finished", lambda: not member.fetch(wait_ms=10) and queue.progress() == (2, 0))
+
+
+def test_the_connection_of_a_busy_member_is_not_idle(tmp_path):
+    with share_broker(tmp_path) as broker, Queue(broker) as queue:
+        queue.produce(1)
+        member = queue.member()
+        assert member.fetch() == [(0, 0, 1)]
+
+        def kept_connections(hours):
+            later_ms = broker.broker.env.clock.monotonic_ms() + hours * 3_600_000
+            return sum(not session.timeout_reason(later_ms) for session in broker.broker.listeners.clients._sessions)
+
+        broker.on_loop(lambda: kept_connections(0))  # notes the responses so far as activity
+        assert broker.on_loop(lambda: kept_connections(1)) == 1
 
 
 def test_an_added_partition_is_read_from_its_start_despite_latest(queue):
@@ -66,6 +96,7 @@ def test_an_added_partition_is_read_from_its_start_despite_latest(queue):
     topics = [create_partitions.CreatePartitionsTopic(queue.topic.name, 2, None)]
     assert call(queue.wire, create_partitions.CreatePartitionsRequest(topics, 5000)).results[0].error_code == 0
     queue.produce(4, partition=1)
+    assert progress(queue.wire, queue.group)[queue.topic.name, 1] == (0, 4)
     assert queue.member(1).fetch() == [(0, 3, 1)]
 
 
@@ -130,8 +161,9 @@ def test_deleted_records_are_skipped_with_a_warning(queue, caplog):
     assert "up to 5 records below offset 5 were deleted" in caplog.text
 
 
+@pytest.mark.parametrize("returns", [False, True])
 @pytest.mark.parametrize("change", ["reset", "delete"])
-def test_a_lingering_session_does_not_hide_a_change_of_the_offsets(queue, change):
+def test_a_lingering_session_does_not_hide_a_change_of_the_offsets(queue, change, returns):
     def apply():
         if change == "reset":
             return reset_offset(queue.wire, queue.group, queue.topic, 0)
@@ -144,7 +176,8 @@ def test_a_lingering_session_does_not_hide_a_change_of_the_offsets(queue, change
     assert apply() == ErrorCode.NON_EMPTY_GROUP
     old.leave()
     assert apply() == 0
-    new = queue.member()
+    old.epoch = 0
+    new = old.join() if returns else queue.member()
     assert (new.fetch(wait_ms=200) or new.fetch()) == [(0, 2, 1)]
 
 

@@ -43,6 +43,12 @@ def missing(group: ShareGroup, image: MetadataImage, topics: Iterable[bytes] | N
     }
 
 
+def added(group: ShareGroup, image: MetadataImage) -> set[TopicIdPartition]:
+    """The partitions that its topics have got since a member was last there. Their records are waiting."""
+    names = {topic.topic_name for topic in group.topics.initialized_topics}
+    return set(missing(group, image, topic_ids(names, image)))
+
+
 def known_topics(group: ShareGroup) -> set[bytes]:
     """The topics that may have state."""
     initializing, initialized, deleting = _read(group)

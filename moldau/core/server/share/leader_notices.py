@@ -1,0 +1,58 @@
+"""Tells the leaders of a share group's partitions that the group's coordinator has created or changed their state.
+
+A leader keeps the state in memory while a session lasts, and a session can outlive its membership. A notice is sent
+once; a leader that misses it finds the change with its next write, or within `REVALIDATE_MS`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING, Any
+
+from moldau.core.base.pending import Pending
+from moldau.core.coordinators.group.share.topic_state import TopicIdPartition
+from moldau.core.coordinators.pending_results import gather_pending, when_complete
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.protocol.messages import read_share_group_state_summary as summary
+from moldau.core.server.share.persister import PURPOSE
+from moldau.core.server.share.sessions import ShareSessions
+
+if TYPE_CHECKING:
+    from moldau.core.replication.replica_manager import ReplicaManager
+
+TIMEOUT_MS = 2000
+
+
+class LeaderNotices:
+    def __init__(self, sessions: ShareSessions, replicas: ReplicaManager, image: Callable[[], MetadataImage]) -> None:
+        self._sessions = sessions
+        self._replicas = replicas
+        self._image = image
+
+    def send(self, notice: int, group_id: str, places: Iterable[TopicIdPartition], then: Callable[[], None]) -> None:
+        """Call `then` once every leader has responded or failed."""
+        by_leader: dict[int, dict[bytes, list[summary.PartitionData]]] = {}
+        for topic_id, index in places:
+            if (topic := self._image().topics_by_id.get(topic_id)) is not None:
+                topics = by_leader.setdefault(topic.partitions[index].leader, {})
+                topics.setdefault(topic_id, []).append(summary.PartitionData(index))
+        responses: list[Any] = []
+        for leader, topics in by_leader.items():
+            listed = [summary.ReadStateSummaryData(*entry) for entry in topics.items()]
+            request = summary.ReadShareGroupStateSummaryRequest(group_id, listed, notice=notice)
+            if leader == self._replicas.node_id or self._replicas.peers is None:
+                self.receive(request)
+            else:
+                responses.append(Pending())
+                self._replicas.peers.send(leader, PURPOSE, request, responses[-1].complete, TIMEOUT_MS)
+        when_complete(gather_pending(responses), lambda _: then())
+
+    def receive(self, request: summary.ReadShareGroupStateSummaryRequest) -> None:
+        for topic in request.topics:
+            hosted = self._replicas.by_id.get(topic.topic_id, [])
+            for part in topic.partitions:
+                partition = hosted[part.partition] if 0 <= part.partition < len(hosted) else None
+                if request.notice == summary.STATE_CHANGED:
+                    self._sessions.unload(request.group_id, (topic.topic_id, part.partition))
+                elif partition is not None and not partition.closed:
+                    self._sessions.fix_latest(request.group_id, partition)
