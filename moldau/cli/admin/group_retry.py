@@ -57,6 +57,8 @@ def retry(connection: Connection, output: str, name: str, topic: str | None, dry
         if queued := len(results) - lost:
             verb = "would queue" if dry_run else "queued"
             message(f"{verb} {queued} jobs again; other groups that read their topics get them too")
+    if retrier.skipped:
+        message(f"skipped {retrier.skipped} records that are not dead letters of group {name}")
     rows = [{"dead_letter": row.letter, "source": row.source, "problem": row.problem or None} for row in results]
     emit_rows(output, ("dead_letter", "source", "problem"), rows)
     if lost:

@@ -55,6 +55,7 @@ class DeadLetterRetry(ExitStack):
 
     def __init__(self, connection: Connection, group: str, prefix: str, *, dry_run: bool) -> None:
         super().__init__()
+        self.skipped = 0  # records that are not dead letters of this group
         self._connection = connection
         self._cluster = Admin(connection)
         self._group = group.removeprefix(prefix).encode()
@@ -97,6 +98,7 @@ class DeadLetterRetry(ExitStack):
         """Returns None for a record that is not a dead letter of this group."""
         headers = dict(letter.headers() or ())
         if headers.get(f"{_HEADER_PREFIX}group") != self._group:
+            self.skipped += 1
             return None
         place, source = f"{letter.topic()}-{letter.partition()}@{letter.offset()}", ""
         try:

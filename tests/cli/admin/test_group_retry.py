@@ -68,6 +68,7 @@ def test_jobs_return_once_to_their_topic_and_partition(moldau, queue, copy):
     write(moldau, queue.letters, b"foreign", letter_headers("another", first))
 
     assert "would queue 3 jobs" in moldau(f"group retry {queue.group} --dry-run")
+    assert "skipped 1 records" in moldau.err
     assert len(records(moldau, first)) == 1
     assert "other groups" in moldau(f"group retry {queue.group}")
     assert "no new dead letters" in moldau(f"group retry {queue.group}")

@@ -24,7 +24,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     return made
 
 
-def every_offset_is_a_record(_connection: object, committed: dict, ends: dict) -> dict:
+def every_offset_is_a_record(_connection: object, committed: dict, ends: dict, _share_group: None = None) -> dict:
     return {key: RecordCount(max(0, ends[key] - offset)) for key, offset in committed.items() if key in ends}
 
 
