@@ -228,7 +228,7 @@ def test_the_loop_syncs_for_a_lone_producer_of_a_lone_node(tmp_path: Path, monke
             produce(wire, place, BATCH)
             return files.by is broker.on_loop(threading.current_thread)
 
-        assert any(synced_by_loop() for _ in range(MANY))
+        wait_until("a tick has found the node alone, and the loop syncs", synced_by_loop)
         other.call(MetadataRequest(), MetadataResponse, 9)
         assert not synced_by_loop()
         assert any(synced_by_loop() for _ in range(MANY))
