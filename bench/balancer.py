@@ -32,7 +32,6 @@ PARTITIONS = 6
 VOLUME = 3  # times what the throttle allows in the measured time; two thirds of it move
 CONFIGS = {
     "moldau.balancer.excluded.topics": MEASURED.name,
-    "moldau.balancer.traffic.window.ms": "1000",  # or the rate at which the topic was filled would raise the throttle
 }
 
 

@@ -139,6 +139,14 @@ class LogReader:
         """Bytes that are written, in all segments."""
         return sum(segment.size for segment in self.segments)
 
+    @property
+    def bytes_per_offset(self) -> float:
+        """In the newest segment with records, which compaction has hardly touched. It spares appends a counter."""
+        for segment in reversed(self.segments[-2:]):
+            if segment.size and self.end_offset > segment.base_offset:
+                return segment.size / (self.end_offset - segment.base_offset)
+        return 0
+
     def read(self, offset: int, max_bytes: int, *, upto: int, at_least_one: bool) -> FileSlice | Refusal | None:
         """A slice of one segment, from the batch that contains `offset` up to at most `upto`.
 

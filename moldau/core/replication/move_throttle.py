@@ -1,10 +1,18 @@
-"""Throttles the replicas that the balancer adds. It follows the metadata, so nothing has to be set or removed. Pure."""
+"""Throttles the replicas that the balancer adds. It follows the metadata, so nothing has to be set or removed. Pure.
+
+What is produced to a moving partition comes on top of the rate, or it might never catch up. Its leader sees how much
+that is. The new replica uses the traffic that the plan has.
+"""
 
 from __future__ import annotations
 
+from moldau.core.base.options import KIB, MIB
 from moldau.core.metadata.image.metadata_image import PartitionImage
 from moldau.core.replication.replica import LocalReplica
 from moldau.core.replication.throttle import ReplicationThrottle
+
+CREDIT_MS = 200  # throttles are checked in every tick of 100 ms
+PIECES_PER_SECOND, PIECE_BYTES_MIN, PIECE_BYTES_MAX = 200, 64 * KIB, 10 * MIB
 
 
 class MoveThrottle:
@@ -14,7 +22,13 @@ class MoveThrottle:
         self.moves: dict[tuple[bytes, int], PartitionImage] = {}
         self._node_id = node_id
         self._rate = 0
-        self._sending, self._receiving = ReplicationThrottle(), ReplicationThrottle()
+        self._sending, self._receiving = ReplicationThrottle(CREDIT_MS), ReplicationThrottle(CREDIT_MS)
+        self._end_offsets: dict[tuple[bytes, int], int] = {}  # up to which produced bytes are allowed for
+
+    @property
+    def piece_bytes(self) -> int:
+        """The size of a fetch. It grows with the rate, so that round trips do not become the limit."""
+        return min(max(self._receiving.rate // PIECES_PER_SECOND, PIECE_BYTES_MIN), PIECE_BYTES_MAX)
 
     def set_rate(self, rate: int) -> None:
         if rate != self._rate:
@@ -27,6 +41,7 @@ class MoveThrottle:
             self.moves[key] = state
         elif not self.moves or self.moves.pop(key, None) is None:
             return
+        self._end_offsets.pop(key, None)
         self._add_traffic()
 
     def of(self, replica: LocalReplica, follower: int) -> ReplicationThrottle | None:
@@ -36,14 +51,14 @@ class MoveThrottle:
             return None
         return self._receiving if follower == self._node_id else self._sending
 
+    def allow_produced(self, leader: LocalReplica, now_ms: int) -> None:
+        """Let a leader send as much more as was produced since the last call."""
+        key, end_offset = (leader.topic_id, leader.index), leader.log.end_offset
+        records = end_offset - self._end_offsets.get(key, end_offset)
+        self._end_offsets[key] = end_offset
+        if records > 0:
+            self._sending.record(-records * leader.log.bytes_per_offset * len(self.moves[key].adding), now_ms)
+
     def _add_traffic(self) -> None:
-        """Without it, a partition that is written faster than the rate would never catch up."""
-        sent = received = 0
-        for state in self.moves.values():
-            traffic = state.last_move.traffic if state.last_move else 0
-            if state.leader == self._node_id:
-                sent += traffic * len(state.adding)
-            else:
-                received += traffic
-        self._sending.adjust(self._rate + sent)
-        self._receiving.adjust(self._rate + received)
+        received = (state.last_move for state in self.moves.values() if state.leader != self._node_id)
+        self._receiving.adjust(self._rate + sum(move.traffic for move in received if move is not None))

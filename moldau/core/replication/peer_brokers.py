@@ -6,13 +6,20 @@ A single broker has none of this.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
 from moldau.core.base.clock import Clock
 from moldau.core.metadata.brokers.heartbeat_manager import BrokerEpoch
 from moldau.core.metadata.controller import controller_client
-from moldau.core.metadata.image.metadata_image import CLUSTER_DEFAULT, BrokerImage, MetadataImage, ResourceType
+from moldau.core.metadata.image.metadata_image import (
+    CLUSTER_DEFAULT,
+    NO_LEADER,
+    BrokerImage,
+    MetadataImage,
+    ResourceType,
+)
 from moldau.core.net.node_client import ControllerChannel, NodeAddress, NodeClient, RequestFailure
 from moldau.core.replication.config import ReplicationConfig
 from moldau.core.replication.fetcher.follower import Follower
@@ -25,6 +32,9 @@ from moldau.core.replication.replica import LocalReplica
 from moldau.core.replication.throttle import FOLLOWER_RATE, LEADER_RATE, ReplicationThrottle, is_throttled, parse_rate
 
 SYNCED, PAGE_CACHE = "replication-synced", "replication-page-cache"  # purposes of connections
+# The balancer's moves have fetchers of their own, which take small pieces often. So they never delay in-sync replicas
+# for long.
+MOVE_WAIT_MS = 20
 
 
 class PeerBrokers:
@@ -46,7 +56,7 @@ class PeerBrokers:
         self._clock = clock
         self.config = config
         self._reader = FetchingBroker(node_id, broker_epoch, clock.monotonic_ms)
-        self._fetchers: dict[tuple[int, bool], ReplicaFetcher] = {}
+        self._fetchers: dict[tuple[int, bool, bool], ReplicaFetcher] = {}  # by leader, durability and `is_moving`
         self._brokers: Mapping[int, BrokerImage] = {}
         self.changes = AlterPartitionManager(node_id, controller, broker_epoch)
         self.isr_timeouts = IsrTimeouts(config.lag_time_max_ms, config.silence_max_ms)
@@ -69,6 +79,7 @@ class PeerBrokers:
     def throttle_of(self, partition: LocalReplica, follower: int) -> ReplicationThrottle | None:
         """The leader throttle that applies to a follower of this partition, if any."""
         if self.move_throttle.moves and (throttle := self.move_throttle.of(partition, follower)):
+            self.move_throttle.allow_produced(partition, self.now_ms)
             return throttle
         listed = partition.log.config.leader_replication_throttled_replicas
         in_sync = partition.in_sync
@@ -118,14 +129,29 @@ class PeerBrokers:
 
     def follow(self, follower: Follower) -> None:
         """Add a partition to its leader's fetcher; fetching starts with the next `flush`."""
-        place = (follower.leader, follower.synced_only)
+        follower.is_moving = self._is_moving(follower)
+        place = (follower.leader, follower.synced_only, follower.is_moving)
         stream = self._fetchers.get(place)
         if stream is None:
-            send = partial(self.send, follower.leader, SYNCED if follower.synced_only else PAGE_CACHE)
+            purpose, config = SYNCED if follower.synced_only else PAGE_CACHE, self.config
+            if follower.is_moving:
+                purpose, config = f"{purpose}-moves", replace(config, fetch_wait_max_ms=MOVE_WAIT_MS)
+            send = partial(self.send, follower.leader, purpose)
             stream = self._fetchers[place] = ReplicaFetcher(
-                follower.leader, send, self._reader, self.config, self._own_throttle_of
+                follower.leader, send, self._reader, config, self._own_throttle_of
             )
+        if follower.is_moving:
+            stream.response_max_bytes = self.move_throttle.piece_bytes
         stream.add(follower)
+
+    def note_state(self, follower: Follower) -> None:
+        """Change the fetcher of a replica whose move has begun or ended within one leader epoch."""
+        if follower.is_moving != self._is_moving(follower) and follower.leader != NO_LEADER:
+            self.unfollow(follower)
+            self.follow(follower)
+
+    def _is_moving(self, follower: Follower) -> bool:
+        return self.move_throttle.of(follower, self._reader.node_id) is not None
 
     def repeat(self, follower: Follower) -> None:
         """Resend the fetch offset of a follower that is not in the ISR."""
@@ -145,6 +171,8 @@ class PeerBrokers:
         """Retry what is due, and drop idle fetchers. Call it often."""
         self.changes.send()
         for place, stream in list(self._fetchers.items()):
+            if place[2]:
+                stream.response_max_bytes = self.move_throttle.piece_bytes
             if len(stream):
                 stream.tick(now_ms)
             elif stream.idle:

@@ -352,6 +352,7 @@ class ReplicaManager:
         follower = self.followed.get(key)
         if follower is not None:
             if self.node_id in state.replicas and follower.leader_epoch == state.leader_epoch:
+                peers.note_state(follower)
                 if self.node_id not in state.isr:
                     peers.repeat(follower)
                 return

@@ -30,11 +30,12 @@ def is_throttled(listed: tuple[str, ...], index: int, broker: int) -> bool:
 class ReplicationThrottle:
     """A limit in bytes per second: after a transfer, the next waits until its time has passed."""
 
-    __slots__ = ("_free_at_ms", "_rate")
+    __slots__ = ("_credit_ms", "_free_at_ms", "_rate")
 
-    def __init__(self) -> None:
+    def __init__(self, credit_ms: int = CREDIT_MS) -> None:
+        self._credit_ms = credit_ms
         self._rate = LONG_MAX
-        self._free_at_ms = 0
+        self._free_at_ms = 0.0
 
     @property
     def rate(self) -> int:
@@ -50,9 +51,10 @@ class ReplicationThrottle:
         """Change the rate, but keep the current wait."""
         self._rate = rate
 
-    def record(self, size: int, now_ms: int) -> None:
+    def record(self, size: float, now_ms: int) -> None:
+        """A negative size allows that much more."""
         if self._rate != LONG_MAX:
-            self._free_at_ms = max(self._free_at_ms, now_ms - CREDIT_MS) + size * 1000 // max(self._rate, 1)
+            self._free_at_ms = max(self._free_at_ms, now_ms - self._credit_ms) + size * 1000 / max(self._rate, 1)
 
     def exceeded(self, now_ms: int) -> bool:
         """Whether nothing more may be copied now."""

@@ -18,9 +18,19 @@ def throttle_of(node_id, details):
 
 def test_only_the_new_replica_is_throttled_and_its_traffic_is_added():
     leader, new = (throttle_of(node_id, MoveDetails(6, "why", traffic=500)) for node_id in (1, 3))
-    assert (leader.of(REPLICA, 3).rate, new.of(REPLICA, 3).rate, leader.of(REPLICA, 2)) == (1500, 1500, None)
+    assert (leader.of(REPLICA, 3).rate, new.of(REPLICA, 3).rate, leader.of(REPLICA, 2)) == (1000, 1500, None)
     leader.note(KEY, None)
     assert leader.of(REPLICA, 3) is None
+
+
+def test_a_leader_also_sends_what_is_produced_meanwhile():
+    leader, log = throttle_of(1, MoveDetails(6, "why")), SimpleNamespace(end_offset=0, bytes_per_offset=100)
+    replica = SimpleNamespace(**vars(REPLICA), log=log)
+    leader.allow_produced(replica, 0)
+    leader.of(replica, 3).record(50_000, 0)
+    log.end_offset = 490
+    leader.allow_produced(replica, 0)
+    assert (leader.of(replica, 3).exceeded(900), leader.of(replica, 3).exceeded(1000)) == (True, False)
 
 
 def test_an_operators_move_is_not_throttled():
@@ -28,7 +38,7 @@ def test_an_operators_move_is_not_throttled():
 
 
 def test_the_start_of_another_move_does_not_forgive_copied_bytes():
-    leader = throttle_of(1, MoveDetails(6, "why", traffic=500))
-    leader.of(REPLICA, 3).record(1_000_000, 0)
-    leader.note((b"other", 0), leader.moves[KEY])
-    assert leader.of(REPLICA, 3).exceeded(10_000)
+    new = throttle_of(3, MoveDetails(6, "why", traffic=500))
+    new.of(REPLICA, 3).record(1_000_000, 0)
+    new.note((b"other", 0), new.moves[KEY])
+    assert new.of(REPLICA, 3).exceeded(10_000)

@@ -46,13 +46,6 @@ class MoveRules:
         self.seen: Counter[str] = Counter()
         self.is_operating = False
         self._left_ms: dict[tuple[Place, int], int] = {}  # when the move began that took a replica off a broker
-        self._epoch = 0
-
-    def note_controller(self, epoch: int, image: MetadataImage) -> None:
-        """A new controller knows only the latest move of each partition."""
-        if epoch > self._epoch:
-            self._epoch, partitions = epoch, partitions_of(image)
-            self._left_ms = {key: ms for key, ms in self._left_ms.items() if ms == _began_ms(partitions[key[0]])}
 
     def check(self, committed: MetadataImage, before: MetadataImage, after: MetadataImage, wall_ms: int) -> None:
         earlier = partitions_of(before)

@@ -190,7 +190,6 @@ class BalancedWorld(World):
         for machine in self.machines.values():
             controller = getattr(machine.broker, "controller", None)
             if controller is not None and controller.writer is writer:
-                self.rules.note_controller(controller.quorum.epoch, before)
                 self.rules.check(controller.image, before, writer.latest, machine.clock.wall_ms())
 
     # The operator's requests

@@ -64,6 +64,7 @@ class LastMove(NamedTuple):
     traffic: int
     is_pinned: bool
     state: MoveState
+    departures: tuple[tuple[int, int], ...] = ()
 
 
 class PartitionImage(NamedTuple):

@@ -11,6 +11,7 @@ restores the original replicas in their order, and so the preferred leader.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from operator import itemgetter
 from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
@@ -29,15 +30,18 @@ from moldau.core.metadata.topics import placement_constraints
 from moldau.core.metadata.topics.replica_placer import replicas_problem
 from moldau.core.metadata.topics.topic_creation import TOO_MANY_PARTITIONS
 from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX
+from moldau.core.placement.model import Goal
 from moldau.core.protocol.stored.metadata import (
     ConfigRecord,
     MoveDetails,
     PartitionChangeRecord,
+    ReplicaDeparture,
     UnregisterBrokerRecord,
 )
 
 # The configs of a leaving broker, which a later broker with its id must not inherit.
 DEPARTURE_CONFIGS = ("cordoned.log.dirs", "moldau.leave.requested.ms")
+DEPARTURES_MAX = 8  # that a partition remembers
 NO_REASSIGNMENT = Refusal(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS)
 
 
@@ -91,8 +95,12 @@ def _details(
         leaves_usable = any(old is not None and old.live and old.accepts_new_replicas for old in left)
         is_pinned = leaves_usable or sorted(before) == sorted(after)
         given = MoveDetails(OPERATOR, "an operator's reassignment", is_pinned=is_pinned)
+    departures = dict(state.last_move.departures if state.last_move else ())
+    if Goal.DISK <= given.goal < Goal.LEADERS:
+        departures |= {id: wall_ms for id in before if id not in after}
+    latest = [ReplicaDeparture(*left) for left in sorted(departures.items(), key=itemgetter(1))[-DEPARTURES_MAX:]]
     sizes = (given.size, given.traffic)
-    return MoveDetails(given.goal, given.reason, wall_ms, before, after, *sizes, given.is_pinned)
+    return MoveDetails(given.goal, given.reason, wall_ms, before, after, *sizes, given.is_pinned, departures=latest)
 
 
 def _reassign(

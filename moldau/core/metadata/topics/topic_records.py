@@ -25,6 +25,7 @@ from moldau.core.protocol.stored.metadata import (
     PartitionChangeRecord,
     PartitionRecord,
     RemoveTopicRecord,
+    ReplicaDeparture,
     TopicRecord,
 )
 
@@ -148,13 +149,22 @@ def _last_move(move: MoveDetails) -> LastMove:
         move.traffic,
         move.is_pinned,
         MoveState(move.state),
+        tuple((left.broker_id, left.at_ms) for left in move.departures),
     )
 
 
 def _move_details(move: LastMove) -> MoveDetails:
     replicas = (list(move.before), list(move.after))
     return MoveDetails(
-        move.goal, move.reason, move.started_ms, *replicas, move.size, move.traffic, move.is_pinned, move.state
+        move.goal,
+        move.reason,
+        move.started_ms,
+        *replicas,
+        move.size,
+        move.traffic,
+        move.is_pinned,
+        move.state,
+        [ReplicaDeparture(*left) for left in move.departures],
     )
 
 

@@ -27,10 +27,17 @@ class TopicRecord:
 
 
 @struct
+class ReplicaDeparture:
+    broker_id: int = int32(entity="brokerId")
+    at_ms: int = int64()
+
+
+@struct
 class MoveDetails:
     """Moldau's: why a reassignment began. `goal` is the planner's, or 0 for an operator's request.
 
-    `is_pinned`: the balancer must not undo it for a while. `state` is only set in snapshots.
+    `is_pinned`: the balancer must not undo it for a while. `state` is only set in snapshots. `departures`: the
+    brokers that the partition has lately left for balance, in this move or earlier ones.
     """
 
     goal: int = int8()
@@ -42,6 +49,7 @@ class MoveDetails:
     traffic: int = int64()
     is_pinned: bool = boolean()
     state: int = int8()
+    departures: list[ReplicaDeparture] = array(ReplicaDeparture)
 
 
 @message("metadata", 3, "0-2", flexible="0+")

@@ -31,6 +31,7 @@ class Follower(LocalReplica):
         "backoff_ms",
         "directory_id",
         "failed",
+        "is_moving",
         "leader",
         "on_log_start_moved",
         "on_settled",
@@ -58,6 +59,7 @@ class Follower(LocalReplica):
         self.on_log_start_moved: Callable[[Follower], None] | None = None  # to report a new log start offset
         self.failed = False  # a write failed since the fetcher last checked
         self.backoff_ms = 0
+        self.is_moving = False  # the balancer is adding it
         self.retry_at_ms = 0
         self.directory_id = bytes(16)
         partition_log.listen(self)

@@ -80,6 +80,7 @@ class ReplicaFetcher:
         self._send = send
         self._reader = reader
         self._config = config
+        self.response_max_bytes = config.fetch_response_max_bytes
         self._throttle_of = throttle_of
         self._followers: dict[Key, Follower] = {}
         self._asked = FetchSessionClient()
@@ -174,7 +175,7 @@ class ReplicaFetcher:
             replica_state=ReplicaState(reader.node_id, reader.broker_epoch()),
             max_wait_ms=config.fetch_wait_max_ms,
             min_bytes=config.fetch_min_bytes,
-            max_bytes=config.fetch_response_max_bytes,
+            max_bytes=self.response_max_bytes,
         )
         self._sent += 1
         self._asked.fill_request(request, self._ask)

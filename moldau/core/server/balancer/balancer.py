@@ -152,7 +152,7 @@ class Balancer:
         }
         factors = {name: topic.replication_factor for name, topic in controller.settings.internal_topics.items()}
         side_by_side, wall_ms = controller.settings.side_by_side, self._env.clock.wall_ms()
-        survey = Survey(image, self.config, self.states, reports, factors, side_by_side, wall_ms, self.moves.departures)
+        survey = Survey(image, self.config, self.states, reports, factors, side_by_side, wall_ms)
         self._scan(self._generation, survey, survey.scan())
 
     def _scan(self, generation: int, survey: Survey, slices: Iterator[None]) -> None:

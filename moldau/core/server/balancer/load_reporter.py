@@ -100,7 +100,7 @@ class LoadReporter:
             return sample
         elapsed_ms = self._now_ms - before.at_ms
         fade = math.exp(-elapsed_ms / self._live.current.balancer.traffic_window_ms)
-        produced = max(0, log.end_offset - before.end_offset) * _bytes_per_offset(log)
+        produced = max(0, log.end_offset - before.end_offset) * log.bytes_per_offset
         return sample._replace(
             produced=fade * before.produced + produced, elapsed_ms=fade * before.elapsed_ms + elapsed_ms
         )
@@ -113,11 +113,3 @@ class LoadReporter:
         for directory in self._directories.online:
             with contextlib.suppress(OSError):  # the next write takes a failed disk offline
                 yield directory.space()
-
-
-def _bytes_per_offset(log: PartitionLog) -> float:
-    """In the newest segment with records, which compaction has hardly touched. This spares appends a counter."""
-    for segment in reversed(log.segments[-2:]):
-        if segment.size and log.end_offset > segment.base_offset:
-            return segment.size / (log.end_offset - segment.base_offset)
-    return 0

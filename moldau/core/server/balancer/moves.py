@@ -32,16 +32,11 @@ STALL_MS = 300_000
 
 
 class Moves:
-    """`planned` wait for their turn. `on_event` is called for each of the balancer's moves.
-
-    `departures` has the brokers that each partition has left for balance, and when. The metadata has only its latest
-    move, which may be a later one.
-    """
+    """`planned` wait for their turn. `on_event` is called for each of the balancer's moves."""
 
     def __init__(self, controller: QuorumController, clock: Clock) -> None:
         self.planned: deque[PartitionMove] = deque()
         self.running: dict[Place, LastMove] = {}
-        self.departures: dict[Place, dict[int, int]] = {}
         self.counters: Counter[MoveEvent] = Counter()
         self.on_event: Callable[[MoveEvent, Place, LastMove], None] = do_nothing
         self._controller = controller
@@ -52,15 +47,12 @@ class Moves:
         """Take over the moves of an earlier controller."""
         for topic in image.topics_by_id.values():
             for index, state in enumerate(topic.partitions):
-                if state.last_move is not None:
-                    self._note_departure((topic.name, index), state.last_move)
-                    if state.is_balancing:
-                        self.running[topic.name, index] = state.last_move
+                if state.last_move is not None and state.is_balancing:
+                    self.running[topic.name, index] = state.last_move
 
     def forget(self) -> None:
         self.planned.clear()
         self.running.clear()
-        self.departures.clear()
         self._least_left.clear()
 
     def follow(self) -> None:
@@ -132,13 +124,7 @@ class Moves:
                 if replaced := self.running.get((topic, index)):
                     self._note("cancelled", (topic, index), replaced)
                 move = self.running[topic, index] = new.last_move._replace(state=MoveState.RUNNING)
-                self._note_departure((topic, index), move)
                 self._note("started", (topic, index), move)
-
-    def _note_departure(self, place: Place, move: LastMove) -> None:
-        if Goal.DISK <= move.goal < Goal.LEADERS:
-            left = {id: move.started_ms for id in move.before if id not in move.after}
-            self.departures[place] = self.departures.get(place, {}) | left
 
     def _applies(self, move: PartitionMove, image: MetadataImage) -> bool:
         state = image.partition(move.topic, move.partition)

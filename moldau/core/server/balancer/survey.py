@@ -21,7 +21,7 @@ from moldau.core.metadata.image.metadata_image import (
 )
 from moldau.core.metadata.topics.placement_constraints import moldau_configs, supporting_brokers
 from moldau.core.placement.config import INTERNAL_REPLICAS, BalancerConfig
-from moldau.core.placement.model import Broker, BrokerState, Goal, Mobility, Partition
+from moldau.core.placement.model import Broker, BrokerState, Mobility, Partition
 from moldau.core.protocol.messages.broker_heartbeat import BrokerLoadReport
 from moldau.core.server.balancer.plan_job import PlanJob
 
@@ -33,7 +33,6 @@ class Survey:
     """`states` and `reports` are by broker. `factors`: the configured ones of the coordinators' topics.
 
     `side_by_side`: the brokers of a rack share a machine, where further replicas add no safety.
-    `departures`: see `Moves`.
     """
 
     image: MetadataImage
@@ -43,7 +42,6 @@ class Survey:
     factors: Mapping[str, int]
     side_by_side: bool
     wall_ms: int
-    departures: Mapping[tuple[str, int], Mapping[int, int]] = field(default_factory=dict)
     holders: set[int] = field(default_factory=set)  # the brokers that have replicas
     stranded: Counter[int] = field(default_factory=Counter)  # leaderless partitions, by broker that is gone
     held_back: int = 0  # partitions that an operator has recently moved
@@ -97,16 +95,12 @@ class Survey:
         elif is_fixed or len(state.isr) < len(replicas):
             mobility = Mobility.REQUIRED
         elif move is not None and self.wall_ms < move.started_ms + self.config.cooldown_ms:
-            left = tuple(id for id in move.before if id not in replicas)
             if move.state is MoveState.CANCELLED or move.is_pinned:
                 mobility = Mobility.REQUIRED
                 self.held_back += 1
-            elif Goal.DISK <= move.goal < Goal.LEADERS:
-                mobility, avoided = Mobility.COUNTS, left
-        if mobility >= Mobility.COUNTS and (departures := self.departures.get((topic, index))):
-            recent = {id for id, left_ms in departures.items() if self.wall_ms < left_ms + self.config.cooldown_ms}
-            if recent:
-                mobility, avoided = Mobility.COUNTS, tuple(sorted(recent.union(avoided)))
+            else:
+                avoided = tuple(id for id, at_ms in move.departures if self.wall_ms < at_ms + self.config.cooldown_ms)
+                mobility = Mobility.COUNTS if avoided else Mobility.LOAD
         raised = factor if factor > len(replicas) and not is_fixed else 0
         return Partition(topic, index, replicas, 0, move.traffic if move else 0, mobility, raised, hosts, avoided)
 

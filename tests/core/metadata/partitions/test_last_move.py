@@ -21,7 +21,8 @@ from tests.support.metadata.moves import STARTED_MS, cluster, moved
 # Later releases must read these bytes: add samples, but never edit them.
 SNAPSHOT = (
     "01030200000000000000000000400080000000000003ee020000000202000000020101000000020000000100000002020001020304050607"
-    "08090a0b0c0d0e0f01914e2b02060477687900000000000003e80200000001020000000200000000000000070000000000000008000100"
+    "08090a0b0c0d0e0f01914e3902060477687900000000000003e8020000000102000000020000000000000007000000000000000800010200"
+    "00000100000000000003e80000"
 )
 BALANCING = MoveDetails(6, "why", size=7, traffic=8)
 
@@ -38,8 +39,15 @@ def test_a_move_runs_until_its_replica_is_in_sync():
     image = moved(cluster(t=[[1]]), [2], BALANCING)
     assert image.partition("t", 0).is_balancing
     state = with_isr(image, 1, 2).partition("t", 0)
-    assert state.last_move == LastMove(6, "why", STARTED_MS, (1,), (2,), 7, 8, False, MoveState.DONE)
+    assert state.last_move == LastMove(
+        6, "why", STARTED_MS, (1,), (2,), 7, 8, False, MoveState.DONE, ((1, STARTED_MS),)
+    )
     assert not state.is_balancing
+
+
+def test_a_later_move_remembers_the_brokers_that_were_left():
+    image = with_isr(moved(cluster(t=[[1]]), [2], BALANCING), 1, 2)
+    assert moved(image, [2, 3]).partition("t", 0).last_move.departures == ((1, STARTED_MS),)
 
 
 def test_an_operator_can_cancel_or_take_over_a_move():

@@ -101,7 +101,7 @@ def test_a_change_record_can_update_every_field_of_a_partition() -> None:
         last_known_elr=[1],
     )
     partition = replayed(IMAGE, [change]).topics_by_id[A].partitions[1]
-    assert partition == (2, 1, 1, (2, 3), (2,), (b"x" * 16, b"y" * 16), (4,), (3,), (3,), (1,), 0, (1,))
+    assert partition == (2, 1, 1, (2, 3), (2,), (b"x" * 16, b"y" * 16), (4,), (3,), (3,), (1,), 0, (1,), None)
 
 
 def test_eligible_replicas_are_cleared_for_one_topic_or_all() -> None:

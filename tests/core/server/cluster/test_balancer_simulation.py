@@ -10,7 +10,9 @@ from dataclasses import replace
 import pytest
 
 from moldau.core.metadata.image.metadata_image import PartitionImage
+from moldau.core.metadata.partitions import partition_reassignment
 from moldau.core.placement import planner
+from moldau.core.protocol.stored.metadata import ReplicaDeparture
 from moldau.core.server.balancer.moves import Moves
 from moldau.core.server.balancer.survey import Survey
 from tests.conftest import Result
@@ -60,7 +62,7 @@ def _ignore_the_limits(patch: pytest.MonkeyPatch) -> None:
 
 
 def _remember_only_the_latest_move(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Moves, "_note_departure", lambda *_: None)
+    patch.setattr(partition_reassignment, "ReplicaDeparture", lambda id, _ms: ReplicaDeparture(id, 0))
 
 
 def _ignore_bytes(patch: pytest.MonkeyPatch) -> None:
