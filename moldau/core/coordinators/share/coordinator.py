@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any, Protocol
 
 from moldau.core.base.clock import Clock
@@ -73,7 +73,7 @@ class ShareCoordinator:
         """The partition of `__share_group_state` that a share-partition belongs to."""
         topic = self.image.topics_by_name.get(SHARE_STATE)
         partitions = self._config.topic_partitions if topic is None else len(topic.partitions)
-        return partition_of_hash(java_hash(key.text), partitions)
+        return partition_of_hash(_hash_of(key), partitions)
 
     def run(self, operation: StateOperation, key: SharePartitionKey, request: Any) -> Any:
         """Run an operation for one PartitionData. Returns its PartitionResult, or a `Pending` of it."""
@@ -130,6 +130,11 @@ class ShareCoordinator:
     def exists(self, key: SharePartitionKey) -> bool:
         topic = self.image.topics_by_id.get(key.topic_id)
         return topic is not None and key.partition < len(topic.partitions)
+
+
+@lru_cache(maxsize=1000)  # each write needs it
+def _hash_of(key: SharePartitionKey) -> int:
+    return java_hash(key.text)
 
 
 def _result(record: CoordinatorRecord | None, waiter: Pending[Any], reply: object) -> CoordinatorResult:

@@ -40,6 +40,8 @@ REJECT: Final = 3
 RENEW: Final = 4
 TYPE_NAMES: Final = ("Gap", "Accept", "Release", "Reject", "Renew")
 
+_ONLY_ACCEPT: Final = [ACCEPT]
+
 _last, _unit = attrgetter("last"), attrgetter("unit")
 
 
@@ -131,13 +133,15 @@ class InFlightRecords:
 
     def next_offset(self) -> int | None:
         """The first offset that can be acquired; None while too many records are in flight."""
-        for run in self._available():
+        for run in self._available() if self.counts[AVAILABLE] else ():
             self._available_from = run.first
             return run.first
         return self.end_offset if self._room() > 0 else None
 
     def last_wanted(self, max_records: int) -> int:
         """How far the log must be read to acquire this many records."""
+        if not self.counts[AVAILABLE]:
+            return self.end_offset + max(0, min(max_records, self._room())) - 1
         left, last = self._budget(max_records), self.end_offset - 1
         unit = None
         for run in self._available():
@@ -148,6 +152,8 @@ class InFlightRecords:
 
     def acquire(self, demand: Demand, batches: Sequence[LogBatch], now_ms: int) -> list[AcquiredRecords]:
         """Lock records for a member. `batches` were read from `next_offset` on."""
+        if not self.counts[AVAILABLE] and (new := self._acquire_new(demand, batches, now_ms)):
+            return [new]
         left, has_room = self._budget(demand.max_records), self._room() > 0
         self._archive_below(batches[0].first, (AVAILABLE,))  # compaction has removed them
         chosen, left = self._choose_available(batches[-1].last, left, demand.is_strict)
@@ -179,6 +185,25 @@ class InFlightRecords:
                 previous = (run.unit, run.last, run.deliveries)
         self._advance()
         return acquired
+
+    def _acquire_new(self, demand: Demand, batches: Sequence[LogBatch], now_ms: int) -> AcquiredRecords | None:
+        """The fast path of `acquire`: ordinary batches that follow the records in flight, and form one unit."""
+        member_id, max_records, batch_size, is_strict = demand
+        first, last = self.end_offset, batches[-1].last
+        room = min(max_records, self._room())
+        if room <= 0 or batches[0].first > first or last < first or (is_strict and last - first >= room):
+            return None
+        if batches[-1].first - first >= min(room, batch_size):
+            return None
+        for batch in batches:
+            if batch.is_aborted or batch.is_empty:
+                return None
+        run = _Run(first, last, ACQUIRED, 1, _Unit(last - first + 1))
+        self._lock(run, member_id, now_ms)
+        self._runs.append(run)
+        self.counts[ACQUIRED] += last - first + 1
+        self.end_offset = last + 1
+        return AcquiredRecords(first, last, 1)
 
     def _choose_available(self, last_read: int, left: int, is_strict: bool) -> tuple[list[tuple[int, int]], int]:
         """The ranges to deliver from those in flight, and how many more records may follow."""
@@ -229,6 +254,8 @@ class InFlightRecords:
 
     def acknowledge(self, member_id: str, batches: Sequence[Acknowledgement], now_ms: int) -> Refusal | None:
         """Apply all of a member's acknowledgements, or none. Offsets below the start offset are ignored."""
+        if len(batches) == 1 and self._accept_run(member_id, batches[0]):
+            return None
         previous = -1
         for batch in batches:
             if batch.last_offset >= self.start_offset:
@@ -251,6 +278,22 @@ class InFlightRecords:
                         self._finish(run, ARCHIVED)
         self._advance()
         return None
+
+    def _accept_run(self, member_id: str, batch: Acknowledgement) -> bool:
+        """The fast path of `acknowledge`: a member accepts exactly what it has acquired."""
+        runs = self._runs
+        index = bisect_left(runs, batch.first_offset, key=_last)
+        if index == len(runs) or batch.acknowledge_types != _ONLY_ACCEPT:
+            return False
+        run = runs[index]
+        if run.first != batch.first_offset or run.last != batch.last_offset:
+            return False
+        if run.state != ACQUIRED or run.member_id != member_id:
+            return False
+        self._finish(run, ACKNOWLEDGED)
+        if not index:
+            self._advance()
+        return True
 
     def _check(self, member_id: str, batch: Acknowledgement, *, repeats: bool) -> Refusal | None:
         """Kafka's errors and messages."""

@@ -38,7 +38,7 @@ UNKNOWN_PARTITIONS_MAX = 1000  # in a session; a client can hear of a partition 
 def share_fetch(ctx: RequestContext, request: ShareFetchRequest, version: int) -> Pending[ShareFetchResponse]:
     group_id, member_id = check_member(ctx, request.group_id, request.member_id)
     sessions, epoch = ctx.services.share.sessions, request.share_session_epoch
-    acknowledges = any(part.acknowledgement_batches for topic in request.topics for part in topic.partitions)
+    acknowledges = _acknowledges(request)
     fetches = request.max_bytes or request.min_bytes or request.max_records or request.max_wait_ms
     if (request.is_renew_ack and fetches) or (epoch == INITIAL_EPOCH and acknowledges):
         raise KafkaError(ErrorCode.INVALID_REQUEST)
@@ -56,6 +56,14 @@ def share_fetch(ctx: RequestContext, request: ShareFetchRequest, version: int) -
         sessions.close(session)
     fetch.start()
     return fetch
+
+
+def _acknowledges(request: ShareFetchRequest) -> bool:
+    for topic in request.topics:
+        for part in topic.partitions:
+            if part.acknowledgement_batches:
+                return True
+    return False
 
 
 def _limit_reached(ctx: RequestContext, request: ShareFetchRequest) -> Pending[ShareFetchResponse]:
@@ -166,7 +174,8 @@ class ShareFetch(Pending[ShareFetchResponse]):
                 if found is not None:
                     part = self._part(place)
                     part.error_code, (part.records, part.acquired_records) = 0, found
-                    records_left -= sum(offsets.last_offset - offsets.first_offset + 1 for offsets in found[1])
+                    for offsets in found[1]:
+                        records_left -= offsets.last_offset - offsets.first_offset + 1
                     bytes_left -= len(found[0])
                     self._session.partitions[place] = self._session.partitions.pop(place)  # the others go first
                     if self._timer is None:  # the weight of a waiting response is fixed

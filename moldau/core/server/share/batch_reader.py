@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable
 from typing import NamedTuple
 
@@ -21,6 +22,9 @@ from moldau.core.replication.partition import Partition
 log = logging.getLogger("moldau.server")
 
 FIRST_CHUNK = 16 * KIB
+# A lookup in the log costs as much as the rest of a fetch, so a steady reader gets several fetches' worth at once.
+# That doubles whenever it is used up, and is freed after two ticks. So its memory is in proportion to what is sent.
+READ_AHEAD_BYTES, READ_AHEAD_BATCHES, READ_AHEAD_TICKS = 512 * KIB, 256, 2
 
 
 class Batches(NamedTuple):
@@ -29,8 +33,39 @@ class Batches(NamedTuple):
 
     def covering(self, first: int, last: int) -> bytes:
         """The batches that hold a range of offsets."""
-        inside = [batch for batch in self.batches if batch.last >= first and batch.first <= last]
-        return self.data[inside[0].position : inside[-1].end_position] if inside else b""
+        batches = self.batches
+        low, high = 0, len(batches) - 1
+        while low <= high and batches[low].last < first:
+            low += 1
+        while low <= high and batches[high].first > last:
+            high -= 1
+        return self.data[batches[low].position : batches[high].end_position] if low <= high else b""
+
+
+class _ReadAhead:
+    """Committed batches that were read with earlier ones. They never change, except that compaction may remove some."""
+
+    __slots__ = ("batches", "committed", "data", "ends", "first", "last_offsets", "ticks")
+
+    def __init__(self, found: Batches, first: int, *, committed: bool) -> None:
+        self.data, self.batches = found
+        self.first = first
+        self.committed = committed
+        self.ticks = 0
+        self.last_offsets = [batch.last for batch in self.batches]
+        self.ends = [batch.end_position for batch in self.batches]
+
+    def take(self, first: int, last: int, max_bytes: int, *, partly: bool) -> Batches | None:
+        """None unless it has all that is wanted, or `partly` is enough."""
+        low, high = bisect_left(self.last_offsets, first), bisect_left(self.last_offsets, last) + 1
+        if first < self.first or low == len(self.batches):
+            return None
+        limit = self.batches[low].position + max_bytes
+        if limit <= self.ends[-1]:
+            high = min(high, bisect_right(self.ends, limit))
+        if high > len(self.batches) and not partly:
+            return None
+        return Batches(self.data, self.batches[low : max(high, low + 1)])
 
 
 class BatchReader:
@@ -44,6 +79,14 @@ class BatchReader:
         self.is_warming = False
         self._is_warm = False  # the next read does not probe the page cache, so it cannot be put off for ever
         self._failure: BaseException | None = None
+        self._ahead: _ReadAhead | None = None
+
+    def tick(self) -> None:
+        """Free what was read ahead, once it is old."""
+        if self._ahead is not None:
+            self._ahead.ticks += 1
+            if self._ahead.ticks >= READ_AHEAD_TICKS:
+                self._ahead = None
 
     def read(self, first: int, last: int, max_bytes: int, *, committed: bool) -> Batches | None:
         """Consecutive batches from the one with `first` towards the one with `last`; None while they are being warmed.
@@ -52,7 +95,13 @@ class BatchReader:
         """
         if self.is_warming:
             return None
-        partition = self._partition
+        partition, ahead = self._partition, self._ahead
+        if (
+            ahead is not None
+            and ahead.committed == committed
+            and (found := ahead.take(first, last, max_bytes, partly=False))
+        ):
+            return found
         failure, self._failure = self._failure, None
         try:
             if failure is not None:
@@ -79,21 +128,28 @@ class BatchReader:
     def _read(self, first: int, last: int, max_bytes: int, committed: bool) -> Batches | None:
         partition = self._partition
         upto = partition.last_stable_offset if committed else partition.high_watermark
-        piece = partition.log.read(first, max_bytes, upto=upto, at_least_one=True)
+        before, ahead_bytes = self._ahead, 0
+        if before is not None and first > before.first and partition.log.damage is None:
+            ahead_bytes = min(2 * before.ends[-1], READ_AHEAD_BYTES)
+        piece = partition.log.read(first, max(max_bytes, ahead_bytes), upto=upto, at_least_one=True)
         if piece is None:
             return Batches(b"", [])
         if isinstance(piece, Refusal):
             raise KafkaError(piece.code, piece.message)
         aborted = collect_aborted_transactions(partition.log, first, piece, upto) if committed else []
         try:
-            found = self._parse(piece, last, aborted) if piece.unverified is None else None
+            found = self._parse(piece, last, aborted, ahead_bytes) if piece.unverified is None else None
             if found is None:
                 self._warm(piece)
-            return found
+                return None
+            self._ahead = _ReadAhead(found, first, committed=committed)
+            return self._ahead.take(first, last, max_bytes, partly=True)
         finally:
             piece.release()
 
-    def _parse(self, piece: FileSlice, last: int, aborted: list[AbortedTransaction]) -> Batches | None:
+    def _parse(
+        self, piece: FileSlice, last: int, aborted: list[AbortedTransaction], ahead_bytes: int
+    ) -> Batches | None:
         may_block, self._is_warm = self._is_warm, False
         by_producer: dict[int, list[AbortedTransaction]] = {}
         for transaction in aborted:
@@ -121,7 +177,8 @@ class BatchReader:
             is_empty = bool(header[ATTRIBUTES] & CONTROL) or needed == position + HEADER_SIZE
             batches.append(LogBatch(base, base + header[LAST_OFFSET_DELTA], position, needed, is_aborted, is_empty))
             position, needed = needed, needed + HEADER_SIZE
-            if batches[-1].last >= last:
+            has_enough = position >= ahead_bytes or len(batches) >= READ_AHEAD_BATCHES
+            if has_enough and batches[-1].last >= last:
                 break
         if not batches:
             raise CorruptData(f"the batch at byte {piece.position} is cut off")

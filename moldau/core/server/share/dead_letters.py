@@ -63,7 +63,7 @@ class DeadLetterQueue:
         self._key = key
         self._partition = partition
         self._topics = topics
-        self._reader = BatchReader(partition, pool, on_progress)
+        self.reader = BatchReader(partition, pool, on_progress)
         self._on_progress = on_progress
         self._is_writing = False
         self._warned_of: set[str] = set()
@@ -112,7 +112,7 @@ class DeadLetterQueue:
             return _Originals({}, start_offset - 1)
         if first >= self._partition.high_watermark:  # a new leader has yet to learn it
             return None
-        found = self._reader.read(first, failed[-1].last, READ_BYTES, committed=False)
+        found = self.reader.read(first, failed[-1].last, READ_BYTES, committed=False)
         if found is None:
             return None
         offsets = [offset for run in failed for offset in range(run.first, run.last + 1)]

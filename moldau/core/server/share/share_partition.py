@@ -172,10 +172,11 @@ class SharePartition:
             return completed(refusal)
         for batch in batches:
             for first, last, kind in by_type(batch):
-                self._env.counters[TYPE_NAMES[kind]] += max(0, last - max(first, start_offset) + 1)
+                if last >= start_offset:
+                    self._env.counters[TYPE_NAMES[kind]] += last - (first if first > start_offset else start_offset) + 1
         result: Pending[Refusal] = Pending()
-        first_kept = max(batches[0].first_offset, self.partition.log.start_offset)
-        if first_kept < start_offset and records.settings.dead_letter_topic:
+        first_offset = batches[0].first_offset
+        if records.settings.dead_letter_topic and max(first_offset, self.partition.log.start_offset) < start_offset:
             # Kafka confirms these. With dead letters, an accepted record may then have one, or a rejected one none.
             result.complete(TOO_LATE)
         elif records.counts[ARCHIVING] > archiving:
@@ -192,6 +193,8 @@ class SharePartition:
     # Events
 
     def tick(self, now_ms: int) -> None:
+        self._reader.tick()
+        self.dead_letters.reader.tick()
         if now_ms >= self.records.next_expiry_ms:
             self._env.counters["expired"] += self.records.expire(now_ms)
         if self.records.changes or self.records.counts[ARCHIVING]:

@@ -77,6 +77,34 @@ def test_every_record_is_accepted_or_fails_exactly_once(seed):
     assert (records.start_offset, stored) == (log[-1].last + 1, [])
 
 
+@pytest.mark.parametrize("seed", range(40))
+def test_the_fast_paths_equal_the_general_ones(seed):
+    dice, log = random.Random(seed), [LogBatch(0, 0)]
+    for _ in range(60):
+        first = log[-1].last + dice.choice([1, 1, 1, 1, 5])
+        kinds = {"is_aborted": dice.random() < 0.1, "is_empty": dice.random() < 0.1}
+        log.append(LogBatch(first, first + dice.randrange(5), **kinds))
+    fast, general = (InFlightRecords(GroupSettings(share_partition_max_record_locks=30), 0) for _ in range(2))
+    general._acquire_new = general._accept_run = lambda *_: None
+    held = []
+    for _ in range(200):
+        if held and dice.random() < 0.5:
+            offsets = held.pop(dice.randrange(len(held)))
+            batch = AcknowledgementBatch(offsets[0], dice.choice(offsets[-2:]), [dice.choice([ACCEPT] * 5 + [RELEASE])])
+            member = dice.choice("aaaaaaaaab")
+            assert fast.acknowledge(member, [batch], 0) == general.acknowledge(member, [batch], 0)
+        elif dice.random() < 0.1:
+            fast.release_all("a")
+            general.release_all("a")
+        else:
+            demand = Demand("a", dice.randint(1, 12), dice.randint(1, 12), dice.random() < 0.3)
+            got = acquire(fast, log, demand)
+            assert got == acquire(general, log, demand)
+            held += [list(got)] * bool(got)
+        assert repr(fast._runs) == repr(general._runs)
+        assert (fast.start_offset, fast.counts, fast.changes) == (general.start_offset, general.counts, general.changes)
+
+
 def test_a_record_that_crashes_its_worker_fails_alone():
     records, log, accepted = InFlightRecords(GroupSettings(dead_letter_topic="d"), 0), [LogBatch(0, 63)], []
     while got := acquire(records, log, Demand("worker", 500, 500, False)):

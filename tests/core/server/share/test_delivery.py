@@ -1,5 +1,6 @@
 """Acquiring and acknowledging over the wire."""
 
+import random
 import select
 import shutil
 
@@ -32,6 +33,22 @@ def test_members_get_different_batches_of_one_partition(queue):
     assert one.acknowledge(0, 2, ACCEPT, RELEASE, REJECT) == 0
     assert queue.progress() == (1, 7)
     assert one.fetch() == [(1, 1, 2), (5, 5, 1), (6, 8, 1)]
+
+
+def test_batches_that_were_read_ahead_are_delivered_as_they_were_asked_for(queue):
+    dice = random.Random(1)
+    sizes = [dice.randint(1, 5) for _ in range(150)]
+    queue.produce(*sizes)
+    member, offset = queue.member(), 0
+    while offset < sum(sizes):
+        request = member.fetch_request(dice.randint(1, 20))
+        request.max_bytes = dice.choice([1, 300, 1 << 20])
+        (part,) = call(member.wire, request).responses[0].partitions
+        last = part.acquired_records[-1].last_offset
+        assert [record.offset for record in batches.read(bytes(part.records))] == list(range(offset, last + 1))
+        assert len(part.records) <= max(request.max_bytes, 130)
+        assert last - offset < request.max_records + 5
+        offset = last + 1
 
 
 def test_a_closed_connection_releases_its_records_to_a_waiting_member(queue):
