@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from moldau.core.base.batching import batched
 from moldau.core.base.prometheus import Metric
+from moldau.core.coordinators.group.share import topic_state
 from moldau.core.coordinators.group.states import ConsumerGroupState
 from moldau.core.coordinators.share.in_flight import ACCEPT, TYPE_NAMES, InFlightRecords
 from moldau.core.coordinators.share.shard import ShareState
@@ -90,6 +91,7 @@ class ShareMetrics:
         for shard in self._services.share.coordinator.shards():
             started = [(key, state) for key, state in shard.states.items() if state.start_offset != UNSET]
             yield from self._select(started, selected)
+        yield from self._select(self._added_partitions(), selected)
         places = {place for _, place in selected}
         led = ((place, self._services.replicas.get(place.topic, place.partition)) for place in places)
         ends = {place: partition.high_watermark for place, partition in led if partition is not None}
@@ -103,6 +105,13 @@ class ShareMetrics:
             if place in ends
         )
         yield from _lines(names.SHARE_LAG, lags)
+
+    def _added_partitions(self) -> Iterator[tuple[SharePartitionKey, ShareState]]:
+        """Those that have no state until a member returns. A pool that scales from zero needs their lag."""
+        groups = [group for shard in self._services.groups.shards() for group in shard.shares.by_id.values()]
+        for group in groups:
+            for place in () if group.members else topic_state.added(group, self._services.controller.image):
+                yield SharePartitionKey(group.group_id, *place), ShareState(start_offset=0)
 
     def _select(self, values: Iterable[tuple[SharePartitionKey, T]], selected: dict[_Series, T]) -> Iterator[str]:
         """Collect those that may be exported."""

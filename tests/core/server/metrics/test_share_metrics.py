@@ -3,7 +3,7 @@
 import pytest
 
 from moldau.core.coordinators.share.in_flight import ACCEPT, REJECT, RELEASE, RENEW
-from moldau.core.protocol.messages import delete_records
+from moldau.core.protocol.messages import create_partitions, delete_records
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from moldau.core.server.metrics import definitions as names
 from moldau.core.server.metrics.exporter import MetricsExporter
@@ -45,6 +45,16 @@ def test_a_working_group_is_counted_and_keeps_its_lag_without_members(queue):
     assert values(queue, names.SHARE_GROUPS, names.SHARE_SESSIONS, names.SHARE_LAG, state="empty") == [1, 0, 7]
     call(queue.wire, DeleteTopicsRequest([DeleteTopicState(queue.topic.name)], timeout_ms=30_000))
     assert samples(queue.broker).labels_of(names.SHARE_LAG.name) == []
+
+
+def test_a_partition_that_is_added_while_no_member_runs_has_a_lag(queue):
+    queue.member().leave()
+    topics = [create_partitions.CreatePartitionsTopic(queue.topic.name, 2, None)]
+    call(queue.wire, create_partitions.CreatePartitionsRequest(topics, 5000))
+    queue.produce(4, partition=1)
+    assert (
+        samples(queue.broker).get(names.SHARE_LAG.name, group=queue.group, topic=queue.topic.name, partition="1") == 4
+    )
 
 
 @pytest.mark.slow
