@@ -1,0 +1,29 @@
+"""What becomes of a running move when one of its new brokers is gone."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from moldau.core.placement.model import BrokerState
+from moldau.core.protocol.stored.metadata import MoveDetails, PartitionChangeRecord
+from moldau.core.server.balancer.moves import Moves
+from tests.support.metadata.images import replayed
+from tests.support.metadata.moves import cluster, moved
+
+
+@pytest.mark.parametrize(
+    ("in_sync", "state", "targets"),
+    [
+        ([1], BrokerState.DOWN, []),
+        ([1], BrokerState.GONE, [None]),
+        ([1, 2], BrokerState.GONE, [[2, 1]]),
+    ],
+)
+def test_a_move_to_a_gone_broker_ends_and_keeps_its_replicas_that_are_in_sync(in_sync, state, targets):
+    image = moved(cluster(t=[[1]]), [2, 3], MoveDetails(6, "why"))
+    image = replayed(image, [PartitionChangeRecord(0, image.topics_by_name["t"].id, isr=in_sync)])
+    requested = []
+    moves = Moves(SimpleNamespace(latest=image, reassign=lambda targets, **_: requested.extend(targets)), clock=None)
+    moves.adopt(image)
+    moves.cancel_hopeless(dict.fromkeys(image.brokers, BrokerState.ACTIVE) | {3: state})
+    assert [target.replicas for target in requested] == targets
