@@ -241,6 +241,12 @@ def consume(
 
     if form is not None and output != "table":
         raise CliError("give --format or --output, not both", code=Exit.USAGE)
+    if sys.__stdout__ is None and (share_group is not None or given["group"] is not None):
+        raise CliError(
+            "standard output is closed, so the group would finish records that were never printed",
+            code=Exit.USAGE,
+            hint="redirect it to a file, or to /dev/null to discard the records",
+        )
     sink = _sink(output, form)
     reader: CliConsumer | CliShareConsumer
     if share_group is None:

@@ -289,6 +289,18 @@ def test_a_pipe_that_is_not_read_takes_one_batch(moldau, queue):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("option", ["--share-group", "--group"])
+def test_a_group_takes_no_records_if_the_output_is_closed(moldau, queue, option):
+    queue.produce(1)
+    arguments = f"consume {queue.topic.name} {option} {queue.group} -n 1 -b {moldau.bootstrap}"
+    command = f'exec "{sys.executable}" -m moldau {arguments} >&-'
+    done = subprocess.run(["sh", "-c", command], capture_output=True, text=True, timeout=60)
+    assert done.returncode == Exit.USAGE
+    assert "standard output is closed" in done.stderr
+    assert queue.member().fetch() == [(0, 0, 1)]
+
+
+@pytest.mark.slow
 def test_an_expired_lock_stops_the_command(moldau, queue, monkeypatch):
     queue.configure({"share.record.lock.duration.ms": "1000"})
     queue.produce(1, 1)
