@@ -2,6 +2,9 @@
 
 A record is archived only after its dead letter is committed. So a crash can write a dead letter twice, but cannot lose
 one. While the topic cannot be written, the records stay in flight, and the partition stops at its limit of locks.
+
+`moldau group retry` needs three headers that the KIP does not have: `topic.id`, the record's `checksum`, and
+`transaction` if that was aborted or is still open.
 """
 
 from __future__ import annotations
@@ -14,12 +17,14 @@ from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError
 from moldau.core.base.executors import Executor
+from moldau.core.base.ids import uuid_text
 from moldau.core.base.options import KIB, MIB
 from moldau.core.coordinators.share.in_flight import FailedRecords, InFlightRecords
 from moldau.core.coordinators.share.state import SharePartitionKey
 from moldau.core.metadata.configs.dead_letters import COPY_BYTES
 from moldau.core.protocol.batch import Record, RecordBatch, build_batch
 from moldau.core.protocol.compression import DecompressedSizeExceeded
+from moldau.core.protocol.record_checksums import batch_checksum, record_checksum
 from moldau.core.replication.partition import Partition
 from moldau.core.server.share.batch_reader import BatchReader
 from moldau.core.server.share.dead_letter_topics import DeadLetterTopics, Destination
@@ -41,10 +46,18 @@ RETRY_MS = 500
 PATIENCE_MS = 10_000  # long enough for a change of leader; after it, acknowledgements fail instead of waiting
 
 
-class _Originals(NamedTuple):
-    """The log up to offset `last`. An offset has a record, a reason why that is not copied, or None for a marker."""
+class _Original(NamedTuple):
+    """`record` is a text if the record cannot be copied, and says why. The other fields are headers, unless empty."""
 
-    by_offset: dict[int, Record | str | None]
+    record: Record | str
+    checksum: str = ""
+    transaction: str = ""
+
+
+class _Originals(NamedTuple):
+    """The log up to offset `last`. A marker's offset has None."""
+
+    by_offset: dict[int, _Original | None]
     last: int
 
 
@@ -80,7 +93,7 @@ class DeadLetterQueue:
             return
         try:
             destination = self._topics.destination(self._key, settings.dead_letter_topic)
-            source = self._read(failed, destination.copy_bytes_max, copy=settings.dead_letter_copy)
+            source = self._read(failed, destination.copy_bytes_max)
         except (KafkaError, CorruptData) as error:
             self._written(records, [], 0, error)
             return
@@ -103,7 +116,7 @@ class DeadLetterQueue:
         else:
             self._written(records, covered, 0, None)
 
-    def _read(self, failed: list[FailedRecords], max_bytes: int, *, copy: bool) -> _Originals | None:
+    def _read(self, failed: list[FailedRecords], max_bytes: int) -> _Originals | None:
         """Look up the first failed records. Returns None while the log is cold."""
         first, start_offset = failed[0].first, self._partition.log.start_offset
         if self._partition.would_skip_damage(first):
@@ -112,27 +125,31 @@ class DeadLetterQueue:
             return _Originals({}, start_offset - 1)
         if first >= self._partition.high_watermark:  # a new leader has yet to learn it
             return None
-        found = self.reader.read(first, failed[-1].last, READ_BYTES, committed=False)
+        stable_offset = self._partition.last_stable_offset
+        is_stable = first < stable_offset  # only then is it known which transactions were aborted
+        found = self.reader.read(first, failed[-1].last, READ_BYTES, committed=is_stable)
         if found is None:
             return None
         offsets = [offset for run in failed for offset in range(run.first, run.last + 1)]
-        originals: dict[int, Record | str | None] = {}
-        decoded_bytes, last = 0, self._partition.high_watermark - 1
+        originals: dict[int, _Original | None] = {}
+        decoded_bytes, last = 0, (stable_offset if is_stable else self._partition.high_watermark) - 1
         for place in found.batches:
             batch, last = RecordBatch(found.data, place.position), place.last
             wanted = offsets[bisect_left(offsets, place.first) : bisect_left(offsets, last + 1)]
             is_whole = batch.count == last - place.first + 1  # compaction has removed none of its records
             if batch.is_control or not wanted:
                 originals.update(dict.fromkeys(wanted))
-            elif is_whole and not copy:
-                originals.update(dict.fromkeys(wanted, ""))
             else:
                 records, size = _decode(found.data[place.position : place.end_position], max_bytes)
+                is_open = batch.is_transactional and not is_stable
+                transaction = "aborted" if place.is_aborted else "open" if is_open else ""
                 for offset in wanted:
                     if isinstance(records, str):
-                        originals[offset] = records
-                    elif is_whole or offset in records:
-                        originals[offset] = records.get(offset, MALFORMED)
+                        originals[offset] = _Original(records, batch_checksum(batch, offset), transaction)
+                    elif offset in records:
+                        originals[offset] = _Original(records[offset], record_checksum(records[offset]), transaction)
+                    elif is_whole:
+                        originals[offset] = _Original(MALFORMED, "", transaction)
                 if (decoded_bytes := decoded_bytes + size) >= DECODED_BYTES:
                     break
         return _Originals(originals, last)
@@ -144,18 +161,18 @@ class DeadLetterQueue:
         for offsets in failed:
             reason = REJECTED if offsets.is_rejected else EXHAUSTED
             for offset in range(offsets.first, min(offsets.last, originals.last) + 1):
-                make = partial(self._letter, to, offset, offsets.delivery_count)
                 # Locks also cover the gaps that compaction leaves, but a member rejects only what it has seen.
                 had_record = offsets.is_rejected or offset < self._partition.log.start_offset
-                original = originals.by_offset.get(offset, DELETED if had_record else None)
+                original = originals.by_offset.get(offset, _Original(DELETED) if had_record else None)
                 if original is None:
                     continue
+                make, record = partial(self._letter, to, offset, offsets.delivery_count, original), original.record
                 if not copy:
                     yield make(reason, None)
-                elif not isinstance(original, str) and _size(letter := make(reason, original)) <= to.max_bytes:
+                elif not isinstance(record, str) and _size(letter := make(reason, record)) <= to.max_bytes:
                     yield letter
                 else:
-                    why = original if isinstance(original, str) else TOO_LARGE
+                    why = record if isinstance(record, str) else TOO_LARGE
                     self._warn_of_missing_copy(offset, why)
                     yield make(f"{reason} {why}", None)
 
@@ -167,7 +184,9 @@ class DeadLetterQueue:
                 *(self._key.group_id, self._partition.topic, self._key.partition, offset, why),
             )
 
-    def _letter(self, to: Destination, offset: int, deliveries: int, reason: str, original: Record | None) -> Record:
+    def _letter(
+        self, to: Destination, offset: int, deliveries: int, original: _Original, reason: str, copy: Record | None
+    ) -> Record:
         context = {
             "topic": to.source_topic,
             "partition": self._key.partition,
@@ -175,8 +194,13 @@ class DeadLetterQueue:
             "group": to.group_id,
             "delivery.count": deliveries,
             "message": reason,
+            "topic.id": uuid_text(self._key.topic_id),
         }
-        _, _, key, value, own_headers = original or Record(0, 0, None, None)
+        if original.checksum:
+            context["checksum"] = original.checksum
+        if original.transaction:
+            context["transaction"] = original.transaction
+        _, _, key, value, own_headers = copy or Record(0, 0, None, None)
         headers = [header for header in own_headers if not header[0].startswith(HEADER_PREFIX)]
         headers += [(HEADER_PREFIX + name, str(text).encode()) for name, text in context.items()]
         return Record(offset, self._topics.clock.wall_ms(), key, value, headers)

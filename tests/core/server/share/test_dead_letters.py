@@ -6,6 +6,7 @@ import pytest
 from confluent_kafka import Producer
 
 from moldau.core.base.errors import ErrorCode
+from moldau.core.base.ids import uuid_text
 from moldau.core.coordinators.share.in_flight import ACCEPT, REJECT, RELEASE
 from moldau.core.metadata.configs.dead_letters import ENABLE, NAME_PREFIX, TOPIC
 from moldau.core.metadata.image.metadata_image import ResourceType
@@ -92,6 +93,8 @@ def test_a_rejection_is_confirmed_after_its_dead_letter_is_stored(queue, copy):
         ("__dlq.errors.group", queue.group.encode()),
         ("__dlq.errors.delivery.count", b"1"),
         ("__dlq.errors.message", REJECTED.encode()),
+        ("__dlq.errors.topic.id", uuid_text(queue.topic.id).encode()),
+        ("__dlq.errors.checksum", b"37eccb401b128741"),  # stored, so it must not change
     ]
     assert queue.progress() == (2, 0)
 
