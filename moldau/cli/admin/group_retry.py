@@ -32,8 +32,10 @@ def retry(connection: Connection, output: str, name: str, topic: str | None, dry
     Each job is appended to the topic and partition that it came from, without the __dlq.errors.* headers. So every
     other group that reads this topic gets the job again too. Dead letters of other groups are skipped.
 
-    If a dead letter has no copy of its job, the original is read. A job that cannot be recovered is reported once, and
-    the exit code is 1. A job that cannot be written stops the command, and the next run continues with it.
+    If a dead letter has no copy of its job, the original is read, and must match the dead letter's checksum. A job of
+    an aborted transaction is never queued. A job that cannot be recovered is reported once, and the exit code is 1. So
+    are dead letters that were deleted since the last run. A job that cannot be written, even compressed, or whose
+    transaction is still open, stops the command, and the next run continues with it.
 
     The consumer group NAME-moldau-retry stores the progress after the jobs are written. A job can be queued twice after
     a crash, by two runs at once, or if that group's offsets have expired. The command needs READ on that group and on
@@ -46,12 +48,13 @@ def retry(connection: Connection, output: str, name: str, topic: str | None, dry
     prefix = _tenant_prefix(connection, name)
     topic = topic or prefix + _dead_letter_topic(connection, name)
     results: list[RetryResult] = []
+    retrier = DeadLetterRetry(connection, name, prefix, _warn, dry_run=dry_run)
     try:
-        with DeadLetterRetry(connection, name, prefix, dry_run=dry_run) as retrier, closing(retrier.run(topic)) as run:
+        with retrier, closing(retrier.run(topic)) as run:
             for result in run:
                 results.append(result)
                 if result.problem:
-                    message(f"warning: the job of {result.letter} cannot be recovered: {result.problem}")
+                    _warn(f"the job of {result.letter} cannot be recovered: {result.problem}")
     finally:
         lost = sum(bool(result.problem) for result in results)
         if queued := len(results) - lost:
@@ -62,9 +65,22 @@ def retry(connection: Connection, output: str, name: str, topic: str | None, dry
     rows = [{"dead_letter": row.letter, "source": row.source, "problem": row.problem or None} for row in results]
     emit_rows(output, ("dead_letter", "source", "problem"), rows)
     if lost:
-        raise CliError(f"{lost} jobs cannot be recovered", hint=f"their dead letters stay in {topic}")
+        raise CliError(
+            f"{lost} jobs cannot be recovered",
+            hint=f"`moldau consume {topic} --exit --output ndjson` shows their dead letters; produce again the jobs "
+            "that you still need",
+        )
+    if retrier.missed:
+        raise CliError(
+            f"up to {retrier.missed} dead letters were deleted before they were retried",
+            hint=f"their jobs may still be in their topics; retry more often, or raise the retention of {topic}",
+        )
     if not results:
         message(f"{topic} has no new dead letters of group {name}")
+
+
+def _warn(text: str) -> None:
+    message(f"warning: {text}")
 
 
 def _dead_letter_topic(connection: Connection, group: str) -> str:

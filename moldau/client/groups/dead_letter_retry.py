@@ -7,35 +7,45 @@ be written, so a crash can queue a job twice, but cannot lose one.
 from __future__ import annotations
 
 import time
-from collections.abc import Generator, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import ExitStack, closing
-from functools import cached_property
 from typing import NamedTuple
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader
+from moldau.client.consumer.headers import headers_of
 from moldau.client.errors import NotFound, error_text
-from moldau.client.model import PartitionKey
+from moldau.client.groups.original_records import ABORTED, RECORD_BYTES_MAX, OriginalRecords, Unrecoverable
+from moldau.client.model import PartitionKey, TopicDescription
 from moldau.core.base.errors import MoldauError
+from moldau.core.protocol.batch import Headers, Record
+from moldau.security.tenants.tenant import NAME_SEPARATOR
 
 PROGRESS_SUFFIX = "-moldau-retry"
 
 _HEADER_PREFIX = "__dlq.errors."
 _COMMIT_EVERY = 100  # dead letters
 _POLL_S = 0.2
-_CLOCK_SKEW_MS = 1000
-# The user must not override these. A share group also gets the records of open transactions by default.
+_FETCH_BYTES = 16 << 10  # a broker returns a larger batch whole
+# The user must not override these.
 _CONSUMER = {
     "enable.auto.commit": "false",
     "enable.partition.eof": "true",
-    "auto.offset.reset": "earliest",
+    "auto.offset.reset": "error",  # dead letters that are deleted during a run are reported by the next one
     "isolation.level": "read_uncommitted",
     "fetch.wait.max.ms": "10",
 }
 _PRODUCER = {"acks": "all", "linger.ms": "0"}
-_RECORD_BYTES_MAX = 1_000_000_000  # the topic's limit decides
+# A topic limits the compressed size, so a job that it has accepted may fit only compressed. Every client reads gzip.
+_COMPRESSIONS: tuple[dict[str, str], ...] = (
+    {},
+    {"compression.type": "gzip", "compression.level": "9"},
+    {"compression.type": "zstd", "compression.level": "12"},
+)
+_TOO_LARGE = (KafkaError.MSG_SIZE_TOO_LARGE, KafkaError.RECORD_LIST_TOO_LARGE)
 
 
 class RetryResult(NamedTuple):
@@ -46,23 +56,25 @@ class RetryResult(NamedTuple):
     problem: str = ""
 
 
-class _Unrecoverable(Exception):
-    """Another run would not find the job either."""
-
-
 class DeadLetterRetry(ExitStack):
     """One run. `prefix` is that of the group's tenant, if an operator runs it: headers have the tenant's own names."""
 
-    def __init__(self, connection: Connection, group: str, prefix: str, *, dry_run: bool) -> None:
+    def __init__(
+        self, connection: Connection, group: str, prefix: str, warn: Callable[[str], None], *, dry_run: bool
+    ) -> None:
         super().__init__()
         self.skipped = 0  # records that are not dead letters of this group
+        self.missed = 0  # records that were deleted since the last run, which had not read them
+        self._warn = warn
         self._connection = connection
         self._cluster = Admin(connection)
-        self._group = group.removeprefix(prefix).encode()
+        self._group = group.removeprefix(prefix)
         self._progress_group = group + PROGRESS_SUFFIX
         self._prefix = prefix
         self._dry_run = dry_run
-        self._partitions: dict[str, int] = {}  # the number that each source topic has
+        self._topics: dict[str, TopicDescription | None] = {}
+        self._originals: dict[bool, OriginalRecords] = {}  # by whether they read committed records only
+        self._producers: dict[int, Producer] = {}  # by index in _COMPRESSIONS
 
     def run(self, topic: str) -> Generator[RetryResult, None, None]:
         """Retry the dead letters that the topic has now. Close the result. Stops at a job that cannot be written."""
@@ -72,10 +84,7 @@ class DeadLetterRetry(ExitStack):
         committed = self._cluster.committed(self._progress_group)
         letters = self._consumer()
         for key, end in sorted(ends.items()):
-            start = committed.get(key, 0)
-            if start > end:
-                start = 0  # the log was truncated
-            start = max(start, starts[key])
+            start = self._start(key, committed.get(key), starts[key], end)
             self._commit(key, start)  # fails before any job is written if the user may not store the progress
             done = start
             try:
@@ -90,61 +99,101 @@ class DeadLetterRetry(ExitStack):
                 if done != start:
                     self._commit(key, done)
 
+    def _start(self, key: PartitionKey, stored: int | None, first: int, end: int) -> int:
+        """The offset to continue at. Warns if that is not where the last run ended."""
+        name = f"{key[0]}-{key[1]}"
+        if stored is None:
+            if first:
+                self._warn(f"{name} starts at offset {first}: earlier dead letters are deleted, and cannot be retried")
+        elif stored < first:
+            self.missed += first - stored
+            self._warn(f"offsets {stored} to {first - 1} of {name} were deleted before they were retried")
+        elif stored > end:
+            self._warn(f"{name} was truncated, so it is read from its start; jobs may be queued a second time")
+        else:
+            return stored
+        return first
+
     def _commit(self, key: PartitionKey, offset: int) -> None:
         if not self._dry_run:
             self._cluster.commit(self._progress_group, {key: offset})
 
     def _retry(self, letter: Message) -> RetryResult | None:
         """Returns None for a record that is not a dead letter of this group."""
-        headers = dict(letter.headers() or ())
-        if headers.get(f"{_HEADER_PREFIX}group") != self._group:
-            self.skipped += 1
-            return None
+        context = _context(letter)
         place, source = f"{letter.topic()}-{letter.partition()}@{letter.offset()}", ""
         try:
-            key, offset = self._source(headers)
+            if (prefix := self._prefix_of(letter.topic() or "", context)) is None:
+                self.skipped += 1
+                return None
+            key, offset = _source(prefix, context)
             source = f"{key[0]}-{key[1]}@{offset}"
-            self._check_exists(key)
-            job = self._original(key, offset, letter) if _is_empty(letter) else letter
-        except _Unrecoverable as error:
+            if (topic := self._topic(key[0])) is None or key not in topic.keys:
+                raise Unrecoverable("its topic or partition does not exist")
+            job = self._job(letter, context, key, offset)
+        except Unrecoverable as error:
             return RetryResult(place, source, str(error))
         if not self._dry_run and (failure := self._write(key, job)):
-            raise MoldauError(
-                f"the job of {place} cannot be written to {key[0]}-{key[1]}: {failure}. The next run continues with "
-                f"it; to skip it, run `moldau group reset {self._progress_group} "
-                f"-t {letter.topic()}:{letter.partition()} --to {(letter.offset() or 0) + 1}`"
-            )
+            raise self._stop(letter, f"cannot be written to {key[0]}-{key[1]}: {failure}")
         return RetryResult(place, source)
 
-    def _source(self, headers: Mapping[str, str | bytes | None]) -> tuple[PartitionKey, int]:
-        values = (headers.get(_HEADER_PREFIX + name) for name in ("topic", "partition", "offset"))
-        topic, partition, offset = (
-            value.decode("ascii", "replace") if isinstance(value, bytes) else "" for value in values
+    def _stop(self, letter: Message, reason: str) -> MoldauError:
+        topic, partition, offset = letter.topic(), letter.partition(), letter.offset() or 0
+        return MoldauError(
+            f"the job of {topic}-{partition}@{offset} {reason}. The next run continues with it; to skip it, run "
+            f"`moldau group reset {self._progress_group} -t {topic}:{partition} --to {offset + 1}`"
         )
-        if not (topic and partition.isdecimal() and offset.isdecimal()):
-            raise _Unrecoverable("its headers do not name a record")
-        return (self._prefix + topic, int(partition)), int(offset)
 
-    def _check_exists(self, key: PartitionKey) -> None:
-        topic, partition = key
-        if topic not in self._partitions:
+    def _prefix_of(self, letter_topic: str, context: Mapping[str, str]) -> str | None:
+        """The prefix that the names in a dead letter's headers lack, or None if it is another group's.
+
+        The group `red.mailers` of a deleted tenant has dead letters that name `mailers`. So does a group that has this
+        very name, and only the topic's id tells them apart.
+        """
+        group, topic = context.get("group"), context.get("topic", "")
+        if group == self._group:
+            return self._prefix
+        owner, separator, own_name = self._group.partition(NAME_SEPARATOR)
+        former = owner + separator
+        if self._prefix or not separator or group != own_name or not letter_topic.startswith(former):
+            return None
+        for prefix in (former, ""):
+            if topic and (found := self._topic(prefix + topic)) and found.id == context.get("topic.id"):
+                return prefix or None
+        raise Unrecoverable(f"it names the group {group}, perhaps of a former tenant {owner}, and its topic is gone")
+
+    def _topic(self, name: str) -> TopicDescription | None:
+        if name not in self._topics:
             try:
-                self._partitions[topic] = len(self._cluster.topics([topic])[0].partitions)
+                (self._topics[name],) = self._cluster.topics([name])
             except NotFound:
-                self._partitions[topic] = 0
-        if partition >= self._partitions[topic]:
-            raise _Unrecoverable("its topic or partition does not exist")
+                self._topics[name] = None
+        return self._topics[name]
 
-    def _original(self, key: PartitionKey, offset: int, letter: Message) -> Message:
-        start, end = self._originals.get_watermark_offsets(TopicPartition(*key), timeout=self._connection.timeout_s)
-        record = next(self._read(self._originals, key, offset, offset + 1), None) if start <= offset < end else None
-        if record is None:
-            raise _Unrecoverable("it has no copy, and the original was deleted")
-        if record.timestamp()[1] > letter.timestamp()[1] + _CLOCK_SKEW_MS:
-            raise _Unrecoverable("it has no copy, and the record at its offset is newer: the topic may be a new one")
-        if _is_empty(record):
-            raise _Unrecoverable("the original is empty")
-        return record
+    def _job(self, letter: Message, context: Mapping[str, str], key: PartitionKey, offset: int) -> Record:
+        """The copy, unless only the original can tell what the job is, or whether its transaction was committed."""
+        if context.get("transaction") == "aborted":
+            raise Unrecoverable(ABORTED)
+        was_open = "transaction" in context
+        copy = Record(offset, 0, letter.key(), letter.value(), _own_headers(headers_of(letter)))
+        if not was_open and (copy.key is not None or copy.value is not None or copy.headers):
+            return copy
+        try:
+            original = self._original_records(read_committed=was_open).find(key, offset, context.get("checksum", ""))
+        except Unrecoverable as error:
+            need = "it failed during its transaction" if was_open else "it has no copy"
+            raise Unrecoverable(f"{need}, and {error}") from error
+        except MoldauError as error:
+            raise self._stop(letter, f"cannot be read from {key[0]}-{key[1]}: {error}") from error
+        return original._replace(headers=_own_headers(original.headers))
+
+    def _original_records(self, *, read_committed: bool) -> OriginalRecords:
+        if read_committed not in self._originals:
+            reader = BulkReader(
+                self._connection, read_committed=read_committed, partition_max_bytes=_FETCH_BYTES, max_wait_ms=10
+            )
+            self._originals[read_committed] = OriginalRecords(self.enter_context(reader), self._connection.timeout_s)
+        return self._originals[read_committed]
 
     def _read(self, consumer: Consumer, key: PartitionKey, start: int, end: int) -> Iterator[Message]:
         if start >= end:
@@ -168,48 +217,64 @@ class DeadLetterRetry(ExitStack):
                 raise KafkaException(KafkaError(KafkaError._TIMED_OUT))
         return record
 
-    def _write(self, key: PartitionKey, job: Message) -> str:
+    def _write(self, key: PartitionKey, job: Record) -> str:
         """Return why the write failed, if it did.
 
         Each job is written alone, so that none after a failed one is written now and again by the next run.
         """
-        errors: list[KafkaError | None] = []
-        self._producer.produce(
-            key[0],
-            job.value(),
-            job.key(),
-            partition=key[1],
-            headers=_own_headers(job),
-            on_delivery=lambda error, _: errors.append(error),
-        )
-        while not errors:
-            self._producer.poll(_POLL_S)
-        return "" if errors[0] is None else error_text(KafkaException(errors[0]))
+        for compression in range(len(_COMPRESSIONS)):
+            error = _send(self._producer(compression), key, job)
+            if error is None or error.code() not in _TOO_LARGE:
+                break
+        return "" if error is None else error_text(KafkaException(error))
 
     def _consumer(self) -> Consumer:
         connection = self._connection.with_settings({**_CONSUMER, "group.id": self._progress_group})
         return self.enter_context(closing(connection.consumer({})))
 
-    @cached_property
-    def _originals(self) -> Consumer:
-        return self._consumer()
-
-    @cached_property
-    def _producer(self) -> Producer:
-        timeout_ms = max(1, int(self._connection.timeout_s * 1000))
-        defaults = {
-            "enable.idempotence": True,
-            "message.timeout.ms": timeout_ms,
-            "message.max.bytes": _RECORD_BYTES_MAX,
-        }
-        return self._connection.with_settings(_PRODUCER).producer(defaults)
+    def _producer(self, compression: int) -> Producer:
+        if compression not in self._producers:
+            timeout_ms = max(1, int(self._connection.timeout_s * 1000))
+            defaults = {
+                "enable.idempotence": True,
+                "message.timeout.ms": timeout_ms,
+                "message.max.bytes": RECORD_BYTES_MAX,
+            }
+            connection = self._connection.with_settings(_PRODUCER | _COMPRESSIONS[compression])
+            self._producers[compression] = connection.producer(defaults)
+        return self._producers[compression]
 
 
-def _own_headers(record: Message) -> list[tuple[str, str | bytes | None]]:
-    headers = record.headers() or []
-    pairs = headers.items() if isinstance(headers, dict) else headers
-    return [(name, value) for name, value in pairs if not name.startswith(_HEADER_PREFIX)]
+def _send(producer: Producer, key: PartitionKey, job: Record) -> KafkaError | None:
+    errors: list[KafkaError | None] = []
+    producer.produce(
+        key[0],
+        job.value,
+        job.key,
+        partition=key[1],
+        headers=list(job.headers),
+        on_delivery=lambda error, _: errors.append(error),
+    )
+    while not errors:
+        producer.poll(_POLL_S)
+    return errors[0]
 
 
-def _is_empty(record: Message) -> bool:
-    return record.key() is None and record.value() is None and not _own_headers(record)
+def _context(letter: Message) -> dict[str, str]:
+    """The headers that the broker has added, without their prefix."""
+    return {
+        name.removeprefix(_HEADER_PREFIX): (value or b"").decode(errors="replace")
+        for name, value in headers_of(letter)
+        if name.startswith(_HEADER_PREFIX)
+    }
+
+
+def _source(prefix: str, context: Mapping[str, str]) -> tuple[PartitionKey, int]:
+    topic, partition, offset = (context.get(name, "") for name in ("topic", "partition", "offset"))
+    if not (topic and partition.isdecimal() and offset.isdecimal()):
+        raise Unrecoverable("its headers do not name a record")
+    return (prefix + topic, int(partition)), int(offset)
+
+
+def _own_headers(headers: Headers) -> Headers:
+    return [(name, value) for name, value in headers if not name.startswith(_HEADER_PREFIX)]

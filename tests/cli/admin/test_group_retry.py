@@ -1,17 +1,23 @@
 """`moldau group retry`."""
 
+import random
+import time
+
 import pytest
 
 from moldau.cli.common.errors import Exit
 from moldau.client.config import Connection
 from moldau.core.coordinators.share.in_flight import REJECT
+from moldau.core.protocol.batch import Record, build_batch
 from tests.support.cli.commands import Commands
 from tests.support.coordinators.share_queue import SETTINGS, Queue, share_broker
 from tests.support.security.user_queue import UserQueue
 from tests.support.tenants import tenant_broker
-from tests.support.wire.simple_requests import new_topic
+from tests.support.wire.simple_requests import new_topic, produce, wait_for_topic
 
 pytestmark = pytest.mark.slow
+
+COPY = "errors.deadletterqueue.copy.record.enable"
 
 
 @pytest.fixture(scope="module")
@@ -46,6 +52,20 @@ def write(moldau, topic, value, headers):
     assert producer.flush(30) == 0
 
 
+def send(queue, *values, timestamp=1, compression="none"):
+    batch = [Record(offset, timestamp, None, value) for offset, value in enumerate(values)]
+    assert produce(queue.wire, queue.topic, build_batch(batch, compression=compression)).error_code == 0
+
+
+def open_transaction(moldau, queue):
+    producer = Connection.build(moldau.bootstrap, "").producer({"transactional.id": queue.group})
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    producer.produce(queue.topic.name, b"job")
+    assert producer.flush(30) == 0
+    return producer
+
+
 def letter_headers(group, topic, offset=0):
     context = {"group": group, "topic": topic, "partition": "0", "offset": str(offset)}
     return {f"__dlq.errors.{name}": text for name, text in context.items()}
@@ -58,7 +78,7 @@ def records(moldau, topic, form="%p:%v:%h"):
 
 @pytest.mark.parametrize("copy", ["true", "false"])
 def test_jobs_return_once_to_their_topic_and_partition(moldau, queue, copy):
-    queue.configure({"errors.deadletterqueue.copy.record.enable": copy})
+    queue.configure({COPY: copy})
     first = queue.topic.name
     write(moldau, first, b"job", {"trace": "7"})
     reject(queue, 0)
@@ -89,15 +109,77 @@ def test_jobs_that_cannot_be_recovered_are_reported_and_not_queued(moldau, queue
 
 
 def test_a_record_of_a_recreated_topic_is_not_taken_for_the_original(moldau, queue):
-    producer = Connection.build(moldau.bootstrap, "").producer({})
-    producer.produce(queue.letters, None, headers=letter_headers(queue.group, queue.topic.name), timestamp=1000)
-    producer.flush(30)
-    write(moldau, queue.topic.name, b"unrelated", {})
-    assert "is newer" in moldau(f"group retry {queue.group}", Exit.ERROR)
+    send(queue, b"failed", b"kept")
+    reject(queue, 1)
+    moldau(f"topic delete {queue.topic.name} --yes")
+    moldau(f"topic create {queue.topic.name} --partitions 1")
+    queue.topic = wait_for_topic(queue.wire, queue.topic.name)
+    send(queue, b"another", b"kept")
+    assert "is not the original" in moldau(f"group retry {queue.group}", Exit.ERROR)
+    assert records(moldau, queue.topic.name, "%v") == ["another", "kept", "kept"]
+
+
+def test_a_dead_letter_needs_a_copy_or_a_checksum(moldau, queue):
+    send(queue, b"unrelated")
+    write(moldau, queue.letters, None, letter_headers(queue.group, queue.topic.name))
+    write(moldau, queue.letters, None, letter_headers(queue.group, queue.topic.name, 1))
+    messages = moldau(f"group retry {queue.group}", Exit.ERROR)
+    assert "no checksum" in messages
+    assert "original was deleted" in messages
+    assert records(moldau, queue.topic.name, "%v") == ["unrelated"]
+
+
+def test_a_job_with_a_future_timestamp_is_queued(moldau, queue):
+    send(queue, b"job", timestamp=int(time.time() * 1000) + 120_000)
+    reject(queue, 0)
+    moldau(f"group retry {queue.group}")
+    assert records(moldau, queue.topic.name, "%v") == ["job", "job"]
+
+
+@pytest.mark.parametrize("size", [2 << 20, 9 << 20])  # the broker does not decode the larger one
+def test_a_job_that_fits_only_compressed_is_queued(moldau, queue, size):
+    send(queue, bytes(size), b"small", compression="zstd")
+    reject(queue, 1)
+    moldau(f"group retry {queue.group}")
+    assert records(moldau, queue.topic.name, "%V") == [str(size), "5"] * 2
+
+
+def test_dead_letters_that_were_deleted_between_two_runs_are_reported(moldau, queue):
+    moldau(f"group retry {queue.group}")
+    send(queue, b"a", b"b", b"c")
+    reject(queue, 2)
+    moldau(f"topic trim {queue.letters} --before 2 --yes")
+    assert "offsets 0 to 1" in moldau(f"group retry {queue.group}", Exit.ERROR)
+    assert "warning" not in moldau(f"group retry {queue.group}")
+    assert records(moldau, queue.topic.name, "%v") == ["a", "b", "c", "c"]
+
+
+@pytest.mark.parametrize("copy", ["true", "false"])
+@pytest.mark.parametrize("fails_while_open", [True, False])
+@pytest.mark.parametrize("commits", [True, False])
+def test_a_job_is_queued_only_if_its_transaction_is_committed(moldau, queue, copy, fails_while_open, commits):
+    queue.configure({COPY: copy})
+    producer = open_transaction(moldau, queue)
+    if fails_while_open:
+        reject(queue, 0)
+        assert "still open" in moldau(f"group retry {queue.group} --timeout 2", Exit.ERROR)
+    (producer.commit_transaction if commits else producer.abort_transaction)(60)
+    if not fails_while_open:
+        reject(queue, 0)
+    messages = moldau(f"group retry {queue.group}", Exit.OK if commits else Exit.ERROR)
+    assert ("was aborted" in messages) != commits
+    assert records(moldau, queue.topic.name, "%v") == (["job", "job"] if commits else [])
+
+
+def test_a_group_with_a_dot_leaves_the_dead_letters_of_its_namesake_alone(moldau, queue):
+    new_topic(queue.wire, name=f"dlq.{queue.topic.name}")
+    send(queue, b"job")
+    reject(queue, 0)
+    assert "skipped 1 records" in moldau(f"group retry dlq.{queue.group} --from {queue.letters}")
 
 
 def test_the_next_run_continues_with_a_job_that_was_not_written(moldau, queue):
-    for value in (b"a", b"b" * 2000, b"c"):
+    for value in (b"a", random.Random(1).randbytes(2000), b"c"):
         write(moldau, queue.letters, value, letter_headers(queue.group, queue.topic.name))
     moldau(f"topic alter {queue.topic.name} --set max.message.bytes=1000")
     assert "cannot be written" in moldau(f"group retry {queue.group}", Exit.ERROR)
@@ -119,3 +201,20 @@ def test_a_tenant_and_the_operator_retry_the_tenants_jobs(tmp_path, capsys):
             login = " ".join(f"-X {key}={value}" for key, value in connection.settings.items())
             rows = Commands(connection.bootstrap, capsys).json(f"group retry {prefix}{queue.group} {login}")
             assert [row["source"] for row in rows] == [f"{prefix}{queue.topic.name}-0@{offset}"]
+
+
+def test_the_jobs_of_a_deleted_tenant_are_queued(tmp_path, capsys):
+    with tenant_broker(tmp_path, SETTINGS, ("red",)) as site:
+        with UserQueue(site, "red/admin") as queue:
+            queue.add_dead_letter_topic()
+            queue.produce(b"job")
+            member = queue.member()
+            member.fetch()
+            assert member.acknowledge(0, 0, REJECT) == 0
+            member.leave()
+        connection = site.connection("root")
+        login = " ".join(f"-X {key}={value}" for key, value in connection.settings.items())
+        moldau = Commands(connection.bootstrap, capsys)
+        moldau(f"tenant delete red --keep-data --yes {login}")
+        rows = moldau.json(f"group retry red.{queue.group} {login}")
+        assert [(row["source"], row["problem"]) for row in rows] == [(f"red.{queue.topic.name}-0@0", None)]
