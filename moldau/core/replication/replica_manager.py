@@ -53,6 +53,7 @@ class ReplicaManager:
         "_config_of",
         "_image",
         "_laggards_due_ms",
+        "_outdated",
         "_removed_replicas",
         "_standbys",
         "_starting",
@@ -85,6 +86,7 @@ class ReplicaManager:
         self._config_of = config_of
         self._laggards_due_ms = 0
         self._removed_replicas: dict[tuple[bytes, int], tuple[str, int]] = {}  # topic name, and when to delete the log
+        self._outdated: set[tuple[bytes, int]] = set()  # removed replicas that were assigned back
         self._standbys: dict[tuple[bytes, int], StandbyVersions] = {}  # of partitions that others lead
         self._starting = True  # no client is served yet
         self.by_name: dict[str, list[LedPartition]] = {}
@@ -169,6 +171,7 @@ class ReplicaManager:
                 self._remove(gone)
         for topic_id, topic in image.topics_by_id.items():
             if old.get(topic_id) is not topic:
+                self._note_outdated(image, topic, old.get(topic_id))
                 self._update(image, topic)
         if before is not None and image.configs is not before.configs:
             self._reconfigure(image, before)
@@ -227,9 +230,30 @@ class ReplicaManager:
 
     def _delete_removed_replicas(self, now_ms: int) -> None:
         for key, (name, due_ms) in list(self._removed_replicas.items()):
-            if due_ms <= now_ms:
-                del self._removed_replicas[key]
-                self._delete_log_of(key, name)
+            if due_ms > now_ms:
+                continue
+            image = self._image if key in self._outdated else None
+            topic = None if image is None else image.topics_by_id.get(key[0])
+            if topic is not None and topic.partitions[key[1]].leader == NO_LEADER:
+                continue  # it may be the last copy
+            del self._removed_replicas[key]
+            self._outdated.discard(key)
+            self._delete_log_of(key, name)
+            if image is not None and topic is not None and self.peers is not None:
+                self._follow(image, topic, key[1], self.peers)
+                self.peers.flush()
+
+    def _note_outdated(self, image: MetadataImage, topic: TopicImage, before: TopicImage | None) -> None:
+        """Find compacted logs that are older than their assignment. They are deleted, and then copied again.
+
+        The other replicas kept no tombstones for this one meanwhile, so deleted keys would return with it.
+        """
+        earlier = () if before is None else before.partitions
+        for index, state in enumerate(topic.partitions):
+            if self.node_id in state.adding and (index >= len(earlier) or self.node_id not in earlier[index].adding):
+                stored = self.directories.get(topic.name, index)
+                if stored is not None and stored.size and self._config_of(image, topic.name).compacted:
+                    self._outdated.add((topic.id, index))
 
     def _delete_log_of(self, key: tuple[bytes, int], name: str) -> None:
         """Delete a partition's log, unless it belongs to a newer topic of the same name."""
@@ -304,6 +328,7 @@ class ReplicaManager:
         if follower is not None:
             self._stop_following(follower)
         self._removed_replicas.pop((topic.id, index), None)
+        self._outdated.discard((topic.id, index))
         if partition is not None and partition.closed:
             # Its directory failed, and an unclean election recreates it in another.
             self.directories.delete_log(topic.name, index)
@@ -349,16 +374,19 @@ class ReplicaManager:
         """Follow the partition if it is assigned to this broker; otherwise schedule its deletion."""
         state = topic.partitions[index]
         key = (topic.id, index)
+        if key in self._outdated and self.node_id in (*state.isr, *state.eligible):
+            self._outdated.remove(key)  # the leader relies on it, so it was in sync a moment ago
+        is_wanted = self.node_id in state.replicas and key not in self._outdated
         follower = self.followed.get(key)
         if follower is not None:
-            if self.node_id in state.replicas and follower.leader_epoch == state.leader_epoch:
+            if is_wanted and follower.leader_epoch == state.leader_epoch:
                 peers.note_state(follower)
                 if self.node_id not in state.isr:
                     peers.repeat(follower)
                 return
             del self.followed[key]
             self._stop_following(follower)
-        if self.node_id not in state.replicas:
+        if not is_wanted:
             if self.directories.get(topic.name, index) is not None:
                 self._removed_replicas.setdefault(key, (topic.name, self.now_ms + REMOVED_REPLICA_RETENTION_MS))
             return

@@ -349,6 +349,30 @@ def test_a_replica_that_moved_away_before_a_crash_is_deleted_after_it(node: Node
     assert node.replicas.directories.get("orders", 0) is None
 
 
+@pytest.mark.parametrize(
+    ("policy", "now", "is_kept"),
+    [
+        ("compact", {}, False),
+        ("delete", {}, True),
+        ("compact", {"isr": (9, NODE)}, True),
+        ("compact", {"leader": -1}, True),
+    ],
+)
+def test_a_compacted_log_from_an_earlier_assignment_is_copied_again(node, policy, now, is_kept):
+    image = with_topics(NewTopic("orders", 1))
+    topic, node.configs["orders"] = image.topics_by_name["orders"], LogConfig(cleanup_policy=(policy,))
+    away = topic.partitions[0]._replace(leader=9, replicas=(9,), isr=(9,), directories=())
+    log = node.rig.directory.create_log("orders", 0, topic.id, node.configs["orders"])
+    append(log, [b"deleted meanwhile"])
+    node.rig.settle()
+    node.replicas.peers = MagicMock(config=ReplicationConfig(), now_ms=0)
+    node.apply(changed(image, "orders", away))
+    node.apply(changed(image, "orders", away._replace(replicas=(9, NODE), adding=(NODE,), **now)))
+    node.replicas.tick(REMOVED_REPLICA_RETENTION_MS)
+    assert node.replicas.directories.get("orders", 0).end_offset == is_kept
+    assert (topic.id, 0) in node.replicas.followed or now == {"leader": -1}
+
+
 def test_new_settings_reach_followers_too() -> None:
     simulation = Simulation(1)
     simulation.heal()
