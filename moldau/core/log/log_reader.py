@@ -27,6 +27,8 @@ from moldau.core.protocol.batch import CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FRO
 
 # Where a batch begins: the segment and the position in its file.
 LogPosition = tuple[LogSegment, int]
+# The base offset and size of the active segment.
+EndMark = tuple[int, int]
 
 POSITIONS_MAX = 64
 SEALED_OPEN_MAX = 4
@@ -140,12 +142,16 @@ class LogReader:
         return sum(segment.size for segment in self.segments)
 
     @property
-    def bytes_per_offset(self) -> float:
-        """In the newest segment with records, which compaction has hardly touched. It spares appends a counter."""
-        for segment in reversed(self.segments[-2:]):
-            if segment.size and self.end_offset > segment.base_offset:
-                return segment.size / (self.end_offset - segment.base_offset)
-        return 0
+    def end_mark(self) -> EndMark:
+        return self.segments[-1].base_offset, self.segments[-1].size
+
+    def bytes_since(self, mark: EndMark) -> int:
+        """How much was written since `end_mark` had this value. It spares appends a counter."""
+        base_offset, size = mark
+        later = self.segments[bisect_right(self.segments, base_offset, key=_base_offset) :]
+        marked = self.segment_of(base_offset)
+        grown = max(0, marked.size - size) if marked.base_offset == base_offset else 0
+        return grown + sum(segment.size for segment in later)
 
     def read(self, offset: int, max_bytes: int, *, upto: int, at_least_one: bool) -> FileSlice | Refusal | None:
         """A slice of one segment, from the batch that contains `offset` up to at most `upto`.

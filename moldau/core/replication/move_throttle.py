@@ -7,6 +7,7 @@ that is. The new replica uses the traffic that the plan has.
 from __future__ import annotations
 
 from moldau.core.base.options import KIB, MIB
+from moldau.core.log.log_reader import EndMark
 from moldau.core.metadata.image.metadata_image import PartitionImage
 from moldau.core.replication.replica import LocalReplica
 from moldau.core.replication.throttle import ReplicationThrottle
@@ -23,7 +24,7 @@ class MoveThrottle:
         self._node_id = node_id
         self._rate = 0
         self._sending, self._receiving = ReplicationThrottle(CREDIT_MS), ReplicationThrottle(CREDIT_MS)
-        self._end_offsets: dict[tuple[bytes, int], int] = {}  # up to which produced bytes are allowed for
+        self._ends: dict[tuple[bytes, int], EndMark] = {}  # up to which produced bytes are allowed for
 
     @property
     def piece_bytes(self) -> int:
@@ -41,7 +42,7 @@ class MoveThrottle:
             self.moves[key] = state
         elif not self.moves or self.moves.pop(key, None) is None:
             return
-        self._end_offsets.pop(key, None)
+        self._ends.pop(key, None)
         self._add_traffic()
 
     def of(self, replica: LocalReplica, follower: int) -> ReplicationThrottle | None:
@@ -53,11 +54,11 @@ class MoveThrottle:
 
     def allow_produced(self, leader: LocalReplica, now_ms: int) -> None:
         """Let a leader send as much more as was produced since the last call."""
-        key, end_offset = (leader.topic_id, leader.index), leader.log.end_offset
-        records = end_offset - self._end_offsets.get(key, end_offset)
-        self._end_offsets[key] = end_offset
-        if records > 0:
-            self._sending.record(-records * leader.log.bytes_per_offset * len(self.moves[key].adding), now_ms)
+        key, end = (leader.topic_id, leader.index), leader.log.end_mark
+        produced = leader.log.bytes_since(self._ends.get(key, end))
+        self._ends[key] = end
+        if produced:
+            self._sending.record(-produced * len(self.moves[key].adding), now_ms)
 
     def _add_traffic(self) -> None:
         received = (state.last_move for state in self.moves.values() if state.leader != self._node_id)

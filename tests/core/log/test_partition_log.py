@@ -175,6 +175,18 @@ def test_a_full_segment_rolls() -> None:
     assert first.offsets.entries() == [(1, SIZE), (2, 2 * SIZE)]
 
 
+def test_written_bytes_are_counted_across_rolls_whatever_came_before() -> None:
+    rig = LogRig()
+    log = rig.log(config=SMALL)
+    append(log, [b"large" * 30])
+    rig.settle()
+    mark = log.end_mark
+    for count in range(1, 8):
+        append(log, [b"x" * 50])
+        rig.settle()
+        assert log.bytes_since(mark) == count * SIZE
+
+
 def test_segments_roll_within_one_turn() -> None:
     rig = LogRig()
     log = rig.log(config=SMALL)

@@ -24,11 +24,12 @@ def test_only_the_new_replica_is_throttled_and_its_traffic_is_added():
 
 
 def test_a_leader_also_sends_what_is_produced_meanwhile():
-    leader, log = throttle_of(1, MoveDetails(6, "why")), SimpleNamespace(end_offset=0, bytes_per_offset=100)
+    leader = throttle_of(1, MoveDetails(6, "why"))
+    log = SimpleNamespace(end_mark=0, bytes_since=lambda mark: log.end_mark - mark)
     replica = SimpleNamespace(**vars(REPLICA), log=log)
     leader.allow_produced(replica, 0)
     leader.of(replica, 3).record(50_000, 0)
-    log.end_offset = 490
+    log.end_mark = 49_000
     leader.allow_produced(replica, 0)
     assert (leader.of(replica, 3).exceeded(900), leader.of(replica, 3).exceeded(1000)) == (True, False)
 

@@ -7,6 +7,7 @@ import math
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, NamedTuple
 
+from moldau.core.log.log_reader import EndMark
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.placement.model import disk_usage
 from moldau.core.protocol.messages.broker_heartbeat import REPLICA_LOAD, UNMEASURED, BrokerLoadReport, ReplicaSize
@@ -25,7 +26,7 @@ class _Sample(NamedTuple):
     """`produced` bytes and `elapsed_ms` fade over the traffic window, so their quotient is a moving average."""
 
     at_ms: int
-    end_offset: int | None  # None while the replica catches up, which is not traffic
+    end: EndMark | None  # None while the replica catches up, which is not traffic
     size: int
     delete_delay_ms: int
     produced: float = 0
@@ -93,14 +94,12 @@ class LoadReporter:
             self._controller.membership.loads.record(self._controller.broker_id, self._controller.broker_epoch, report)
 
     def _sample(self, log: PartitionLog, before: _Sample | None, *, is_in_sync: bool) -> _Sample:
-        sample = _Sample(
-            self._now_ms, log.end_offset if is_in_sync else None, log.size, log.config.file_delete_delay_ms
-        )
-        if before is None or before.end_offset is None or not is_in_sync:
+        sample = _Sample(self._now_ms, log.end_mark if is_in_sync else None, log.size, log.config.file_delete_delay_ms)
+        if before is None or before.end is None or not is_in_sync:
             return sample
         elapsed_ms = self._now_ms - before.at_ms
         fade = math.exp(-elapsed_ms / self._live.current.balancer.traffic_window_ms)
-        produced = max(0, log.end_offset - before.end_offset) * log.bytes_per_offset
+        produced = log.bytes_since(before.end)
         return sample._replace(
             produced=fade * before.produced + produced, elapsed_ms=fade * before.elapsed_ms + elapsed_ms
         )
