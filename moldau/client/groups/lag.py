@@ -56,7 +56,7 @@ class PartitionLag:
         offset = max(self.committed or 0, self.start or 0)
         scan = self.scan or RangeScan((self.topic, self.partition), offset, offset)
         if self.is_shared:
-            return unfinished_records(scan, self.end, self.share_lag, self.gets_aborted)
+            return unfinished_records(scan, range(self.committed or 0, self.end), self.share_lag, self.gets_aborted)
         return scan.count(self.end)
 
     @property
@@ -249,7 +249,8 @@ def unread_records(
         return counts | {key: scan.count(ends[key]) for (key, _), scan in scans.items()}
     lags, aborted = share_group.share_lag, gets_aborted(share_group)
     return counts | {
-        key: unfinished_records(scan, ends[key], lags.get(key), aborted) for (key, _), scan in scans.items()
+        key: unfinished_records(scan, range(committed[key], ends[key]), lags.get(key), aborted)
+        for (key, _), scan in scans.items()
     }
 
 
@@ -262,16 +263,20 @@ def gets_aborted(group: GroupDescription) -> bool | None:
     return group.share_configs.get(ISOLATION_LEVEL, "").strip().lower() != "read_committed"
 
 
-def unfinished_records(scan: RangeScan, end: int, share_lag: int | None, with_aborted: bool | None) -> RecordCount:
+def unfinished_records(
+    scan: RangeScan, offsets: range, share_lag: int | None, with_aborted: bool | None
+) -> RecordCount:
     """A share group's lag in a partition, from the records after its start offset and the lag that the broker reports.
 
     The first includes finished records. The second includes offsets without a record that the group has not reached.
+    If both do, the smaller one is only an upper bound. `offsets` go from the start offset to the end.
     """
-    after_start = scan.count(end, with_aborted=with_aborted is not False)
+    after_start = scan.count(offsets.stop, with_aborted=with_aborted is not False)
     if share_lag is None:
         return RecordCount(after_start.records, is_exact=not after_start.records)
     count = RecordCount(share_lag) if share_lag <= after_start.records else after_start
-    return count._replace(is_exact=False) if with_aborted is None and scan.aborted and count.records else count
+    is_bound = max(share_lag, after_start.records) < len(offsets) or (with_aborted is None and scan.aborted)
+    return count._replace(is_exact=False) if is_bound and count.records else count
 
 
 def _next_record(scan: RangeScan, with_aborted: bool = False) -> int:

@@ -319,7 +319,7 @@ class _GraphBuilder:
             return unread
         extents = self._sample.extents
         scan = extents.scan(key, offset)
-        return unfinished_records(scan, extents.ends[key], group.share_lag.get(key), gets_aborted(group))
+        return unfinished_records(scan, range(offset, extents.ends[key]), group.share_lag.get(key), gets_aborted(group))
 
     def _writes(self, node: PipelineNode, topic: str, rate: float | None, *, dead_letter: bool = False) -> None:
         if self._link(topic):

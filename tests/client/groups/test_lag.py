@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import time
 
+import pytest
 from confluent_kafka import Producer
 
 from moldau.client.admin.metadata import cluster_state
 from moldau.client.config import Connection
-from moldau.client.consumer.record_counts import RecordCount
+from moldau.client.consumer.record_counts import RangeScan, RecordCount
 from moldau.client.groups.group_admin import all_groups, commit
-from moldau.client.groups.lag import GroupLag, LagReader, PartitionLag, unread_records
+from moldau.client.groups.lag import GroupLag, LagReader, PartitionLag, unfinished_records, unread_records
 from moldau.client.model import GroupDescription, MemberDescription
 from moldau.client.net.broker_pool import BrokerPool
 from tests.support.wire.topic_admin import delete_records, make_topic
@@ -69,3 +70,10 @@ def test_a_login_that_only_librdkafka_supports_gets_the_offsets_as_upper_bounds(
     key_store = shared_connection.with_settings({"security.protocol": "ssl", "ssl.keystore.location": "client.p12"})
     counts = unread_records(key_store, {("t", 0): 3, ("t", 1): 5}, {("t", 0): 10, ("t", 1): 5})
     assert counts == {("t", 0): RecordCount(7, is_exact=False), ("t", 1): RecordCount(0)}
+
+
+@pytest.mark.parametrize(
+    ("records", "share_lag", "count"), [(10, 4, (4, True)), (7, 10, (7, True)), (7, 4, (4, False)), (7, 0, (0, True))]
+)
+def test_a_share_groups_lag_is_a_bound_if_offsets_are_both_finished_and_without_records(records, share_lag, count):
+    assert unfinished_records(RangeScan(("t", 0), 0, 10, records), range(10), share_lag, False) == count

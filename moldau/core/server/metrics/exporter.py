@@ -30,7 +30,7 @@ from moldau.core.server.metrics import (
 from moldau.core.server.metrics import definitions as names
 from moldau.core.server.metrics.counters import EventLoopMeter, FetchCounters, TopicFetchCounters, quantiles
 from moldau.core.server.metrics.lag_seconds import LagSecondsMetrics
-from moldau.core.server.metrics.leader_offsets import LeaderOffsets
+from moldau.core.server.metrics.leader_offsets import EARLIEST, LATEST, LeaderOffsets
 from moldau.core.server.metrics.share_metrics import ShareMetrics
 from moldau.core.server.monitoring.http_server import BodyPiece
 from moldau.security.acl import CLUSTER_NAME, AclResourceType
@@ -85,7 +85,10 @@ class MetricsExporter:
         self._gone = DeletedTopicCounts()
         services = sources.services
         self._leaders = LeaderOffsets(services.replicas, services.clock, lambda: services.controller.image)
-        self._share_leaders = LeaderOffsets(services.replicas, services.clock, lambda: services.controller.image)
+        self._share_starts, self._share_ends = (
+            LeaderOffsets(services.replicas, services.clock, lambda: services.controller.image, which)
+            for which in (EARLIEST, LATEST)
+        )
         self._ages = LagSecondsMetrics(self._leaders)
         self.more: Callable[[], Iterator[str]] = lambda: iter(())  # additional metrics
         self._messages_before = sum(part.log.end_offset for part in sources.services.replicas.all())
@@ -128,7 +131,7 @@ class MetricsExporter:
         )
         yield from groups.pieces()
         yield from self._ages.pieces(groups.positions, services.clock.wall_ms())
-        shares = ShareMetrics(services, self._share_leaders, self._partitions_max, self._sees)
+        shares = ShareMetrics(services, self._share_starts, self._share_ends, self._partitions_max, self._sees)
         yield from shares.pieces()
         left_out += shares.left_out
         # A tenant's right on the cluster is one on its virtual cluster.

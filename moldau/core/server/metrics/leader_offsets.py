@@ -43,7 +43,7 @@ PURPOSE = "metrics"  # of the connections
 TIMEOUT_MS = 2_000  # per phase of a scrape; Prometheus waits 10 s by default
 PARTITIONS_AT_ONCE = 500  # in one request
 BYTES_MAX = 4 << 20  # fetched per scrape for timestamps; each response is a whole batch
-LATEST, CONSUMER = -1, -1
+LATEST, EARLIEST, CONSUMER = -1, -2, -1
 
 _AUTHORIZATION_ERRORS = frozenset({ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.CLUSTER_AUTHORIZATION_FAILED})
 
@@ -57,9 +57,15 @@ class MetricsPartition(NamedTuple):
 
 
 class LeaderOffsets:
-    """Kept between scrapes: the last known high watermark is used when a leader does not respond."""
+    """Kept between scrapes: the last known high watermark is used when a leader does not respond.
 
-    def __init__(self, replicas: ReplicaManager, clock: Clock, image: Callable[[], MetadataImage]) -> None:
+    With `which=EARLIEST`, `ends` returns the other end: the log start offsets.
+    """
+
+    def __init__(
+        self, replicas: ReplicaManager, clock: Clock, image: Callable[[], MetadataImage], which: int = LATEST
+    ) -> None:
+        self._which = which
         self._replicas = replicas
         self._clock = clock
         self._image = image
@@ -87,7 +93,7 @@ class LeaderOffsets:
         by_name: dict[tuple[str, int], MetricsPartition] = {}
         for place in places:
             topic = topics.setdefault(place.topic, ListOffsetsTopic(place.topic))
-            topic.partitions.append(ListOffsetsPartition(place.partition, timestamp=LATEST))
+            topic.partitions.append(ListOffsetsPartition(place.partition, timestamp=self._which))
             by_name[place.topic, place.partition] = place
         request = ListOffsetsRequest(CONSUMER, topics=list(topics.values()), timeout_ms=TIMEOUT_MS)
 

@@ -40,12 +40,14 @@ class ShareMetrics:
     def __init__(
         self,
         services: BrokerServices,
-        leaders: LeaderOffsets,
+        starts: LeaderOffsets,
+        ends: LeaderOffsets,
         partitions_max: int,
         sees: Callable[[AclResourceType, str], bool],
     ) -> None:
         self._services = services
-        self._leaders = leaders
+        self._starts = starts
+        self._ends = ends
         self._partitions_max = partitions_max
         self._sees = sees
         self.left_out = 0
@@ -93,14 +95,19 @@ class ShareMetrics:
             yield from self._select(started, selected)
         yield from self._select(self._added_partitions(), selected)
         places = {place for _, place in selected}
-        led = ((place, self._services.replicas.get(place.topic, place.partition)) for place in places)
-        ends = {place: partition.high_watermark for place, partition in led if partition is not None}
-        if remote := places - ends.keys():
-            response = self._leaders.ends(remote)
-            yield response
-            ends |= response.value or {}
+        led = {place: part for place in places if (part := self._services.replicas.get(place.topic, place.partition))}
+        starts = {place: partition.log.start_offset for place, partition in led.items()}
+        ends = {place: partition.high_watermark for place, partition in led.items()}
+        if remote := places - led.keys():
+            for known, response in ((starts, self._starts.ends(remote)), (ends, self._ends.ends(remote))):
+                yield response
+                known |= response.value or {}
+        # A group skips deleted records only when a member fetches.
         lags = (
-            ((group_id, place), max(0, ends[place] - state.start_offset - max(0, state.complete_count)))
+            (
+                (group_id, place),
+                max(0, ends[place] - max(starts.get(place, 0), state.start_offset + max(0, state.complete_count))),
+            )
             for (group_id, place), state in selected.items()
             if place in ends
         )

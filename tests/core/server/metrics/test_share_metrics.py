@@ -43,6 +43,9 @@ def test_a_working_group_is_counted_and_keeps_its_lag_without_members(queue):
     wait_until("the leader drops the group", lambda: not samples(queue.broker).labels_of(names.SHARE_LOCKED.name))
     queue.produce(4)
     assert values(queue, names.SHARE_GROUPS, names.SHARE_SESSIONS, names.SHARE_LAG, state="empty") == [1, 0, 7]
+    topics = [delete_records.DeleteRecordsTopic(queue.topic.name, [delete_records.DeleteRecordsPartition(0, 8)])]
+    call(queue.wire, delete_records.DeleteRecordsRequest(topics, 30_000))
+    assert values(queue, names.SHARE_LAG) == [2]
     call(queue.wire, DeleteTopicsRequest([DeleteTopicState(queue.topic.name)], timeout_ms=30_000))
     assert samples(queue.broker).labels_of(names.SHARE_LAG.name) == []
 
