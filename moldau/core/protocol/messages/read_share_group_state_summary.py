@@ -16,7 +16,7 @@ from moldau.core.protocol.schema import (
     uuid,
 )
 
-STATE_CREATED, STATE_CHANGED = 1, 2  # notices to the leader of the partitions
+STATE_CREATED, STATE_CHANGED, LEADER_CHANGED = 1, 2, 3  # notices to the leader of the partitions
 
 
 @struct

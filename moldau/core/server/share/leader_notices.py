@@ -55,4 +55,7 @@ class LeaderNotices:
                 if request.notice == summary.STATE_CHANGED:
                     self._sessions.unload(request.group_id, (topic.topic_id, part.partition))
                 elif partition is not None and not partition.closed:
-                    self._sessions.fix_latest(request.group_id, partition)
+                    load = (
+                        self._sessions.load if request.notice == summary.LEADER_CHANGED else self._sessions.fix_latest
+                    )
+                    load(request.group_id, partition)

@@ -15,6 +15,7 @@ from moldau.core.server.share.dead_letter_topics import DeadLetterTopics
 from moldau.core.server.share.group_state import ShareGroupStates
 from moldau.core.server.share.leader_notices import LeaderNotices
 from moldau.core.server.share.lost_state import LostStateCheck
+from moldau.core.server.share.new_leaders import NewLeaderCheck
 from moldau.core.server.share.persister import StatePersister
 from moldau.core.server.share.sessions import ShareSessions
 from moldau.core.server.share.share_partition import ShareEnvironment
@@ -61,7 +62,8 @@ class ShareServices:
         self.states = ShareGroupStates(groups, self.persister, self.notices)
         self.backups = BackupTimes(controller, replicas, clock)
         lost_state = LostStateCheck(groups, self.persister)
-        self.ticks = (self.coordinator.tick, self.persister.tick, self.sessions.tick, lost_state.tick)
+        new_leaders = NewLeaderCheck(self.coordinator, self.notices)
+        self.ticks = (self.coordinator.tick, self.persister.tick, self.sessions.tick, lost_state.tick, new_leaders.tick)
 
     def on_image(self, image: MetadataImage) -> None:
         self.coordinator.image = image

@@ -105,10 +105,13 @@ class ShareSessions:
 
     def fix_latest(self, group_id: str, partition: Partition) -> None:
         """Store a new partition's start offset now: a member may be working long before it first fetches here."""
-        group = self._group(group_id)
-        if group.settings.share_auto_offset_reset == "latest":
-            self.groups[group_id] = group
-            self.share_partition(group, partition)
+        if self._group(group_id).settings.share_auto_offset_reset == "latest":
+            self.load(group_id, partition)
+
+    def load(self, group_id: str, partition: Partition) -> None:
+        """Compare the stored state with the log, without a session."""
+        group = self.groups[group_id] = self._group(group_id)
+        self.share_partition(group, partition).revalidate()
 
     def holds_locks(self, connection: Hashable) -> bool:
         return any(

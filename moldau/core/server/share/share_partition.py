@@ -26,6 +26,7 @@ from moldau.core.coordinators.share.state import (
     ACKNOWLEDGED,
     ARCHIVED,
     ARCHIVING,
+    COMPLETE,
     UNSET,
     LogEpoch,
     SharePartitionKey,
@@ -293,39 +294,56 @@ class SharePartition:
             return
         try:
             start_offset = self._initial_offset() if state.start_offset < 0 else state.start_offset
+            known_end = self._known_end(LogEpoch.of(state))
         except (CorruptData, OSError) as error:
-            self._warn(f"the log cannot be searched by time: {error}")
+            self._warn(f"the log cannot be searched: {error}")
             self.close(Refusal(ErrorCode.KAFKA_STORAGE_ERROR))
             return
         records = InFlightRecords(self.records.settings, start_offset, ranges_of(state.state_batches))
-        known_end = self._known_end(LogEpoch.of(state))
         if records.end_offset <= known_end:
             self.records, self._is_current = records, True
             self._state_epoch, self._stored_start = state.state_epoch, state.start_offset
         elif self.partition.would_skip_damage(known_end):
             self.close(NOT_LEADER)
         else:  # new records get offsets that count as finished
-            start = min(records.start_offset, known_end)
             change = "ends at" if known_end == self.partition.end_offset else "has other records from"
-            self._warn(
-                f"it was at offset {records.end_offset}, but the log {change} {known_end}; continuing from {start}"
-            )
-            request = initialize.PartitionData(self.key.partition, state.state_epoch, start, *self._log_epoch(start))
-            self._send(INITIALIZE, request, None)
+            self._warn(f"it was at offset {records.end_offset}, but the log {change} {known_end}; continuing there")
+            self._forget_from(known_end, min(start_offset, known_end), state)
+
+    def _forget_from(self, end: int, start: int, state: read.PartitionResult) -> None:
+        """Stored ranges only advance, so the state is reset, and those below `end` are written again."""
+        index, epoch = self.key.partition, state.state_epoch
+        kept = [
+            write.StateBatch(first, min(last, end - 1), *delivery)
+            for first, last, *delivery in ranges_of(state.state_batches)
+            if first < end
+        ]
+        complete = sum(part.last_offset - part.first_offset + 1 for part in kept if part.delivery_state in COMPLETE)
+
+        def restore(_result: object) -> None:
+            progress = (start, min(complete, INT_MAX), kept, *self._log_epoch(kept[-1].last_offset + 1))
+            self._send(WRITE, write.PartitionData(index, epoch, self.partition.leader_epoch, *progress), None)
+
+        request = initialize.PartitionData(index, epoch, start, *self._log_epoch(start))
+        self._send(INITIALIZE, request, restore if kept else None)
 
     def _log_epoch(self, end_offset: int) -> tuple[int, int]:
         """The `LogEpoch` of a state that ends at this offset."""
         return self.partition.log.leader_epochs.entry_at(end_offset - 1) or (self.partition.leader_epoch, end_offset)
 
     def _known_end(self, stored: LogEpoch) -> int:
-        """Up to where the log has the records that it had when the state was stored."""
+        """Up to where the log has the records that it had when the state was stored. Raises OSError, CorruptData."""
         partition = self.partition
         if stored.leader_epoch == UNSET:  # Apache Kafka has written it, or it has no start offset yet
             return partition.end_offset
         epoch, end_offset = partition.log.end_offset_for(stored.leader_epoch, partition.leader_epoch)
         if epoch == stored.leader_epoch:
             return end_offset
-        return min(stored.start_offset, partition.end_offset if epoch == UNSET else end_offset)
+        if epoch == UNSET:
+            return min(stored.start_offset, partition.end_offset)
+        # A replica that was copied after compaction lacks the epochs whose records are all gone.
+        others = partition.log.batches(stored.start_offset, min(end_offset, partition.log.written_offset))
+        return end_offset if next(others, None) is None else stored.start_offset
 
     def _initial_offset(self) -> int:
         strategy, partition = self.records.settings.share_auto_offset_reset, self.partition

@@ -15,6 +15,7 @@ from moldau.core.protocol.messages.delete_groups import DeleteGroupsRequest
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from moldau.core.protocol.messages.share_acknowledge import ShareAcknowledgeResponse
 from moldau.core.protocol.messages.share_fetch import ShareFetchResponse
+from moldau.core.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from tests.support.brokers.in_process import HeldFiles
 from tests.support.clients.group_members import wait_until
 from tests.support.coordinators.share_queue import Queue, share_broker
@@ -155,6 +156,35 @@ def test_new_records_at_the_offsets_of_lost_ones_are_delivered(tmp_path, caplog,
         queue.produce(5)  # before the first fetch, so the log is longer than the state
         assert queue.member().fetch() == [(3, 7, 1)]
     assert "it was at offset 6, but the log has other records from 3" in caplog.text
+
+
+@pytest.mark.slow
+def test_an_idle_group_notices_lost_records_and_keeps_its_earlier_acknowledgements(tmp_path):
+    data, earlier = tmp_path / "data", tmp_path / "earlier"
+    with share_broker(data) as broker, Queue(broker) as before:
+        before.produce(3)
+    log = data / f"{before.topic.name}-0"
+    shutil.copytree(log, earlier)
+    with share_broker(data) as broker, Queue(broker, before) as queue:
+        queue.produce(3)
+        member = queue.member()
+        assert member.fetch() == [(0, 5, 1)]
+        assert member.acknowledge(0, 5, RELEASE, *[ACCEPT] * 5) == 0
+    shutil.rmtree(log)
+    earlier.rename(log)
+    with share_broker(data) as broker, Queue(broker, before) as queue:
+        queue.produce(2)
+        wait_until("the new jobs count", lambda: queue.progress() == (0, 3))
+        assert queue.member().fetch() == [(0, 0, 2), (3, 4, 1)]
+
+
+def test_a_topic_that_is_created_after_a_member_has_joined_is_read_from_its_start(queue):
+    queue.configure({"share.auto.offset.reset": "latest"})
+    call(queue.wire, DeleteTopicsRequest([DeleteTopicState(queue.topic.name)], timeout_ms=30_000))
+    call(queue.wire, ShareGroupHeartbeatRequest(queue.group, "early", 0, None, [queue.topic.name]))
+    queue.topic = new_topic(queue.wire, name=queue.topic.name)
+    queue.produce(3)
+    assert queue.member().fetch() == [(0, 2, 1)]
 
 
 def test_changes_of_the_leader_epoch_do_not_move_a_group_back(tmp_path):

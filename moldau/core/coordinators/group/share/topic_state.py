@@ -9,6 +9,7 @@ about. The functions work on a draft.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from hashlib import blake2b
 from typing import TypeAlias
 
 from moldau.core.coordinators.group.consumer.target_assignment import topic_ids
@@ -30,8 +31,8 @@ DELETED_TOPICS_MAX = 100
 def missing(group: ShareGroup, image: MetadataImage, topics: Iterable[bytes] | None = None) -> StartOffsets:
     """The partitions without state, by default of the subscribed topics.
 
-    A partition starts at 0 if it was added to one of the group's topics, or if that topic was deleted and created
-    again. With `share.auto.offset.reset=latest`, the group would skip what was produced to it before the first fetch.
+    A partition starts at 0 if it was added to one of the group's topics, or if its topic was created after a member
+    had subscribed. With `share.auto.offset.reset=latest`, the group would skip its first records.
     """
     initialized = group.initialized
     known_names = {topic.topic_name for topic in group.topics.initialized_topics}
@@ -53,6 +54,21 @@ def known_topics(group: ShareGroup) -> set[bytes]:
     """The topics that may have state."""
     initializing, initialized, deleting = _read(group)
     return deleting | {topic_id for topic_id, _ in initializing | initialized}
+
+
+def mark_awaited(draft: ShareGroup, image: MetadataImage, names: Iterable[str]) -> None:
+    """List the topics that do not exist yet like deleted ones, each with an id that is derived from its name."""
+    topics = draft.topics.initialized_topics
+    absent = set(names).difference(topic.topic_name for topic in topics)
+    awaited = [
+        TopicPartitionsInfo(blake2b(name.encode(), digest_size=16).digest(), name, [0])
+        for name in sorted(absent)
+        if name not in image.topics_by_name
+    ]
+    room = DELETED_TOPICS_MAX - sum(topic.topic_id not in image.topics_by_id for topic in topics)
+    if awaited and room > 0:
+        stored = draft.topics
+        draft.put(type(stored)(stored.initializing_topics, [*topics, *awaited[:room]], stored.deleting_topics))
 
 
 def mark_initializing(draft: ShareGroup, image: MetadataImage, partitions: Collection[TopicIdPartition]) -> None:

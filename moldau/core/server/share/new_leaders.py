@@ -1,0 +1,51 @@
+"""Has a partition's new leader load the stored state of share groups, even if none of their members fetches.
+
+Only the leader can tell whether the log has lost records. Until it has looked, new jobs at their offsets count as
+finished, so an idle group would show no lag. Its read stores its epoch, which ends the notices.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from moldau.core.base.batching import batched
+from moldau.core.base.executors import do_nothing
+from moldau.core.coordinators.group.share.topic_state import TopicIdPartition
+from moldau.core.coordinators.share.coordinator import ShareCoordinator
+from moldau.core.coordinators.share.state import UNSET, SharePartitionKey
+from moldau.core.metadata.image.metadata_image import NO_LEADER
+from moldau.core.protocol.messages.read_share_group_state_summary import LEADER_CHANGED
+from moldau.core.server.share.leader_notices import LeaderNotices
+
+PERIOD_MS = 2000
+STATES_PER_TICK = 200
+
+
+class NewLeaderCheck:
+    def __init__(self, coordinator: ShareCoordinator, notices: LeaderNotices) -> None:
+        self._coordinator = coordinator
+        self._notices = notices
+        self._rounds: Iterator[None] = iter(())
+        self._due_ms = 0
+
+    def tick(self, now_ms: int) -> None:
+        if next(self._rounds, True) and now_ms >= self._due_ms:
+            self._rounds, self._due_ms = self._check(), now_ms + PERIOD_MS
+
+    def _check(self) -> Iterator[None]:
+        states = [entry for shard in self._coordinator.shards() for entry in shard.states.items()]
+        for some in batched(states, STATES_PER_TICK):
+            unchecked: dict[str, list[TopicIdPartition]] = {}
+            for key, state in some:
+                if state.start_offset != UNSET and self._leader_epoch(key) > state.leader_epoch:
+                    unchecked.setdefault(key.group_id, []).append((key.topic_id, key.partition))
+            for group_id, places in unchecked.items():
+                self._notices.send(LEADER_CHANGED, group_id, places, do_nothing)
+            yield
+
+    def _leader_epoch(self, key: SharePartitionKey) -> int:
+        topic = self._coordinator.image.topics_by_id.get(key.topic_id)
+        if topic is None or key.partition >= len(topic.partitions):
+            return UNSET
+        partition = topic.partitions[key.partition]
+        return UNSET if partition.leader == NO_LEADER else partition.leader_epoch
