@@ -19,7 +19,9 @@ from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.consumer.headers import headers_of
 from moldau.client.errors import NotFound, error_text
 from moldau.client.groups.original_records import ABORTED, RECORD_BYTES_MAX, OriginalRecords, Unrecoverable
+from moldau.client.groups.retry_progress import RetryProgress, end_of_epoch
 from moldau.client.model import PartitionKey, TopicDescription
+from moldau.client.net.authentication import can_log_in
 from moldau.core.base.errors import MoldauError
 from moldau.core.protocol.batch import Headers, Record
 from moldau.security.tenants.tenant import NAME_SEPARATOR
@@ -81,16 +83,22 @@ class DeadLetterRetry(ExitStack):
         (description,) = self._cluster.topics([topic])
         starts = self._cluster.required_offsets(description.keys, latest=False)
         ends = self._cluster.required_offsets(description.keys, latest=True)
-        committed = self._cluster.committed(self._progress_group)
+        committed = self._cluster.committed_with_metadata(self._progress_group)
         letters = self._consumer()
         for key, end in sorted(ends.items()):
-            start = self._start(key, committed.get(key), starts[key], end)
+            stored = RetryProgress.parse(*committed[key]) if key in committed else None
+            start = self._start(key, description.id, stored, starts[key], end)
+            if start.epoch is None and start.offset > starts[key]:  # as after a reset: the next run needs an epoch
+                for previous in self._read(letters, key, start.offset - 1, start.offset):
+                    start = start.after(start.offset - 1, previous.leader_epoch())
             self._commit(key, start)  # fails before any job is written if the user may not store the progress
             done = start
             try:
-                for count, letter in enumerate(self._read(letters, key, start, end), 1):
+                for count, letter in enumerate(self._read(letters, key, start.offset, end), 1):
+                    if letter.leader_epoch() != done.epoch and self._validated(key, done) != done:
+                        raise MoldauError(f"{key[0]}-{key[1]} was truncated while it was read: run the command again")
                     result = self._retry(letter)
-                    done = (letter.offset() or 0) + 1
+                    done = done.after(letter.offset() or 0, letter.leader_epoch())
                     if result is not None:
                         yield result
                     if count % _COMMIT_EVERY == 0:
@@ -99,24 +107,45 @@ class DeadLetterRetry(ExitStack):
                 if done != start:
                     self._commit(key, done)
 
-    def _start(self, key: PartitionKey, stored: int | None, first: int, end: int) -> int:
-        """The offset to continue at. Warns if that is not where the last run ended."""
+    def _start(
+        self, key: PartitionKey, topic_id: str, stored: RetryProgress | None, first: int, end: int
+    ) -> RetryProgress:
+        """Where to continue. Warns if that is not where the last run ended."""
         name = f"{key[0]}-{key[1]}"
+        if stored is not None and stored.topic_id not in ("", topic_id):
+            self._warn(f"{name} was deleted and created again, so it is read from its start")
+            stored = None
         if stored is None:
             if first:
                 self._warn(f"{name} starts at offset {first}: earlier dead letters are deleted, and cannot be retried")
-        elif stored < first:
-            self.missed += first - stored
-            self._warn(f"offsets {stored} to {first - 1} of {name} were deleted before they were retried")
-        elif stored > end:
+            return RetryProgress(first, topic_id)
+        valid = self._validated(key, stored)
+        if valid is None or valid.offset > end:
             self._warn(f"{name} was truncated, so it is read from its start; jobs may be queued a second time")
-        else:
-            return stored
-        return first
+            return RetryProgress(first, topic_id)
+        if valid.offset < stored.offset:
+            self._warn(
+                f"{name} was truncated to offset {valid.offset} after it was retried up to offset {stored.offset}, so "
+                "it is read from there; jobs may be queued a second time"
+            )
+        if valid.offset < first:
+            self.missed += first - valid.offset
+            self._warn(f"offsets {valid.offset} to {first - 1} of {name} were deleted before they were retried")
+            return RetryProgress(first, topic_id)
+        return valid._replace(topic_id=topic_id)
 
-    def _commit(self, key: PartitionKey, offset: int) -> None:
+    def _validated(self, key: PartitionKey, progress: RetryProgress) -> RetryProgress | None:
+        """The progress up to where the leader's log diverges from what was read, or None if that is unknown."""
+        if progress.epoch is None:
+            return progress
+        if not can_log_in(self._connection.settings):
+            self._warn(f"with this login, a truncation of {key[0]}-{key[1]} may not be noticed")
+            return progress
+        return progress.shared_with(*end_of_epoch(self._connection, key, progress.epoch))
+
+    def _commit(self, key: PartitionKey, progress: RetryProgress) -> None:
         if not self._dry_run:
-            self._cluster.commit(self._progress_group, {key: offset})
+            self._cluster.commit(self._progress_group, {key: progress.offset}, {key: progress.metadata})
 
     def _retry(self, letter: Message) -> RetryResult | None:
         """Returns None for a record that is not a dead letter of this group."""

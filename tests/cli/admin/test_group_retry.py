@@ -1,11 +1,13 @@
 """`moldau group retry`."""
 
 import random
+import shutil
 import time
 
 import pytest
 
 from moldau.cli.common.errors import Exit
+from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.core.coordinators.share.in_flight import REJECT
 from moldau.core.protocol.batch import Record, build_batch
@@ -69,6 +71,11 @@ def open_transaction(moldau, queue):
 def letter_headers(group, topic, offset=0):
     context = {"group": group, "topic": topic, "partition": "0", "offset": str(offset)}
     return {f"__dlq.errors.{name}": text for name, text in context.items()}
+
+
+def write_letters(moldau, letters, group, topic, values):
+    for value in values:
+        write(moldau, letters, value, letter_headers(group, topic))
 
 
 def records(moldau, topic, form="%p:%v:%h"):
@@ -152,6 +159,67 @@ def test_dead_letters_that_were_deleted_between_two_runs_are_reported(moldau, qu
     assert "offsets 0 to 1" in moldau(f"group retry {queue.group}", Exit.ERROR)
     assert "warning" not in moldau(f"group retry {queue.group}")
     assert records(moldau, queue.topic.name, "%v") == ["a", "b", "c", "c"]
+
+
+def test_a_first_run_on_a_trimmed_topic_warns_once(moldau, queue):
+    write_letters(moldau, queue.letters, queue.group, queue.topic.name, "abc")
+    moldau(f"topic trim {queue.letters} --before 2 --yes")
+    assert "starts at offset 2" in moldau(f"group retry {queue.group}")
+    assert "warning" not in moldau(f"group retry {queue.group}")
+    assert records(moldau, queue.topic.name, "%v") == ["c"]
+
+
+def test_an_offset_after_the_end_restarts_at_the_first_dead_letter(moldau, queue):
+    write_letters(moldau, queue.letters, queue.group, queue.topic.name, "ab")
+    Admin(Connection.build(moldau.bootstrap, "")).commit(f"{queue.group}-moldau-retry", {(queue.letters, 0): 5})
+    assert "truncated, so it is read from its start" in moldau(f"group retry {queue.group}")
+    assert records(moldau, queue.topic.name, "%v") == ["a", "b"]
+
+
+@pytest.mark.parametrize("offset_survives", [False, True])
+def test_a_recreated_dead_letter_topic_is_read_from_its_start(moldau, queue, offset_survives):
+    cluster, progress_group = Admin(Connection.build(moldau.bootstrap, "")), f"{queue.group}-moldau-retry"
+    key = (queue.letters, 0)
+    write_letters(moldau, queue.letters, queue.group, queue.topic.name, "ab")
+    moldau(f"group retry {queue.group}")
+    offset, metadata = cluster.committed_with_metadata(progress_group)[key]
+    moldau(f"topic delete {queue.letters} --yes")
+    moldau(f"topic create {queue.letters} --partitions 1")
+    wait_for_topic(queue.wire, queue.letters)
+    write_letters(moldau, queue.letters, queue.group, queue.topic.name, "xyz")
+    if offset_survives:  # the coordinator deletes it with the topic, but a run at that time can commit it again
+        cluster.commit(progress_group, {key: offset}, {key: metadata})
+    assert ("created again" in moldau(f"group retry {queue.group}")) == offset_survives
+    assert records(moldau, queue.topic.name, "%v") == list("abxyz")
+
+
+@pytest.mark.parametrize(("new", "was_reset"), [("x", False), ("xyz", False), ("xyz", True)])
+def test_dead_letters_that_reuse_truncated_offsets_are_queued(tmp_path, capsys, new, was_reset):
+    data, replica = tmp_path / "data", tmp_path / "replica"
+    retry = "group retry workers --from dlq.jobs"
+    with share_broker(data) as broker:
+        moldau = Commands(f"127.0.0.1:{broker.port}", capsys)
+        for topic in ("jobs", "dlq.jobs"):
+            moldau(f"topic create {topic} --partitions 1")
+        write_letters(moldau, "dlq.jobs", "workers", "jobs", "a")
+        moldau(retry)
+    (log,) = data.rglob("dlq.jobs-0")
+    shutil.copytree(log, replica)
+    with share_broker(data) as broker:
+        moldau = Commands(f"127.0.0.1:{broker.port}", capsys)
+        write_letters(moldau, "dlq.jobs", "workers", "jobs", "bc")
+        assert "warning" not in moldau(retry)  # a new leader epoch alone is no truncation
+        if was_reset:
+            moldau("group reset workers-moldau-retry -t dlq.jobs:0 --to 3 --yes")
+            assert "no new dead letters" in moldau(retry)
+    shutil.rmtree(log)
+    shutil.copytree(replica, log)
+    with share_broker(data) as broker:
+        moldau = Commands(f"127.0.0.1:{broker.port}", capsys)
+        write_letters(moldau, "dlq.jobs", "workers", "jobs", new)
+        assert ("read from its start" if was_reset else "truncated to offset 1") in moldau(retry)
+        assert "warning" not in moldau(retry)
+        assert records(moldau, "jobs", "%v") == list(("abca" if was_reset else "abc") + new)
 
 
 @pytest.mark.parametrize("copy", ["true", "false"])
