@@ -165,6 +165,7 @@ class BrokerServer:
         await self.member.register_broker(self.directories)
         await wait_for_pending(self.member.lifecycle.caught_up)
         self._catching_up = False
+        self.member.warn_unless_voter()
         if self.controller.quorum.rejoins:
             self.storage.keep_unassigned_partitions()
             self.controller.quorum.finish_rejoin()

@@ -16,6 +16,7 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.metadata.brokers.departed_brokers import return_problem
 from moldau.core.metadata.brokers.log_directories import directory_of
 from moldau.core.metadata.configs.dead_letters import kafka_node_problem
 from moldau.core.metadata.decision import Decision, MetadataRecord
@@ -70,6 +71,8 @@ def registration_problem(
     if request.cluster_id != image.cluster_id:
         text = f"Expected cluster ID {image.cluster_id}, but got cluster ID {request.cluster_id}"
         return Refusal(ErrorCode.INCONSISTENT_CLUSTER_ID, text)
+    if problem := return_problem(image, request):
+        return problem
     known = image.brokers.get(request.broker_id)
     another = known is not None and known.incarnation_id != request.incarnation_id
     if another and heard and (replaced or not _has_directory_of(request, known)):

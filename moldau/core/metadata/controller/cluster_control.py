@@ -16,7 +16,7 @@ from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending, completed
 from moldau.core.metadata import producer_ids
-from moldau.core.metadata.brokers import broker_registration, broker_state
+from moldau.core.metadata.brokers import broker_registration, broker_state, departed_brokers
 from moldau.core.metadata.brokers.broker_loads import BrokerLoads
 from moldau.core.metadata.brokers.broker_state import BrokerControlState, MetadataOffsets
 from moldau.core.metadata.brokers.directory_assignment import decide_directories
@@ -127,7 +127,8 @@ class ClusterControlManager:
                     self._writer.latest, request, self._writer.quorum.end_offset
                 )
                 epoch = record.broker_epoch
-                refused = self._writer.append([record])
+                returned = departed_brokers.registration_records(self._writer.latest, request)
+                refused = self._writer.append([record, *returned])
             if refused is None and known is not None and before is not None and before.epoch != epoch:
                 self._sessions.end(before)
                 inherited = self._image_at_takeover.brokers.get(known.id)

@@ -15,6 +15,7 @@ from operator import itemgetter
 from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.metadata.brokers import departed_brokers
 from moldau.core.metadata.decision import Decision, MetadataRecord
 from moldau.core.metadata.image.metadata_image import OPERATOR, MetadataImage, PartitionImage, ResourceType, TopicImage
 from moldau.core.metadata.partitions import leader_changes
@@ -32,15 +33,12 @@ from moldau.core.metadata.topics.topic_creation import TOO_MANY_PARTITIONS
 from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX
 from moldau.core.placement.model import Goal
 from moldau.core.protocol.stored.metadata import (
-    ConfigRecord,
     MoveDetails,
     PartitionChangeRecord,
     ReplicaDeparture,
     UnregisterBrokerRecord,
 )
 
-# The configs of a leaving broker, which a later broker with its id must not inherit.
-DEPARTURE_CONFIGS = ("cordoned.log.dirs", "moldau.leave.requested.ms")
 DEPARTURES_MAX = 8  # that a partition remembers
 NO_REASSIGNMENT = Refusal(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS)
 
@@ -180,9 +178,5 @@ def decide_unregistration(
         return Decision([], Refusal(ErrorCode.INVALID_REQUEST, f"Broker {broker_id} is still running: stop it first."))
     records: list[MetadataRecord] = list(leader_changes.remove_from_isrs(image, broker_id, settings, lost=True))
     records.append(UnregisterBrokerRecord(broker_id=broker_id, broker_epoch=broker.epoch))
-    records += [
-        ConfigRecord(resource_type=ResourceType.BROKER, resource_name=str(broker_id), name=name, value=None)
-        for name in DEPARTURE_CONFIGS
-        if name in image.config(ResourceType.BROKER, str(broker_id))
-    ]
+    records += departed_brokers.unregistration_records(image, broker)
     return Decision(records, None)

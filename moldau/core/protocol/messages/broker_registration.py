@@ -2,7 +2,19 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import array, boolean, int16, int32, int64, message, string, struct, uint16, uuid
+from moldau.core.protocol.schema import (
+    EXTENSION_TAGS_FROM,
+    array,
+    boolean,
+    int16,
+    int32,
+    int64,
+    message,
+    string,
+    struct,
+    uint16,
+    uuid,
+)
 
 
 @struct
@@ -33,6 +45,7 @@ class BrokerRegistrationRequest:
     is_migrating_zk_broker: bool = boolean("1+")
     log_dirs: list[bytes] = array(uuid(), "2+", ignorable=True)
     previous_broker_epoch: int = int64("3+", default=-1, ignorable=True)
+    rejoins: bool = boolean(tag=EXTENSION_TAGS_FROM)  # even if it was removed; Apache Kafka skips the field
 
 
 @message("response", 62, "0-4", flexible="0+")

@@ -66,6 +66,7 @@ class BrokerLifecycleManager:
         self.log_ends: Callable[[], list[ReplicaLogEnd]] = list  # of its partitions that have no leader
         self.loads: Callable[[], list[BrokerLoadReport]] = list  # a report that has not been sent yet
         self.on_duplicate: Callable[[], None] = do_nothing  # another running broker has this id
+        self.on_removed: Callable[[], None] = do_nothing  # the cluster has removed this node, and rejects it
         self.registered: Pending[bool] = Pending()
         self.caught_up: Pending[bool] = Pending()
         self.unfenced: Pending[bool] = Pending()
@@ -190,6 +191,10 @@ class BrokerLifecycleManager:
 
     def _on_registration_response(self, outcome: Any) -> None:
         self._in_flight = False
+        if not isinstance(outcome, RequestFailure) and outcome.error_code == ErrorCode.BROKER_ID_NOT_REGISTERED:
+            self.stop()
+            self.on_removed()
+            return
         if self._failed("register", outcome):
             self._hurry = False
             if not self._report_predecessor(outcome):

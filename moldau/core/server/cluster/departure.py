@@ -6,6 +6,8 @@
 
 Only a request that arrives while the node runs counts. So a restart cancels an interrupted one, and a later node with
 the same id ignores one that the controller has not deleted.
+
+A node that was removed while it was down takes step 3 when the controller rejects its registration.
 """
 
 from __future__ import annotations
@@ -14,9 +16,10 @@ import logging
 from collections.abc import Callable
 
 from moldau.core.base.files import Files
+from moldau.core.metadata.brokers.departed_brokers import LEAVE_REQUESTED
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
 from moldau.core.server.cluster.broker_lifecycle import BrokerLifecycleManager
-from moldau.core.server.config.cluster_config import LEAVE_REQUESTED
+from moldau.core.server.config.cluster_config import REJOIN
 
 log = logging.getLogger("moldau.server")
 
@@ -48,6 +51,14 @@ class Departure:
                 self._leave()
         elif (request := self._request(image)) != self._request(before):
             self.is_requested = request is not None
+
+    def registration_rejected(self) -> None:
+        """Leave, because the cluster has removed this node without telling it."""
+        log.warning(
+            "node %d was removed with `moldau cluster leave` while it was down. It can return only with %s=true",
+            *(self._node_id, REJOIN),
+        )
+        self._leave()
 
     def _request(self, image: MetadataImage) -> str | None:
         return image.config(ResourceType.BROKER, str(self._node_id)).get(LEAVE_REQUESTED)

@@ -21,11 +21,12 @@ class ExistingCluster(NamedTuple):
     brokers: Mapping[int, HostPort]
     controllers: Mapping[int, HostPort]
     listener: str  # of the controllers
+    former_max_id: int = 0  # the highest id of a node that is gone
 
 
 def next_node_id(cluster: ExistingCluster) -> int:
-    """An unused node id."""
-    return max((*cluster.brokers, *cluster.controllers), default=0) + 1
+    """An id that the cluster has never had."""
+    return max((*cluster.brokers, *cluster.controllers, cluster.former_max_id)) + 1
 
 
 def static_quorum_problem(levels: Mapping[str, int]) -> str | None:

@@ -92,6 +92,7 @@ class ClusterMembership:
         _, self._directory = log_dir_paths(configs.broker)
         self._is_id_proposed = join_state.is_pending(env.files, self._directory)
         self.departure = Departure(configs.broker.node_id, self.lifecycle, env.files, self._directory)
+        self.lifecycle.on_removed = self.departure.registration_rejected
         controller.on_image.append(self.departure.image_changed)
 
     def channel(self, purpose: str) -> NodeToControllerChannel:
@@ -145,6 +146,16 @@ class ClusterMembership:
             return False
         registered = self.lifecycle.epoch >= 0 or BROKER not in self._configs.broker.process_roles
         return registered and METADATA_VERSION in levels
+
+    def warn_unless_voter(self) -> None:
+        """Warn about a controller that neither votes nor will by itself. Call it once the metadata is up to date."""
+        config = self._configs.broker
+        will_vote = config.node_id in self._controller.quorum.voters.ids or self._controller.quorum.config.auto_join
+        if CONTROLLER in config.process_roles and not will_vote:
+            log.warning(
+                "this controller is not a voter, so it cannot replace a failed one: restart it with "
+                "controller.quorum.auto.join.enable=true"
+            )
 
     def _registered(self, epoch: int) -> None:
         self._controller.broker_id, self._controller.broker_epoch = self._configs.broker.node_id, epoch
@@ -319,4 +330,5 @@ class ClusterMembership:
             rack=registration.rack,
             log_dirs=sorted(registration.directories),
             previous_broker_epoch=previous_epoch,
+            rejoins=self._configs.cluster.rejoin_enable,
         )

@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import CLUSTER_WIDE, PER_BROKER, int32_option, option
+from moldau.core.metadata.brokers.departed_brokers import DEPARTED, DIRECTORIES, LEAVE_REQUESTED, MAX_ID
 from moldau.core.server.config.broker_config import (
     BROKER,
     CONTROLLER,
@@ -24,8 +25,7 @@ from moldau.core.server.config.broker_config import (
 )
 
 VOTERS, BOOTSTRAP = "controller.quorum.voters", "controller.quorum.bootstrap.servers"
-DEPARTED = "moldau.departed.nodes"
-LEAVE_REQUESTED = "moldau.leave.requested.ms"
+REJOIN = "moldau.rejoin.enable"
 _ADDRESS = re.compile(r"(?:\[([^\[\]]+)\]|([^\[\]:/\s]+)):(\d+)")
 
 
@@ -103,7 +103,24 @@ class ClusterConfig:
         DEPARTED,
         (),
         update=CLUSTER_WIDE,
-        doc="The running nodes that `moldau cluster leave` has removed. Repeating it for one of them succeeds.",
+        doc="The nodes that `moldau cluster leave` has removed. Repeating it for one of them succeeds.",
+    )
+    departed_directories: tuple[str, ...] = option(
+        DIRECTORIES,
+        (),
+        update=PER_BROKER,
+        doc="Set by the controller: the directory ids of nodes with this id that were removed while they were down.",
+    )
+    unregistered_max_id: int = int32_option(
+        MAX_ID,
+        -1,
+        update=CLUSTER_WIDE,
+        doc="Set by the controller: the highest id of an unregistered broker. A joining node chooses a higher one.",
+    )
+    rejoin_enable: bool = option(
+        REJOIN,
+        False,
+        doc="Whether this broker may register although `moldau cluster leave` removed it while it was down.",
     )
 
 

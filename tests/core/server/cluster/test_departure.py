@@ -7,9 +7,9 @@ from pathlib import Path
 from unittest.mock import Mock
 
 from moldau.core.base.files import OsFiles
+from moldau.core.metadata.brokers.departed_brokers import LEAVE_REQUESTED
 from moldau.core.metadata.image.metadata_image import BrokerImage, MetadataImage, ResourceType
 from moldau.core.server.cluster.departure import LEFT_FILE, Departure
-from moldau.core.server.config.cluster_config import LEAVE_REQUESTED
 
 EPOCH = 10
 

@@ -1,0 +1,74 @@
+"""What the controller remembers of brokers that are gone. Pure.
+
+All of it is stored as dynamic configs, which Apache Kafka and earlier releases keep without using them.
+
+    MAX_ID        cluster-wide   the highest id that was unregistered; `serve --join` chooses a higher one
+    DEPARTED      cluster-wide   set by `moldau cluster leave` before it unregisters; a registration removes the id
+    DIRECTORIES   per broker     the log directories of a node that was down when it was removed
+
+A running node records its own departure (`server/cluster/departure.py`). One that was down cannot, so its registration
+is rejected until it asks to rejoin. Directories identify it, because another node may have its id by then.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.ids import uuid_text
+from moldau.core.metadata.image.metadata_image import CLUSTER_DEFAULT, BrokerImage, MetadataImage, ResourceType
+from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest
+from moldau.core.protocol.stored.metadata import ConfigRecord
+
+MAX_ID = "moldau.unregistered.max.id"
+DEPARTED = "moldau.departed.nodes"
+DIRECTORIES = "moldau.departed.directories"
+LEAVE_REQUESTED = "moldau.leave.requested.ms"
+# The configs of a leaving broker, which a later broker with its id must not inherit.
+DEPARTURE_CONFIGS = ("cordoned.log.dirs", LEAVE_REQUESTED)
+
+
+def unregistration_records(image: MetadataImage, broker: BrokerImage) -> list[ConfigRecord]:
+    """The config changes that go with an UnregisterBrokerRecord."""
+    id = str(broker.id)
+    configs = image.config(ResourceType.BROKER, id)
+    records = [_record(id, name, ()) for name in DEPARTURE_CONFIGS if name in configs]
+    highest = image.config(ResourceType.BROKER, CLUSTER_DEFAULT).get(MAX_ID, "")
+    if not highest.isdecimal() or int(highest) < broker.id:
+        records.append(_record(CLUSTER_DEFAULT, MAX_ID, [id]))
+    ends_itself = LEAVE_REQUESTED in configs and not broker.fenced
+    if id in _items(image, CLUSTER_DEFAULT, DEPARTED) and not ends_itself:
+        records.append(_record(id, DIRECTORIES, [*_items(image, id, DIRECTORIES), *map(uuid_text, broker.directories)]))
+    return records
+
+
+def return_problem(image: MetadataImage, request: BrokerRegistrationRequest) -> Refusal | None:
+    """The error for a node that was removed while it was down, unless it asks to rejoin."""
+    departed = _items(image, str(request.broker_id), DIRECTORIES)
+    if request.rejoins or all(uuid_text(directory) not in departed for directory in request.log_dirs):
+        return None
+    return Refusal(ErrorCode.BROKER_ID_NOT_REGISTERED, "It was removed with `moldau cluster leave`.")
+
+
+def registration_records(image: MetadataImage, request: BrokerRegistrationRequest) -> list[ConfigRecord]:
+    """The config changes that go with an accepted registration: the node no longer counts as departed."""
+    id = str(request.broker_id)
+    records = []
+    for resource, name, own in (
+        (CLUSTER_DEFAULT, DEPARTED, {id}),
+        (id, DIRECTORIES, {*map(uuid_text, request.log_dirs)}),
+    ):
+        items = _items(image, resource, name)
+        if not own.isdisjoint(items):
+            records.append(_record(resource, name, [item for item in items if item not in own]))
+    return records
+
+
+def _items(image: MetadataImage, resource: str, name: str) -> list[str]:
+    return image.config(ResourceType.BROKER, resource).get(name, "").replace(",", " ").split()
+
+
+def _record(resource: str, name: str, items: Iterable[str]) -> ConfigRecord:
+    """No items delete the config."""
+    value = ",".join(items) or None
+    return ConfigRecord(resource_type=ResourceType.BROKER, resource_name=resource, name=name, value=value)

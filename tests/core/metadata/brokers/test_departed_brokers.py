@@ -1,0 +1,72 @@
+"""What the controller remembers of removed brokers, and whom it keeps out."""
+
+from __future__ import annotations
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.metadata.brokers.departed_brokers import (
+    DEPARTED,
+    DIRECTORIES,
+    LEAVE_REQUESTED,
+    registration_records,
+    return_problem,
+)
+from moldau.core.metadata.image.metadata_image import BrokerImage, MetadataImage, ResourceType
+from moldau.core.metadata.partitions.partition_reassignment import decide_unregistration
+from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest
+from tests.support.metadata.images import replayed
+
+DIRECTORY = b"d" * 16
+REQUEST = BrokerRegistrationRequest(broker_id=2, log_dirs=[DIRECTORY])
+STORED_SAMPLE = {
+    (ResourceType.BROKER, ""): {"moldau.departed.nodes": "2", "moldau.unregistered.max.id": "2"},
+    (ResourceType.BROKER, "2"): {"moldau.departed.directories": "ZGRkZGRkZGRkZGRkZGRkZA"},
+}
+
+
+def unregistered(cluster: dict[str, str], own: dict[str, str], *, fenced: bool = True) -> MetadataImage:
+    """The image after broker 2 was unregistered. `cluster` and `own`: the dynamic configs before."""
+    image = MetadataImage(
+        brokers={2: BrokerImage(id=2, epoch=10, fenced=fenced, directories=(DIRECTORY,))},
+        configs={(ResourceType.BROKER, ""): cluster, (ResourceType.BROKER, "2"): own},
+    )
+    return replayed(image, decide_unregistration(image, 2, own_id=1).records)
+
+
+def test_a_node_that_was_removed_while_down_is_rejected() -> None:
+    assert unregistered({DEPARTED: "2"}, {}).configs == STORED_SAMPLE
+    refusal = return_problem(MetadataImage(configs=STORED_SAMPLE), REQUEST)
+    assert refusal is not None
+    assert refusal.code == ErrorCode.BROKER_ID_NOT_REGISTERED
+
+
+def test_a_plain_unregistration_lets_the_broker_register_again() -> None:
+    image = unregistered({}, {})
+    assert image.config(ResourceType.BROKER, "") == {"moldau.unregistered.max.id": "2"}
+    assert return_problem(image, REQUEST) is None
+
+
+def test_the_highest_id_never_decreases() -> None:
+    highest = {"moldau.unregistered.max.id": "10"}
+    assert unregistered(highest, {}).config(ResourceType.BROKER, "") == highest
+
+
+def test_a_running_node_is_left_to_record_its_own_departure() -> None:
+    assert return_problem(unregistered({DEPARTED: "2"}, {LEAVE_REQUESTED: "1"}, fenced=False), REQUEST) is None
+    assert return_problem(unregistered({DEPARTED: "2"}, {LEAVE_REQUESTED: "1"}), REQUEST) is not None
+
+
+def test_a_new_node_may_have_the_id_while_the_old_one_stays_out() -> None:
+    image, new = MetadataImage(configs=STORED_SAMPLE), BrokerRegistrationRequest(broker_id=2, log_dirs=[b"e" * 16])
+    assert return_problem(image, new) is None
+    image = replayed(image, registration_records(image, new))
+    assert DEPARTED not in image.config(ResourceType.BROKER, "")
+    assert return_problem(image, REQUEST) is not None
+
+
+def test_a_node_that_has_rejoined_restarts_without_asking() -> None:
+    image = MetadataImage(configs=STORED_SAMPLE)
+    rejoining = BrokerRegistrationRequest(broker_id=2, log_dirs=[DIRECTORY], rejoins=True)
+    assert return_problem(image, rejoining) is None
+    image = replayed(image, registration_records(image, rejoining))
+    assert DIRECTORIES not in image.config(ResourceType.BROKER, "2")
+    assert return_problem(image, REQUEST) is None
