@@ -9,7 +9,8 @@ The most common problem is an advertised address that clients cannot reach, so e
 | Partitions | No leader; a damaged replica | Replicas are out of sync; compaction waits for them |
 | Replication | | A topic has one replica, or `__consumer_offsets` fewer than three, despite enough brokers |
 | Log directories | A disk is full or has failed | A broker is fenced |
-| Quorum | | Two voters; a voter does not fetch |
+| Quorum | | Two voters; a voter does not fetch; a controller does not vote |
+| Settings | | The brokers' files differ in a setting that is not about one machine |
 | Balancer | | It has a problem or is paused; a node is in maintenance |
 | Dead letters | A share group cannot write them | |
 | With `--write` | The record does not arrive; the clocks differ by a minute | The clocks differ by a second |
@@ -27,6 +28,7 @@ from confluent_kafka import KafkaException, TopicPartition
 from moldau import __version__
 from moldau.cli.diagnostics.doctor_balancer import balancer
 from moldau.cli.diagnostics.doctor_findings import CheckResult, CheckStatus, check_result
+from moldau.cli.diagnostics.doctor_settings import static_settings
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.log_dirs import LogDirDescription, fenced_log_directories, log_directories
 from moldau.client.admin.quorum import QuorumNodeInfo, quorum
@@ -111,6 +113,7 @@ def cluster(connection: Connection, *, write: bool) -> Iterator[CheckResult]:
     yield from compaction(lagging, compacted_topics(connection, lagging))
     yield log_dirs(connection)
     yield from controllers(connection)
+    yield from static_settings(connection, [broker.id for broker in brokers])
     yield from balancer(connection)
     yield from dead_letters(connection)
     if write:

@@ -24,12 +24,12 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
 
 TOPIC_RESOURCE, BROKER_RESOURCE, GROUP_RESOURCE = 2, 4, 32
 _SET, _DELETE, _APPEND, _SUBTRACT = range(4)
-TOPIC_SOURCE, GROUP_SOURCE = 1, 8
+TOPIC_SOURCE, STATIC_SOURCE, GROUP_SOURCE = 1, 4, 8
 _SOURCES = {
     TOPIC_SOURCE: "DYNAMIC_TOPIC_CONFIG",
     2: "DYNAMIC_BROKER_CONFIG",
     3: "DYNAMIC_DEFAULT_BROKER_CONFIG",
-    4: "STATIC_BROKER_CONFIG",
+    STATIC_SOURCE: "STATIC_BROKER_CONFIG",
     5: "DEFAULT_CONFIG",
     6: "DYNAMIC_BROKER_LOGGER_CONFIG",
     7: "DYNAMIC_CLIENT_METRICS_CONFIG",
@@ -73,6 +73,20 @@ def describe_broker_configs(
     link, resource = _broker_resource(brokers, node_id)
     (result,) = describe_configs(link, BROKER_RESOURCE, [resource], names, details=True)
     return config_descriptions(result)
+
+
+def static_broker_configs(brokers: BrokerPool, node_id: int) -> dict[str, str]:
+    """The settings that a broker was started with, also those that a dynamic config overrides. Omits secrets."""
+    link, resource = _broker_resource(brokers, node_id)
+    request = DescribeConfigsRequest([DescribeConfigsResource(BROKER_RESOURCE, resource, None)], include_synonyms=True)
+    (result,) = link.ask(request, DescribeConfigsResponse).results
+    raise_for_error(result.error_code, result.error_message)
+    return {
+        synonym.name: synonym.value
+        for config in result.configs
+        for synonym in config.synonyms
+        if synonym.source == STATIC_SOURCE and synonym.value is not None
+    }
 
 
 def alter_configs(

@@ -96,7 +96,8 @@ def _next_steps(me: ReplicaKey, stored: StoredLog, absent: Collection[int]) -> I
     yield f"   on a lost node first waits for it, for {WAIT_CONFIG} (30 seconds by default)."
     yield "   Writes with acks=all resume once it has min.insync.replicas in-sync replicas."
     yield "3. Check ACLs, users and topics, and repeat the changes that are missing."
-    yield "4. Add controllers with `moldau cluster join --controller HOST:PORT`."
+    yield "4. Add controllers with `moldau cluster join --controller HOST:PORT`. A controller that returns with its"
+    yield "   old settings votes again only with controller.quorum.auto.join.enable=true."
     if lost := [id for id in absent if id in stored.image.brokers]:
         yield f"5. Remove each lost broker with `moldau cluster leave ID`: {_listed(lost)}."
     if stored.voters.kraft_version == STATIC_VOTERS:

@@ -1,0 +1,77 @@
+"""The static settings that all nodes of a cluster should have in common. Does no I/O.
+
+A joining node takes them over, and `moldau doctor` compares them. Every setting is shared unless it is listed here as
+being about one machine, so a new setting is shared by default.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from fnmatch import fnmatchcase
+
+from moldau.core.base.options import PER_BROKER
+from moldau.core.metadata.configs.config_view import SYNONYM_KEYS, display_value
+from moldau.core.server.config.node_config import options
+
+OF_ONE_MACHINE = (
+    # Identity and roles
+    *("node.id", "moldau.cluster.id", "process.roles", "broker.rack", "moldau.rejoin.enable"),
+    *("controller.quorum.voters", "controller.quorum.bootstrap.servers", "controller.quorum.auto.join.enable"),
+    # Listeners
+    *("*listeners", "*.listener", "*.listener.name", "*.listener.names"),
+    *("listener.security.protocol.map", "security.inter.broker.protocol"),
+    # Paths, and the files there
+    *("*.dir", "*.dirs", "ssl.keystore.*", "ssl.truststore.*", "moldau.console.config", "moldau.auto.format.enable"),
+    # Memory, processors and the operating system
+    *("log.cleaner.dedupe.buffer.size", "log.cleaner.io.buffer.size", "log.cleaner.threads", "moldau.recoder.*"),
+    *("moldau.*.budget.bytes", "moldau.*.memory.bytes", "moldau.*.cache.bytes", "moldau.log.pending.bytes.max"),
+    *("moldau.connections.reserved.descriptors", "moldau.event.loop", "moldau.log.sync.*"),
+    # Output
+    *("moldau.log.format", "moldau.log.level"),
+)
+
+# The ids of the nodes that have each value. None: the setting has neither a value nor a default.
+NodesByValue = dict[str | None, list[int]]
+
+
+def is_shared(name: str) -> bool:
+    """False also for secrets, and for settings that this release does not have."""
+    option = options().get(name)
+    if option is None or option.secret or option.update == PER_BROKER:
+        return False
+    return not any(fnmatchcase(name, pattern) for pattern in OF_ONE_MACHINE)
+
+
+def is_set(name: str, settings: Mapping[str, str]) -> bool:
+    """Whether `settings` have this setting in any unit, such as log.retention.hours for log.retention.ms."""
+    return any(synonym in settings for synonym in SYNONYM_KEYS.get(name, (name,)))
+
+
+def compare(static: Mapping[int, Mapping[str, str]]) -> dict[str, NodesByValue]:
+    """The values of each shared setting that some node sets. `static`: the settings by node id."""
+    known = options()
+    compared: dict[str, NodesByValue] = {}
+    for name in sorted(filter(is_shared, {name for settings in static.values() for name in settings})):
+        option = known[name]
+        default = None if option.nullable else option.text(option.default)
+        for node, settings in sorted(static.items()):
+            value = display_value(option, settings[name]) if name in settings else default
+            compared.setdefault(name, {}).setdefault(value, []).append(node)
+    return compared
+
+
+def agreed(compared: Mapping[str, NodesByValue]) -> dict[str, str]:
+    """The settings that have the same value on all nodes."""
+    return {
+        name: value for name, values in compared.items() if len(values) == 1 for value in values if value is not None
+    }
+
+
+def differences(compared: Mapping[str, NodesByValue]) -> dict[str, str]:
+    """A description of each setting that differs between nodes, by its name."""
+    return {
+        name: f"{name} is "
+        + " but ".join(f"{value or 'not set'} on node {', '.join(map(str, nodes))}" for value, nodes in values.items())
+        for name, values in compared.items()
+        if len(values) > 1
+    }

@@ -1,0 +1,19 @@
+"""`moldau doctor` compares the brokers' static settings. Real nodes: tests/interop/cluster."""
+
+from __future__ import annotations
+
+from moldau.cli.diagnostics.doctor_findings import CheckStatus
+from moldau.cli.diagnostics.doctor_settings import controllers_without_vote, settings_results
+
+
+def test_only_settings_that_are_not_about_one_machine_must_agree() -> None:
+    (same,) = settings_results({1: {"broker.rack": "a"}, 2: {"broker.rack": "b"}})
+    (different,) = settings_results({1: {"default.replication.factor": "3"}, 2: {}})
+    assert (same.status, different.status) == (CheckStatus.OK, CheckStatus.WARN)
+    assert "default.replication.factor is 3 on node 1 but 1 on node 2" in different.row().values()
+
+
+def test_a_controller_that_does_not_vote_is_reported() -> None:
+    both = {"process.roles": "broker,controller"}
+    (found,) = controllers_without_vote({1: both, 2: both, 3: {"process.roles": "broker"}}, {1})
+    assert "node 2 has the controller role, but is not a voter" in found.row().values()
