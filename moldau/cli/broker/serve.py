@@ -130,7 +130,8 @@ def _serve_joined(bootstrap: str, profile: str | None, command_config: str | Non
     from moldau.core.server.process import runner
 
     own = _merge_sources(**given)
-    node = JoiningNode(join_connection(bootstrap, profile, command_config), own.values, partial(_warn, own))
+    connection = join_connection(bootstrap, profile, command_config)
+    node = JoiningNode(connection, own.values, partial(_warn, own), partial(_inform, own))
     environment = dict(os.environ)
     while True:
         settings = load_settings(**given, derived=node.settings())
@@ -152,6 +153,10 @@ def _warn(settings: LoadedSettings, *warnings: str) -> None:
         message(json_line("WARN", warning) if as_json else f"warning: {warning}")
 
 
+def _inform(settings: LoadedSettings, notice: str) -> None:
+    message(json_line("INFO", notice) if settings.values.get("moldau.log.format") == "json" else notice)
+
+
 def load_settings(**sources: Any) -> LoadedSettings:
     """Merge all sources of settings, and check them together. Raises ConfigError."""
     from moldau.core.server.config.node_config import config_warnings, parse_node_config
@@ -163,13 +168,14 @@ def load_settings(**sources: Any) -> LoadedSettings:
 
 def stored_join_settings(**sources: Any) -> dict[str, str]:
     """The settings that an earlier `serve --join` has stored in this node's directory; empty if there are none."""
+    from moldau.cli.broker.serve_join import without_overridden
     from moldau.core.base.files import OsFiles
     from moldau.core.server.cluster.join_state import read_joined
 
     own = _merge_sources(**sources).values
     directory = own.get("metadata.log.dir") or own["log.dirs"].split(",")[0].strip()
     state = read_joined(OsFiles(), directory)
-    return {} if state is None else state.settings
+    return {} if state is None else without_overridden(state.settings, own)
 
 
 def _merge_sources(

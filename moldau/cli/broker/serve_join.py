@@ -8,7 +8,13 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from moldau.cli.cluster.node_membership import existing_cluster, security_of_cluster
+from moldau.cli.cluster.node_membership import (
+    controller_settings_problem,
+    existing_cluster,
+    former_max_id,
+    security_of_cluster,
+    shared_settings_of_cluster,
+)
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.profile_files import VARIABLE, Profile, active_profile
 from moldau.client.admin.quorum import ClusterNodes, nodes
@@ -23,6 +29,7 @@ from moldau.core.server.cluster.join_settings import next_node_id, settings_to_j
 from moldau.core.server.cluster.join_state import JoinState
 from moldau.core.server.config.broker_config import BROKER, WILDCARDS
 from moldau.core.server.config.cluster_config import parse_address
+from moldau.core.server.config.shared_settings import agreed, compare, differences, is_set, is_shared
 
 Address = tuple[str, int]
 
@@ -42,15 +49,23 @@ def join_connection(bootstrap: str, profile: str | None, command_config: str | N
         raise CliError(f"{path}: {error}", code=Exit.USAGE) from None
 
 
-class JoiningNode:
-    """`own`: the user's settings, which win over the derived ones. `warn` prints a warning."""
+def without_overridden(derived: Mapping[str, str], own: Mapping[str, str]) -> dict[str, str]:
+    """Drop the shared settings that the user sets: a derived log.retention.ms would win over log.retention.hours."""
+    return {name: value for name, value in derived.items() if not (is_shared(name) and is_set(name, own))}
 
-    def __init__(self, connection: Connection, own: Mapping[str, str], warn: Callable[[str], None]) -> None:
+
+class JoiningNode:
+    """`own`: the user's settings, which win over the derived ones. `warn` prints a warning, `inform` a notice."""
+
+    def __init__(
+        self, connection: Connection, own: Mapping[str, str], warn: Callable[[str], None], inform: Callable[[str], None]
+    ) -> None:
         if BROKER not in own.get("process.roles", BROKER):
             raise CliError("--join adds a broker", code=Exit.USAGE, hint="see `moldau cluster join --controller`")
         self._connection = connection
         self._own = own
         self._warn = warn
+        self._inform = inform
         self._files = OsFiles()
         self._log_dirs = [os.path.abspath(path.strip()) for path in own["log.dirs"].split(",")]
         self._directory = os.path.abspath(own.get("metadata.log.dir") or self._log_dirs[0])
@@ -62,7 +77,9 @@ class JoiningNode:
         state = join_state.read_joined(self._files, self._directory)
         if state is None:
             state = self._proposal = self._derive()
-        return self._with_secrets(state)
+        settings = without_overridden(self._with_secrets(state), self._own)
+        self._report(state.settings, settings)
+        return settings
 
     def prepare(self) -> None:
         """Store the settings of a node that has not joined yet. Call it once they are known to be valid."""
@@ -77,7 +94,7 @@ class JoiningNode:
         earlier = join_state.read_proposal(self._files, self._directory)
         self._connection.check()
         found = nodes(self._connection)
-        cluster = existing_cluster(found)
+        cluster = existing_cluster(found)._replace(former_max_id=former_max_id(self._connection))
         if self._own.get("moldau.cluster.id", cluster.id) != cluster.id:
             raise CliError(f"{self._connection.bootstrap} is in cluster {cluster.id}, but moldau.cluster.id differs")
         node_id = max(next_node_id(cluster), max(self._taken, default=0) + 1)
@@ -88,9 +105,30 @@ class JoiningNode:
         controller = "" if voter is None else f"{f'[{voter[0]}]' if ':' in voter[0] else voter[0]}:{voter[1]}"
         settings = settings_to_join(cluster, int(self._own.get("node.id", node_id)), controller)
         security = join_security.for_node(security_of_cluster(self._connection, found), self._own)
-        state = JoinState({**settings, **security.settings}, security.secrets)
+        if controller and (problem := controller_settings_problem(found)):
+            hint = "run `moldau cluster join --controller HOST:PORT --save FILE`, and add their settings to that file"
+            raise CliError(problem, hint=hint)
+        state = JoinState({**settings, **self._shared_settings(found), **security.settings}, security.secrets)
         self._check_login(found, state)
         return state
+
+    def _shared_settings(self, found: ClusterNodes) -> dict[str, str]:
+        """The settings on which the running brokers agree. Where they differ, the user must choose."""
+        compared = shared_settings_of_cluster(self._connection, found)
+        if undecided := [text for name, text in differences(compared).items() if not is_set(name, self._own)]:
+            raise CliError(
+                f"the cluster's nodes have different settings: {'; '.join(undecided)}",
+                hint="make them equal, or choose this node's value with -X NAME=VALUE",
+            )
+        return agreed(compared)
+
+    def _report(self, of_cluster: Mapping[str, str], used: Mapping[str, str]) -> None:
+        """Print the shared settings that this node takes over, and warn about those that it sets differently."""
+        if taken := [f"{name}={value}" for name, value in sorted(used.items()) if is_shared(name)]:
+            self._inform(f"settings taken over from the cluster: {', '.join(taken)}")
+        for name in differences(compare({0: of_cluster, 1: {**used, **self._own}})):
+            if name in of_cluster:
+                self._warn(f"this node's own settings override the cluster's {name}={of_cluster[name]}")
 
     def _is_own_registration(self, found: ClusterNodes, node_id: int) -> bool:
         """Whether an interrupted first start of this node has registered the id."""

@@ -16,7 +16,12 @@ from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import message
 from moldau.client.admin.admin_client import Admin
-from moldau.client.admin.configs import alter_broker_configs, alter_default_list, describe_broker_configs
+from moldau.client.admin.configs import (
+    alter_broker_configs,
+    alter_default_list,
+    describe_broker_configs,
+    static_broker_configs,
+)
 from moldau.client.admin.propagation import read_until
 from moldau.client.admin.quorum import (
     NO_CONTROLLER,
@@ -37,8 +42,10 @@ from moldau.core.base.options import INT_MAX
 if TYPE_CHECKING:
     from moldau.core.server.cluster.join_security import JoinSecurity
     from moldau.core.server.cluster.join_settings import ExistingCluster
+    from moldau.core.server.config.shared_settings import NodesByValue
 
 DEPARTED = "moldau.departed.nodes"
+MAX_ID = "moldau.unregistered.max.id"
 LEAVE_REQUESTED = "moldau.leave.requested.ms"
 AGAIN = "run this command again"
 AUTO_JOIN = "controller.quorum.auto.join.enable"
@@ -48,7 +55,7 @@ NODE_ID = click.IntRange(0, INT_MAX)
 
 
 @click.command()
-@click.option("--id", "node_id", type=NODE_ID, help="The new node's id.  [default: the next free one]")
+@click.option("--id", "node_id", type=NODE_ID, help="The new node's id.  [default: one that the cluster never had]")
 @click.option(
     "--controller", metavar="HOST:PORT", default="", help="Also make it a controller, reachable at this address."
 )
@@ -59,8 +66,9 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
 
     `moldau serve --join` does this and starts the node, in one step.
 
-    The settings include a running broker's security settings, except secrets. If the node cannot join, the error says
-    why. An id counts as free until its node runs, so use --id when you prepare several nodes.
+    They include the running brokers' security settings except secrets, and their other settings that are not about one
+    machine. If the node cannot join, the error says why. An id counts as free until its node runs, so use --id when you
+    prepare several nodes.
 
     \b
     Example: add a broker
@@ -69,20 +77,26 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
     """
     from moldau.core.server.cluster.join_security import JoinSecurity
     from moldau.core.server.cluster.join_settings import next_node_id, settings_to_join
+    from moldau.core.server.config.shared_settings import agreed, differences
 
     found = nodes(connection)
     cluster = existing_cluster(found)
-    node_id = next_node_id(cluster) if node_id is None else node_id
+    if node_id is None:
+        node_id = next_node_id(cluster._replace(former_max_id=former_max_id(connection)))
     try:
         settings = settings_to_join(cluster, node_id, controller)
     except ConfigError as error:
         raise CliError(str(error)) from None
     try:
-        security = security_of_cluster(connection, found)
+        security, shared = security_of_cluster(connection, found), shared_settings_of_cluster(connection, found)
     except CliError as error:
         message(f"warning: {error}; copy them from another node")
-        security = JoinSecurity({}, [], [])
-    lines = [f"{name}={_escaped(value)}" for name, value in {**settings, **security.settings}.items()]
+        security, shared = JoinSecurity({}, [], []), {}
+    for difference in differences(shared).values():
+        message(f"warning: {difference}; choose the value for the new node")
+    if controller and (problem := controller_settings_problem(found)):
+        message(f"warning: {problem}; copy them from a controller")
+    lines = [f"{name}={_escaped(value)}" for name, value in {**settings, **agreed(shared), **security.settings}.items()]
     if security.secrets:
         lines += ["# Brokers do not reveal secrets. Copy these from another node:"]
         lines += [f"#{name}=" for name in security.secrets]
@@ -107,6 +121,44 @@ def existing_cluster(found: ClusterNodes) -> ExistingCluster:
     from moldau.core.server.cluster.join_settings import ExistingCluster
 
     return ExistingCluster(found.cluster_id, found.levels, found.brokers, found.controllers, found.listener)
+
+
+def former_max_id(connection: Connection) -> int:
+    """The highest id of a node that the cluster has removed, or 0. Raises CliError if it cannot be read."""
+    try:
+        return max(_listed_ids(connection, DEPARTED, MAX_ID), default=0)
+    except MoldauError as error:
+        hint = "this needs the right DescribeConfigs on the cluster"
+        raise CliError(f"the ids of former nodes cannot be read: {error_text(error)}", hint=hint) from None
+
+
+def _listed_ids(connection: Connection, *names: str) -> list[int]:
+    """The node ids in cluster-wide configs."""
+    with BrokerPool(connection) as brokers:
+        entries = [entry for entry in describe_broker_configs(brokers, None, names) if entry.name in names]
+    return [int(item) for entry in entries for item in (entry.value or "").split(",") if item.isdecimal()]
+
+
+def shared_settings_of_cluster(connection: Connection, found: ClusterNodes) -> dict[str, NodesByValue]:
+    """The running brokers' static settings that are not about one machine. Raises CliError if one cannot be read."""
+    from moldau.core.server.config.shared_settings import compare
+
+    static = {}
+    with BrokerPool(connection) as brokers:
+        for node in sorted(found.brokers.keys() - found.away):
+            try:
+                static[node] = static_broker_configs(brokers, node)
+            except MoldauError as error:
+                hint = "the node must be reachable, and this needs the right DescribeConfigs on the cluster"
+                raise CliError(f"the settings of node {node} cannot be read: {error_text(error)}", hint=hint) from None
+    return compare(static)
+
+
+def controller_settings_problem(found: ClusterNodes) -> str | None:
+    """Why the running brokers' settings are not enough for a new controller, or None."""
+    if found.controllers.keys().isdisjoint(found.brokers.keys() - found.away):
+        return "the controllers' settings cannot be read, because none of them runs as a broker"
+    return None
 
 
 def security_of_cluster(connection: Connection, found: ClusterNodes) -> JoinSecurity:
@@ -142,8 +194,8 @@ def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> Non
     with code 0, and does so at every start until you delete the file `left-cluster` in its data directory.
 
     It is safe to interrupt and repeat, also after a running node has left. If one of the node's partitions has no
-    leader, the command reports that and changes nothing. A node that is down is removed too, but it would join again
-    if it were started.
+    leader, the command reports that and changes nothing. A broker that is down is removed too. It exits in the same way
+    when it is started, and to return it also needs `moldau.rejoin.enable=true`.
 
     Some nodes cannot end by themselves: those of Apache Kafka, of earlier releases, and of `serve --brokers`.
     Stop such a node when it has been drained, and run the command again. Stop a controller-only node first.
@@ -180,12 +232,18 @@ def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> Non
         _request_departure(connection, node)
         servers = ",".join(_address_text(found.brokers[id]) for id in sorted(others))
         connection = connection.with_settings({"bootstrap.servers": servers})
+    is_recorded = ends_itself or _record_departure(connection, node)
     if _remove_voter(connection, node) and ends_itself:
         _wait_until_observer(connection, node)
     if node in found.brokers:
         _unregister(connection, node)
         _warn_about_cordon(connection, node, others)
-    outlook = "it shuts down by itself" if ends_itself else "keep it stopped, or it may join again"
+    if ends_itself:
+        outlook = "it shuts down by itself"
+    elif is_recorded and node in found.brokers and _rejects_return(connection, node):
+        outlook = "it stays out if it is started"
+    else:
+        outlook = "keep it stopped, or it may join again"
     message(f"node {node} has left the cluster: {outlook}")
 
 
@@ -210,9 +268,27 @@ def _check_voter_removal(state: QuorumInfo, node: int, *, stays_voter: bool = Fa
 
 def _has_departed(connection: Connection, node: int) -> bool:
     """Scripts for earlier releases call `leave` again after they have stopped the node."""
-    with suppress(MoldauError), BrokerPool(connection) as brokers:
-        entries = describe_broker_configs(brokers, None, [DEPARTED])
-        return any(str(node) in (entry.value or "").split(",") for entry in entries)
+    with suppress(MoldauError):
+        return node in _listed_ids(connection, DEPARTED)
+    return False
+
+
+def _record_departure(connection: Connection, node: int) -> bool:
+    """List a node that is down as departed. False if the cluster lacks that config, or the user the right to set it."""
+    try:
+        with BrokerPool(connection) as brokers:
+            _despite_election(lambda: alter_default_list(brokers, DEPARTED, str(node), is_listed=True), ErrorCode.NONE)
+    except KafkaError as error:
+        if error.code not in (ErrorCode.INVALID_CONFIG, ErrorCode.CLUSTER_AUTHORIZATION_FAILED):
+            raise
+        return False
+    return True
+
+
+def _rejects_return(connection: Connection, node: int) -> bool:
+    """Whether the controller remembers unregistered brokers. Those of Apache Kafka and earlier releases do not."""
+    with suppress(MoldauError):
+        return max(_listed_ids(connection, MAX_ID), default=-1) >= node
     return False
 
 

@@ -2,31 +2,43 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from moldau.cli.broker import serve_join
-from moldau.cli.common.errors import Exit
+from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.main import run
 from moldau.client.admin.quorum import ClusterNodes
 from moldau.client.config import Connection
 from moldau.core.base.errors import ConfigError, StorageError
 from moldau.core.log.recovery.checkpoint_files import MetaProperties, decode_meta_properties, encode_meta_properties
 from moldau.core.server.cluster.join_security import JoinSecurity
+from moldau.core.server.config.shared_settings import compare
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 KNOWN = ClusterNodes(CLUSTER_ID, {}, {1: ("a", 9092)}, frozenset(), {1: ("a", 9093)}, "CONTROLLER")
 
 
-def join(directory: Path, cluster: ClusterNodes = KNOWN, listeners: str = "PLAINTEXT://d:9092") -> dict[str, str]:
+def join(
+    directory: Path,
+    cluster: ClusterNodes = KNOWN,
+    listeners: str = "PLAINTEXT://d:9092",
+    *,
+    static: Mapping[int, Mapping[str, str]] = {},
+    own: Mapping[str, str] = {},
+    former_max_id: int = 0,
+) -> dict[str, str]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Connection, "check", lambda _: None)
         patch.setattr(serve_join, "nodes", lambda _: cluster)
         patch.setattr(serve_join, "security_of_cluster", lambda *_: JoinSecurity({}, [], ["PLAINTEXT"]))
-        own = {"log.dirs": str(directory), "listeners": listeners}
-        node = serve_join.JoiningNode(Connection.build("a:9092", ""), own, print)
+        patch.setattr(serve_join, "shared_settings_of_cluster", lambda *_: compare(static))
+        patch.setattr(serve_join, "former_max_id", lambda _: former_max_id)
+        own = {"log.dirs": str(directory), "listeners": listeners, **own}
+        node = serve_join.JoiningNode(Connection.build("a:9092", ""), own, print, print)
         settings = node.settings()
         node.prepare()
     return settings
@@ -68,3 +80,31 @@ def test_a_voter_cannot_join_a_static_quorum(tmp_path: Path) -> None:
 @pytest.mark.parametrize("arguments", [["--join", "a:9092", "--brokers", "2"], ["--profile", "production"]])
 def test_options_that_do_not_fit_are_rejected(arguments: list[str]) -> None:
     assert run(["serve", *arguments]) == Exit.USAGE
+
+
+def test_the_id_of_a_former_node_is_not_chosen(tmp_path: Path) -> None:
+    assert join(tmp_path, former_max_id=5)["node.id"] == "6"
+
+
+def test_an_own_setting_wins_in_any_unit(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    static = {1: {"log.retention.ms": "-1", "num.partitions": "2", "broker.rack": "a"}}
+    settings = join(tmp_path, static=static, own={"log.retention.hours": "1"})
+    assert settings.keys() & static[1].keys() == {"num.partitions"}
+    assert capsys.readouterr().out.splitlines() == [
+        "settings taken over from the cluster: num.partitions=2",
+        "this node's own settings override the cluster's log.retention.ms=-1",
+    ]
+
+
+def test_the_user_must_choose_where_the_nodes_differ(tmp_path: Path) -> None:
+    static = {1: {"allow.everyone.if.no.acl.found": "true"}, 2: {}}
+    with pytest.raises(CliError, match="is true on node 1 but false on node 2"):
+        join(tmp_path, static=static)
+    assert not list(tmp_path.iterdir())
+    join(tmp_path, static=static, own={"allow.everyone.if.no.acl.found": "false"})
+
+
+def test_a_voter_does_not_join_without_the_settings_of_a_controller(tmp_path: Path) -> None:
+    dedicated = replace(KNOWN, levels={"kraft.version": 1}, controllers={9: ("c", 9093)})
+    with pytest.raises(CliError, match="the controllers' settings cannot be read"):
+        join(tmp_path, dedicated, "PLAINTEXT://d:9092,CONTROLLER://d:9093")

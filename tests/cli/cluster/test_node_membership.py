@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -39,6 +40,9 @@ class Rig:
         monkeypatch.setattr(commands, "drain", lambda _, __, id, yes, rate: self.asked.append(("drain", id, rate)))
         monkeypatch.setattr(commands, "nodes", lambda _: self.nodes())
         monkeypatch.setattr(commands, "_request_departure", lambda _, id: self.asked.append(("tell", id)))
+        monkeypatch.setattr(commands, "alter_default_list", lambda *_, is_listed: None)
+        monkeypatch.setattr(commands, "describe_broker_configs", lambda *_: [])
+        monkeypatch.setattr(commands, "static_broker_configs", lambda *_: {"num.partitions": "2"})
         monkeypatch.setattr(commands, "remove_voter", lambda _, *who: self.asked.append(("take vote", *who)))
         monkeypatch.setattr(commands, "unregister_broker", lambda _, id: self.asked.append(("forget", id)))
         monkeypatch.setattr(commands, "quorum", lambda _: self.quorum())
@@ -63,6 +67,7 @@ def test_settings_are_printed_or_saved(rig: Rig, tmp_path: Path, capsys: pytest.
     assert run(["cluster", "join"]) == Exit.OK
     told = capsys.readouterr()
     assert "node.id=4\n" in told.out
+    assert "num.partitions=2\n" in told.out
     assert "moldau serve -c FILE" in told.err
     path = tmp_path / "new.properties"
     assert run(["cluster", "join", "--id", "9", "--controller", "new:9093", "--save", str(path)]) == Exit.OK
@@ -103,6 +108,14 @@ def test_a_stopped_node_is_emptied_and_unregistered(rig: Rig, capsys: pytest.Cap
     assert run(["cluster", "leave", "3", "--yes"]) == Exit.OK
     assert rig.asked == [("drain", 3, None), ("take vote", 3, "dir-3"), ("forget", 3)]
     assert "a later node 3 may be cordoned" in capsys.readouterr().err  # the controller is of an earlier release
+
+
+def test_a_cluster_that_cannot_record_a_departure_still_removes_the_node(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(commands, "alter_default_list", Mock(side_effect=KafkaError(ErrorCode.INVALID_CONFIG)))
+    assert run(["cluster", "leave", "3", "--yes"]) == Exit.OK
+    assert "keep it stopped" in capsys.readouterr().err
 
 
 def test_a_running_node_is_told_before_it_loses_its_vote(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:

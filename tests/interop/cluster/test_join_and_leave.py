@@ -11,8 +11,10 @@ import pytest
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.configs import static_broker_configs
 from moldau.client.admin.quorum import nodes, quorum
 from moldau.client.config import Connection
+from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.server.cluster.departure import LEFT_FILE
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from tests.support.brokers.moldau_broker import MoldauBroker
@@ -76,7 +78,7 @@ def test_two_voters_join_at_once_and_the_active_controller_leaves_for_good(
     first.launch()  # as by a service manager
     assert first.wait(30) == 0
     assert run(["cluster", "leave", "1", "-b", connection.bootstrap]) == Exit.OK
-    assert "it has left" in capsys.readouterr().err
+    assert capsys.readouterr().err.endswith("node 1 has left the cluster\n")
 
     new[0].restart()  # while the broker of --join is down
     wait_until("both run", lambda: not nodes(connection).away)
@@ -167,3 +169,50 @@ def test_a_voter_joins_and_leaves_a_cluster_with_tls_and_logins(tmp_path: Path, 
     node.launch()
     assert node.wait(30) != 0
     assert "this node needs listener.name.controller.plain.sasl.jaas.config" in node.log_tail()
+
+
+def test_a_node_takes_over_the_clusters_settings_and_keeps_them(
+    tmp_path: Path, stack: ExitStack, capsys: pytest.CaptureFixture[str]
+) -> None:
+    shared = {"log.retention.ms": "-1", "auto.create.topics.enable": "false"}
+    first = first_node(tmp_path / "a", stack, **shared, **{"broker.rack": "a", "num.partitions": "2"})
+    connection = Connection.build(first.bootstrap, "")
+    hidden = ["cluster", "alter", "1", "--set", "log.retention.ms=5000000", "-b", first.bootstrap]
+    assert run(hidden) == Exit.OK
+    node = Node(tmp_path / "b", "--join", first.bootstrap, "-X", "num.partitions=4")
+    stack.callback(node.kill)
+    node.start()
+    assert "log.retention.ms=-1" in node.log_path.read_text()
+    assert "override the cluster's num.partitions=2" in node.log_path.read_text()
+    node.restart()
+    with BrokerPool(connection) as brokers:
+        static = static_broker_configs(brokers, 2)
+    assert static.items() >= {**shared, "num.partitions": "4"}.items()
+    assert "broker.rack" not in static
+    run(["doctor", "-b", first.bootstrap])
+    assert "num.partitions is 2 on node 1 but 4 on node 2" in capsys.readouterr().out
+
+
+def test_a_node_that_was_removed_while_down_stays_out_and_its_id_is_not_reused(
+    tmp_path: Path, stack: ExitStack, capsys: pytest.CaptureFixture[str]
+) -> None:
+    first = first_node(tmp_path / "a", stack)
+    connection = Connection.build(first.bootstrap, "")
+    lost, new = (Node(tmp_path / name, "--join", first.bootstrap) for name in "bc")
+    stack.callback(lost.kill)
+    stack.callback(new.kill)
+    lost.start()
+    lost.kill()
+    wait_until("it is fenced", lambda: nodes(connection).away)
+    assert run(["cluster", "leave", "2", "--yes", "-b", first.bootstrap]) == Exit.OK
+    assert "it stays out" in capsys.readouterr().err
+    new.start()
+    lost.launch()
+    assert lost.wait(30) == 0
+    assert "moldau.rejoin.enable=true" in lost.log_tail()
+    assert set(nodes(connection).brokers) == {1, 3}
+
+    (lost.data_dir / LEFT_FILE).unlink()
+    lost.arguments += ("-X", "moldau.rejoin.enable=true")
+    lost.start()
+    assert set(nodes(connection).brokers) == {1, 2, 3}
