@@ -217,7 +217,25 @@ def test_only_an_upgrade_that_lowers_the_replicas_drains() -> None:
     job = upgraded(live, {"replicas": 3})["Job"]
     kubernetes_validate.validate(job, kubernetes_validate.latest_version(), strict=True)
     assert job["metadata"]["annotations"]["helm.sh/hook"] == "pre-upgrade"
-    assert "for id in 4 3; do\n  moldau cluster leave" in job["spec"]["template"]["spec"]["containers"][0]["args"][0]
+    assert "for id in 4 3; do\n    moldau cluster leave" in job["spec"]["template"]["spec"]["containers"][0]["args"][0]
+
+
+def test_a_node_that_returns_during_a_scale_down_is_removed_again(tmp_path: Path) -> None:
+    job = upgraded(only("brokers behind the controllers", "StatefulSet"), {"replicas": 3})["Job"]
+    script = job["spec"]["template"]["spec"]["containers"][0]["args"][0]
+    fake = """moldau() {
+      if [ "$2" = leave ]; then echo "$3"; fi
+      if [ "$2" = brokers ]; then echo " 0  a  9092"; [ -e listed ] || echo " 4  e  9092"; touch listed; fi
+    }
+    """
+    command = ["sh", "-euc", fake + script[script.index("# So that") :]]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True, timeout=30)
+    assert done.stdout.split() == ["4", "3", "4", "3"]
+
+
+def test_a_node_that_was_down_at_a_scale_down_may_return_with_its_pod() -> None:
+    (container,) = only("brokers behind the controllers", "StatefulSet")["spec"]["template"]["spec"]["containers"]
+    assert "export MOLDAU_REJOIN_ENABLE=true\n" in container["args"][0]
 
 
 def test_alerts_and_dashboards_are_those_of_the_folder() -> None:

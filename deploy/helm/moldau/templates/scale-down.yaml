@@ -50,9 +50,14 @@ spec:
                 moldau cluster alter "$id" --set 'cordoned.log.dirs=*' || echo "node $id is not cordoned yet" >&2
               done
               {{- end }}
-              # The exit code 3 means that the node is not in the cluster.
-              for id in {{ join " " $leaving }}; do
-                moldau cluster leave "$id" --yes{{ with (.Values.scaleDown).throttle }} --throttle {{ include "moldau.text" . | squote }}{{ end }} || [ $? = 3 ]
+              # A node joins again if its pod is recreated meanwhile, so repeat until none of them is listed.
+              while true; do
+                # The exit code 3 means that the node is not in the cluster.
+                for id in {{ join " " $leaving }}; do
+                  moldau cluster leave "$id" --yes{{ with (.Values.scaleDown).throttle }} --throttle {{ include "moldau.text" . | squote }}{{ end }} || [ $? = 3 ]
+                done
+                brokers=$(moldau cluster brokers)
+                echo "$brokers" | grep -Eq '^ *({{ join "|" $leaving }}) ' || break
               done
           env:
             # The controllers, because they stay.

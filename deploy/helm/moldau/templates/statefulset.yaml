@@ -93,6 +93,8 @@ spec:
               # A node that has left joins again in a new pod, as after scaling up, but not when its container restarts.
               [ -e /tmp/started ] || rm -f /var/lib/moldau/left-cluster /var/lib/moldau/*/left-cluster
               touch /tmp/started
+              # So does a node that was down when it was removed: its pod exists only while `replicas` includes it.
+              export MOLDAU_REJOIN_ENABLE=true
               # For `kubectl exec ... -- moldau`.
               {{ include "moldau.administrator" . }}
               exec moldau serve --container
