@@ -112,7 +112,8 @@ class ClusterLayout:
                 if is_cordoned
                 else BrokerState.ACTIVE
             )
-            total, used = disk_usage((directory.total_bytes, directory.usable_bytes) for directory in online)
+            available = [directory for directory in online if not directory.is_cordoned] or online
+            total, used = disk_usage((directory.total_bytes, directory.usable_bytes) for directory in available)
             brokers.append(Broker(node.id, node.rack or "", state, total, used + arriving[node.id], releasing[node.id]))
         return brokers
 

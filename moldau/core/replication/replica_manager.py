@@ -541,7 +541,8 @@ class ReplicaManager:
                 if (other := directory.case_conflict(topic.name, index)) and other not in image.topics_by_name:
                     log.warning("%s-%d on the disk belongs to a deleted topic: deleting it", other, index)
                     directories.delete_log(other, index)
-            return directories.create_log(topic.name, index, topic.id, config, assigned)
+            size = state.last_move.size if state.last_move is not None and self.node_id in state.adding else 0
+            return directories.create_log(topic.name, index, topic.id, config, assigned, size)
         existing.topic_id = topic.id  # it may have had none: a crash can take the file that keeps it
         existing.reconfigure(config)
         return existing

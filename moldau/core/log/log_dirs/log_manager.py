@@ -6,6 +6,7 @@ as offline.
 
 from __future__ import annotations
 
+import math
 import os
 from collections.abc import Callable, Iterator, Sequence
 
@@ -34,6 +35,7 @@ class LogManager:
         self.moves: AlterLogDirsManager | None = None
         self._preferred: dict[tuple[str, int], LogDirectory] = {}
         self._left: dict[tuple[str, int], LogDirectory] = {}  # the former directories of deleted logs
+        self._arriving: dict[tuple[str, int], int] = {}  # the expected sizes of logs that are being copied
         self._deleted_offsets = 0  # the end offsets of logs that were deleted since the start
 
     @property
@@ -70,12 +72,16 @@ class LogManager:
                 return directory
         return None
 
-    def create_log(self, topic: str, partition: int, topic_id: bytes, config: LogConfig, wanted: bytes) -> PartitionLog:
+    def create_log(
+        self, topic: str, partition: int, topic_id: bytes, config: LogConfig, wanted: bytes, size: int = 0
+    ) -> PartitionLog:
         """Create a log in the directory with the id `wanted`, or else in the preferred or least used one.
 
-        In an offline directory the log is offline too.
+        In an offline directory the log is offline too. `size` is how much is going to be copied into it, if known.
         """
-        place = self.by_id(wanted) or self._preferred.pop((topic, partition), None) or self.place()
+        place = self.by_id(wanted) or self._preferred.pop((topic, partition), None) or self.place(size)
+        if size:
+            self._arriving[topic, partition] = size
         former = self._left.pop((topic, partition), None)
         # Otherwise a power loss could revive the old log next to the new one, which may move before its first write.
         if former is not None and len(self.all) > 1:
@@ -105,16 +111,37 @@ class LogManager:
                 return directory
         return None
 
-    def place(self) -> LogDirectory:
-        """The directory for a new partition: the first in `log.dirs` among those with the fewest."""
-        free = [each for each in self.online if not each.cordoned]
-        return min(free or self.online or self.all, key=lambda each: len(each.logs) - (METADATA in each.logs))
+    @property
+    def available(self) -> list[LogDirectory]:
+        """The directories for new partitions: those that are not cordoned, if there are any."""
+        return [each for each in self.online if not each.cordoned] or self.online
+
+    def place(self, size: int = 0) -> LogDirectory:
+        """The directory for a new partition: the first in `log.dirs` among those with the fewest.
+
+        With a `size`, it is the one that will be the least full. The planner relies on that: it adds up their space.
+        """
+        candidates = sorted(self.available or self.all, key=lambda each: len(each.logs) - (METADATA in each.logs))
+        return min(candidates, key=lambda each: self._usage_with(each, size)) if size else candidates[0]
+
+    def _usage_with(self, directory: LogDirectory, size: int) -> float:
+        for key in self._arriving.keys() & directory.logs.keys():
+            left = self._arriving[key] - directory.logs[key].size
+            size += max(0, left)
+            if left <= 0 or not directory.logs[key].replica.under_replicated:
+                del self._arriving[key]
+        try:
+            total, usable = directory.space()
+        except OSError:
+            return math.inf
+        return (total - usable + size) / total if total else math.inf
 
     def delete_log(self, topic: str, partition: int) -> None:
         """Delete a log. If the rename fails, the directory goes offline: a new log would mix with the old files."""
         home = self.directory_of(topic, partition)
         if home is None:
             return
+        self._arriving.pop((topic, partition), None)
         self._deleted_offsets += home.logs[topic, partition].end_offset
         try:
             home.delete_log(topic, partition)

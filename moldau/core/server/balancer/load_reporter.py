@@ -109,6 +109,6 @@ class LoadReporter:
         self._deleted += [(self._now_ms + log.delete_delay_ms + DELETION_SLACK_MS, log.size) for log in logs]
 
     def _spaces(self) -> Iterator[tuple[int, int]]:
-        for directory in self._directories.online:
+        for directory in self._directories.available:
             with contextlib.suppress(OSError):  # the next write takes a failed disk offline
                 yield directory.space()
