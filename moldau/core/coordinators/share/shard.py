@@ -90,7 +90,9 @@ class ShareShard:
             return _FENCED_STATE
         is_unset = request.start_offset == UNSET
         if is_unset and key in self.states and request.state_epoch == before.state_epoch:
-            return None  # a delayed retry must not erase the progress since the first attempt
+            # A delayed retry must not erase the progress since the first attempt. Nor may a new group inherit it from a
+            # deleted one, so it has to try again with a higher epoch.
+            return None if before.start_offset == UNSET else _FENCED_STATE
         count = UNSET if is_unset else 0
         state = ShareState(before.snapshot_epoch, request.state_epoch, before.leader_epoch, request.start_offset, count)
         state.log_epoch = LogEpoch.of(request)

@@ -18,7 +18,7 @@ from moldau.core.coordinators.group.share.group import ShareGroup
 from moldau.core.coordinators.group.share.topic_state import StartOffsets, TopicIdPartition
 from moldau.core.coordinators.pending_results import gather_pending, when_complete
 from moldau.core.coordinators.share.operations import DELETE, INITIALIZE, StateOperation
-from moldau.core.coordinators.share.state import LogEpoch, SharePartitionKey
+from moldau.core.coordinators.share.state import UNSET, LogEpoch, SharePartitionKey
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.protocol.messages import delete_share_group_state as delete
 from moldau.core.protocol.messages import initialize_share_group_state as initialize
@@ -166,7 +166,9 @@ def _begin_initializing(draft: ShareGroup, image: MetadataImage, offsets: StartO
     requests: Requests = {}
     for (topic_id, index), start in offsets.items():
         topic = image.topics_by_id.get(topic_id)
-        log_epoch = LogEpoch(topic.partitions[index].leader_epoch, start) if topic and start > 0 else LogEpoch()
+        is_due = start == UNSET and bool(draft.members)  # `latest` means now, even if there is no leader
+        has_epoch = start > 0 or is_due
+        log_epoch = LogEpoch(topic.partitions[index].leader_epoch, max(0, start)) if topic and has_epoch else LogEpoch()
         requests[topic_id, index] = initialize.PartitionData(index, draft.metadata.epoch, start, *log_epoch)
     return requests
 

@@ -1,7 +1,8 @@
 """Has a partition's new leader load the stored state of share groups, even if none of their members fetches.
 
 Only the leader can tell whether the log has lost records. Until it has looked, new jobs at their offsets count as
-finished, so an idle group would show no lag. Its read stores its epoch, which ends the notices.
+finished, so an idle group would show no lag. Its read stores its epoch, which ends the notices. If there was no
+leader when the first member joined, it also stores the start offset.
 """
 
 from __future__ import annotations
@@ -37,7 +38,8 @@ class NewLeaderCheck:
         for some in batched(states, STATES_PER_TICK):
             unchecked: dict[str, list[TopicIdPartition]] = {}
             for key, state in some:
-                if state.start_offset != UNSET and self._leader_epoch(key) > state.leader_epoch:
+                seen = state.log_epoch.leader_epoch if state.start_offset == UNSET else state.leader_epoch
+                if self._leader_epoch(key) > seen > UNSET:
                     unchecked.setdefault(key.group_id, []).append((key.topic_id, key.partition))
             for group_id, places in unchecked.items():
                 self._notices.send(LEADER_CHANGED, group_id, places, do_nothing)

@@ -293,8 +293,10 @@ class SharePartition:
             self._is_current = self.error is None
             return
         try:
-            start_offset = self._initial_offset() if state.start_offset < 0 else state.start_offset
-            known_end = self._known_end(LogEpoch.of(state))
+            if state.start_offset < 0:
+                start_offset, known_end = self._initial_offset(state.log_epoch), self.partition.end_offset
+            else:
+                start_offset, known_end = state.start_offset, self._known_end(LogEpoch.of(state))
         except (CorruptData, OSError) as error:
             self._warn(f"the log cannot be searched: {error}")
             self.close(Refusal(ErrorCode.KAFKA_STORAGE_ERROR))
@@ -334,7 +336,7 @@ class SharePartition:
     def _known_end(self, stored: LogEpoch) -> int:
         """Up to where the log has the records that it had when the state was stored. Raises OSError, CorruptData."""
         partition = self.partition
-        if stored.leader_epoch == UNSET:  # Apache Kafka has written it, or it has no start offset yet
+        if stored.leader_epoch == UNSET:  # Apache Kafka has written it, or it is still at offset 0
             return partition.end_offset
         epoch, end_offset = partition.log.end_offset_for(stored.leader_epoch, partition.leader_epoch)
         if epoch == stored.leader_epoch:
@@ -345,10 +347,12 @@ class SharePartition:
         others = partition.log.batches(stored.start_offset, min(end_offset, partition.log.written_offset))
         return end_offset if next(others, None) is None else stored.start_offset
 
-    def _initial_offset(self) -> int:
+    def _initial_offset(self, joined_epoch: int) -> int:
+        """`joined_epoch` is the leader epoch in which the first member joined. Later records are never skipped."""
         strategy, partition = self.records.settings.share_auto_offset_reset, self.partition
         if strategy == "latest":
-            return partition.high_watermark
+            _, end_offset = partition.log.end_offset_for(joined_epoch, partition.leader_epoch)
+            return partition.high_watermark if end_offset == UNSET else min(end_offset, partition.high_watermark)
         duration_ms = reset_duration_ms(strategy)
         if duration_ms is None:
             return partition.log.start_offset

@@ -9,6 +9,18 @@ from moldau.core.server.share.share_partition import SharePartition
 from tests.support.log.log_rig import LogRig, append
 
 
+@pytest.mark.parametrize(("joined_epoch", "start"), [(0, 2), (1, 2), (2, 3), (-1, 3)])
+def test_latest_skips_no_record_of_a_leader_that_came_after_the_first_member(joined_epoch, start):
+    log = LogRig().log()
+    append(log, [b"a", b"b"], 0)
+    append(log, [b"c"], 2)
+    share = SimpleNamespace(
+        partition=SimpleNamespace(log=log, leader_epoch=2, high_watermark=3),
+        records=SimpleNamespace(settings=SimpleNamespace(share_auto_offset_reset="latest")),
+    )
+    assert SharePartition._initial_offset(share, joined_epoch) == start
+
+
 @pytest.mark.parametrize(("is_compacted", "known_end"), [(True, 3), (False, 2)])
 def test_an_unknown_epoch_counts_as_lost_only_if_other_records_have_its_offsets(is_compacted, known_end):
     rig = LogRig()
