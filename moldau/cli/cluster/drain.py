@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping
 
-from moldau.cli.cluster.reassign_throttle import release_idle, throttle_plan
+from moldau.cli.cluster.reassign_throttle import release_idle, throttle_moves_off, throttle_plan
 from moldau.cli.common.errors import CliError
 from moldau.cli.common.output import confirm, message
 from moldau.client.admin.admin_client import Admin
@@ -24,7 +25,8 @@ IDLE_LOOKS = 10  # a broker learns slightly later than the controller that a rea
 
 def drain(connection: Connection, admin: Admin, node: int, *, yes: bool, rate: int | None = None) -> None:
     """Cordon a node, reassign all its replicas to other brokers at up to `rate`, and wait until that is done."""
-    held = _replicas_on(admin, node)
+    held = replicas_on(admin, node)
+    _check_no_election_pending(admin, node, held)
     only_there = [f"{topic}-{index}" for (topic, index), part in held.items() if part.leader < 0]
     if only_there:
         raise CliError(
@@ -36,7 +38,9 @@ def drain(connection: Connection, admin: Admin, node: int, *, yes: bool, rate: i
     if any(broker.id == node for broker in admin.description().brokers):
         _cordon(connection, node)
     # It may have got partitions until the cordon took effect.
-    held = _replicas_on(admin, node)
+    held = replicas_on(admin, node)
+    if rate is not None:
+        throttle_moves_off(connection, node, rate)  # those of an interrupted run
     if held and (targets := _targets(connection, node)):
         if rate is not None:
             throttle_plan(connection, targets, rate)
@@ -44,6 +48,19 @@ def drain(connection: Connection, admin: Admin, node: int, *, yes: bool, rate: i
     _wait_until_empty(connection, admin, node)
     if rate is not None:
         release_idle(connection, lambda _: True)  # also that of an interrupted run
+
+
+def _check_no_election_pending(admin: Admin, node: int, held: Mapping[PartitionKey, PartitionInfo]) -> None:
+    """Raise CliError if a partition has no leader, but a replica on a running broker that may still be elected."""
+    others = {broker.id for broker in admin.description().brokers} - {node}
+    waiting = [key for key, part in held.items() if part.leader < 0 and not others.isdisjoint(part.replicas)]
+    if waiting:
+        names = ", ".join(f"{topic}-{index}" for topic, index in sorted(waiting)[:5])
+        raise CliError(
+            f"no leader has been elected for {names}",
+            hint="after a crash or a recovery, that takes moldau.leader.recovery.wait.ms (30 seconds by default). "
+            f"Wait and run this command again. If there is still none, restart node {node}, or see `moldau doctor`",
+        )
 
 
 def _targets(connection: Connection, node: int) -> dict[PartitionKey, tuple[int, ...]]:
@@ -72,7 +89,7 @@ def _cordon(connection: Connection, node: int) -> None:
 def _wait_until_empty(connection: Connection, admin: Admin, node: int) -> None:
     """Wait until the node has no replicas. Raises CliError if some are not being reassigned."""
     said = idle = 0
-    while held := _replicas_on(admin, node):
+    while held := replicas_on(admin, node):
         idle = 0 if any(node in each.removing for each in list_reassignments(connection)) else idle + 1
         if idle >= IDLE_LOOKS:
             names = ", ".join(f"{topic}-{index}" for topic, index in sorted(held)[:5])
@@ -86,7 +103,8 @@ def _wait_until_empty(connection: Connection, admin: Admin, node: int) -> None:
         time.sleep(LOOK_S)
 
 
-def _replicas_on(admin: Admin, node: int) -> dict[tuple[str, int], PartitionInfo]:
+def replicas_on(admin: Admin, node: int) -> dict[PartitionKey, PartitionInfo]:
+    """The partitions that are assigned to a node, even if it is not registered."""
     return {
         (topic.name, part.id): part for topic in admin.topics() for part in topic.partitions if node in part.replicas
     }

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import click
 from confluent_kafka import KafkaException
 
-from moldau.cli.cluster.drain import drain
+from moldau.cli.cluster.drain import drain, replicas_on
 from moldau.cli.cluster.reassign_throttle import RATE
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import connection_options
@@ -75,7 +75,7 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
       moldau cluster join --save node-2.properties
       moldau serve -c node-2.properties --data-dir node-2 --listener 9094
     """
-    from moldau.core.server.cluster.join_security import JoinSecurity
+    from moldau.core.server.cluster.join_security import AUDIT_DIRECTORY, JoinSecurity
     from moldau.core.server.cluster.join_settings import next_node_id, settings_to_join
     from moldau.core.server.config.shared_settings import agreed, differences
 
@@ -110,6 +110,8 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
     prefixes = ["" if name == "PLAINTEXT" else f"{name}://" for name in security.listeners] or [""]
     listeners = " ".join(f"--listener {prefix}HOST:PORT" for prefix in prefixes)
     message(f"node {node_id} can join: moldau serve -c {file} --data-dir DIR {listeners}{second}")
+    if security.is_audited:
+        message(f"the other nodes keep an audit log: set {AUDIT_DIRECTORY} for this one")
     if security.secrets:
         message(f"first fill in {', '.join(security.secrets)}")
     if stores := sorted({path for name, path in security.settings.items() if name.endswith("store.location")}):
@@ -204,14 +206,14 @@ def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> Non
 
     found, state = nodes(connection), quorum(connection)
     voters = {each.id: each.directory_id for each in state.voters}
-    if node not in found.brokers and node not in voters:
+    admin = Admin(connection)
+    if node not in found.brokers and node not in voters and not replicas_on(admin, node):
         if not _has_departed(connection, node):
             hint = "`moldau cluster brokers` lists them"
             raise CliError(f"node {node} was not found", code=Exit.NOT_FOUND, hint=hint)
         message(f"node {node} has left the cluster")
         return
     running = found.brokers.keys() - found.away
-    admin = Admin(connection)
     settings = _settings_of(admin, node) if node in running else {}
     others = running - {node}  # the last steps need one of them
     ends_itself = LEAVE_REQUESTED in settings and not settings.get("moldau.shared.listeners") and bool(others)

@@ -104,6 +104,12 @@ def throttle_plan(connection: Connection, targets: Mapping[PartitionKey, Sequenc
     _set(connection, throttling.planned_moves(current, targets), rate)
 
 
+def throttle_moves_off(connection: Connection, node: int, rate: int) -> None:
+    """Set the throttle of the running moves that remove replicas from a node."""
+    if moves := [move for move in list_reassignments(connection) if move.adding and node in move.removing]:
+        _set(connection, moves, rate)
+
+
 def _set(connection: Connection, moves: Sequence[PartitionReassignment], rate: int) -> None:
     with BrokerPool(connection) as brokers:
         unreachable = throttling.set_throttle(brokers, moves, rate, connection.timeout_s)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from moldau.cli.cluster import drain as draining
+from moldau.cli.cluster import reassign_throttle
 from moldau.cli.common.errors import CliError
 from moldau.client.admin.metadata import ClusterState
 from moldau.client.config import Connection
@@ -39,8 +40,8 @@ class Rig:
         for replicas in targets.values():
             self.hold(*replicas)
 
-    def drain(self, node: int) -> None:
-        draining.drain(Connection.build("here:9092", ""), self.cluster, node, yes=True)  # type: ignore[arg-type]
+    def drain(self, node: int, rate: int | None = None) -> None:
+        draining.drain(Connection.build("here:9092", ""), self.cluster, node, yes=True, rate=rate)  # type: ignore[arg-type]
 
 
 @pytest.fixture
@@ -77,6 +78,22 @@ def test_a_partition_that_is_not_being_moved_fails_the_wait(
     with pytest.raises(CliError, match="node 2 still has t-0: they are new, or their reassignment was cancelled"):
         rig.drain(2)
     assert capsys.readouterr().err.count("still being copied") == 1
+
+
+def test_a_second_call_applies_its_rate_to_the_moves_of_the_first(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    move, rates = PartitionReassignment("t", 0, (1, 3), (1,), (3,)), []
+    monkeypatch.setattr(reassign_throttle, "list_reassignments", lambda _: [move])
+    monkeypatch.setattr(reassign_throttle, "_set", lambda _, moves, rate: rates.append((moves, rate)))
+    monkeypatch.setattr(draining, "release_idle", lambda *_: None)
+    rig.drain(3, rate=500)
+    assert rates == [([move], 500)]
+
+
+def test_no_loss_is_suggested_while_a_running_replica_may_be_elected(rig: Rig) -> None:
+    rig.hold(1, 3, leader=-1)
+    with pytest.raises(CliError, match="no leader has been elected for t-0"):
+        rig.drain(3)
+    assert rig.moves == []
 
 
 def test_nothing_moves_if_no_other_broker_has_all_records(rig: Rig) -> None:

@@ -14,7 +14,7 @@ from moldau.cli.main import run
 from moldau.client.admin import quorum as admin_quorum
 from moldau.client.admin.quorum import ClusterNodes, QuorumInfo, QuorumNodeInfo
 from moldau.client.config import Connection
-from moldau.client.model import ConfigDescription
+from moldau.client.model import ConfigDescription, PartitionInfo, TopicDescription
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.base.properties import parse_properties
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
@@ -167,6 +167,12 @@ def test_leave_succeeds_for_a_node_that_has_left_but_not_for_an_unknown_one(rig,
     assert run(["cluster", "leave", "7"]) == Exit.OK
     assert "node 7 has left the cluster" in capsys.readouterr().err
     assert rig.asked == []
+
+
+def test_an_unregistered_node_that_still_has_replicas_is_drained(rig: Rig) -> None:
+    rig.cluster.held["t"] = TopicDescription("t", "id", False, (PartitionInfo(0, 1, (1, 8), (1,)),))
+    assert run(["cluster", "leave", "8", "--yes"]) == Exit.OK
+    assert rig.asked == [("drain", 8, None)]
 
 
 def test_nothing_is_moved_from_a_controller_that_cannot_leave(

@@ -25,7 +25,12 @@ DEPARTED = "moldau.departed.nodes"
 DIRECTORIES = "moldau.departed.directories"
 LEAVE_REQUESTED = "moldau.leave.requested.ms"
 # The configs of a leaving broker, which a later broker with its id must not inherit.
-DEPARTURE_CONFIGS = ("cordoned.log.dirs", LEAVE_REQUESTED)
+DEPARTURE_CONFIGS = (
+    "cordoned.log.dirs",
+    LEAVE_REQUESTED,
+    "leader.replication.throttled.rate",
+    "follower.replication.throttled.rate",
+)
 
 
 def unregistration_records(image: MetadataImage, broker: BrokerImage) -> list[ConfigRecord]:

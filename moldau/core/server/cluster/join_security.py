@@ -12,6 +12,7 @@ from typing import NamedTuple
 from moldau.core.server.config.tls_config import LISTENER_PREFIX
 
 PROTOCOL_MAP = "listener.security.protocol.map"
+AUDIT_DIRECTORY = "moldau.audit.dir"
 _MODULES = "org.apache.kafka.common.security"
 _KEY_STORE = re.compile(r"(^|\.)ssl\.(keystore\.|key\.password$)")
 _PREFIXES = (
@@ -32,6 +33,7 @@ class JoinSecurity(NamedTuple):
     settings: dict[str, str]
     secrets: list[str]
     listeners: list[str]
+    is_audited: bool = False  # the broker keeps an audit log, in a directory of its machine
 
 
 def security_to_join(configured: Mapping[str, str | None], controller_listener: str) -> JoinSecurity:
@@ -40,7 +42,12 @@ def security_to_join(configured: Mapping[str, str | None], controller_listener: 
     settings = {name: value for name, value in sorted(security.items()) if value is not None}
     listeners = [name for name in _listener_names(configured.get("listeners")) if name != controller_listener.upper()]
     logins = _login_settings(settings, listeners, controller_listener.upper())
-    return JoinSecurity(settings, sorted({*(security.keys() - settings.keys()), *logins}), listeners)
+    return JoinSecurity(
+        settings,
+        sorted({*(security.keys() - settings.keys()), *logins}),
+        listeners,
+        bool(configured.get(AUDIT_DIRECTORY)),
+    )
 
 
 def for_node(security: JoinSecurity, own: Mapping[str, str]) -> JoinSecurity:
@@ -55,7 +62,8 @@ def for_node(security: JoinSecurity, own: Mapping[str, str]) -> JoinSecurity:
     used = {inter_broker_name(settings), *_listener_names(own.get("listeners"))}
     unused = tuple(f"{LISTENER_PREFIX}{name.lower()}." for name in security.listeners if name not in used)
     secrets = [name for name in security.secrets if not name.startswith(unused)]
-    return JoinSecurity(settings, [name for name in secrets if not (has_key and _KEY_STORE.search(name))], sorted(used))
+    secrets = [name for name in secrets if not (has_key and _KEY_STORE.search(name))]
+    return JoinSecurity(settings, secrets, sorted(used), security.is_audited)
 
 
 def logins_from_client(settings: Mapping[str, str], client: Mapping[str, str]) -> dict[str, str]:

@@ -45,6 +45,11 @@ def test_a_plain_unregistration_lets_the_broker_register_again() -> None:
     assert return_problem(image, REQUEST) is None
 
 
+def test_a_later_broker_inherits_no_cordon_or_throttle() -> None:
+    own = {"cordoned.log.dirs": "*", "leader.replication.throttled.rate": "1"}
+    assert not unregistered({}, own).config(ResourceType.BROKER, "2")
+
+
 def test_the_highest_id_never_decreases() -> None:
     highest = {"moldau.unregistered.max.id": "10"}
     assert unregistered(highest, {}).config(ResourceType.BROKER, "") == highest

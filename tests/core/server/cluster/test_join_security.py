@@ -17,7 +17,7 @@ def test_security_settings_are_copied_and_secrets_are_named() -> None:
         "super.users": "User:node",
     }
     others = {"listeners": "INSIDE://:1,OUTSIDE://:2,CONTROLLER://:3", "log.dirs": "/data", "ssl.key.password": None}
-    assert security_to_join({**copied, **others}, "CONTROLLER") == (
+    assert security_to_join({**copied, **others}, "CONTROLLER") == JoinSecurity(
         copied,
         [
             "listener.name.controller.plain.sasl.jaas.config",
