@@ -166,16 +166,16 @@ def load_settings(**sources: Any) -> LoadedSettings:
     return settings
 
 
-def stored_join_settings(**sources: Any) -> dict[str, str]:
+def stored_join_settings(profile: str | None, command_config: str | None, **sources: Any) -> dict[str, str]:
     """The settings that an earlier `serve --join` has stored in this node's directory; empty if there are none."""
-    from moldau.cli.broker.serve_join import without_overridden
+    from moldau.cli.broker.serve_join import join_connection, joined_settings
     from moldau.core.base.files import OsFiles
     from moldau.core.server.cluster.join_state import read_joined
 
     own = _merge_sources(**sources).values
     directory = own.get("metadata.log.dir") or own["log.dirs"].split(",")[0].strip()
     state = read_joined(OsFiles(), directory)
-    return {} if state is None else without_overridden(state.settings, own)
+    return {} if state is None else joined_settings(state, own, join_connection("", profile, command_config))
 
 
 def _merge_sources(

@@ -49,9 +49,20 @@ def join_connection(bootstrap: str, profile: str | None, command_config: str | N
         raise CliError(f"{path}: {error}", code=Exit.USAGE) from None
 
 
-def without_overridden(derived: Mapping[str, str], own: Mapping[str, str]) -> dict[str, str]:
-    """Drop the shared settings that the user sets: a derived log.retention.ms would win over log.retention.hours."""
-    return {name: value for name, value in derived.items() if not (is_shared(name) and is_set(name, own))}
+def joined_settings(state: JoinState, own: Mapping[str, str], connection: Connection) -> dict[str, str]:
+    """The derived settings, with the login of `connection`. Raises CliError if a secret is missing.
+
+    Omits the shared settings that the user sets, because a derived log.retention.ms would win over log.retention.hours.
+    """
+    merged = {**state.settings, **own}
+    logins = join_security.logins_from_client(merged, connection.settings)
+    if missing := [name for name in state.secrets if name not in merged and name not in logins]:
+        raise CliError(
+            f"this node needs {', '.join(missing)}, and brokers do not reveal secrets",
+            hint="copy them from another node into a file for -c, or give the nodes' login with --command-config",
+        )
+    kept = {name: value for name, value in state.settings.items() if not (is_shared(name) and is_set(name, own))}
+    return {**kept, **{name: logins[name] for name in state.secrets if name not in merged}}
 
 
 class JoiningNode:
@@ -77,7 +88,7 @@ class JoiningNode:
         state = join_state.read_joined(self._files, self._directory)
         if state is None:
             state = self._proposal = self._derive()
-        settings = without_overridden(self._with_secrets(state), self._own)
+        settings = joined_settings(state, self._own, self._connection)
         self._report(state.settings, settings)
         return settings
 
@@ -105,6 +116,8 @@ class JoiningNode:
         controller = "" if voter is None else f"{f'[{voter[0]}]' if ':' in voter[0] else voter[0]}:{voter[1]}"
         settings = settings_to_join(cluster, int(self._own.get("node.id", node_id)), controller)
         security = join_security.for_node(security_of_cluster(self._connection, found), self._own)
+        if security.is_audited and join_security.AUDIT_DIRECTORY not in self._own:
+            self._warn(f"the other nodes keep an audit log, but this one does not: set {join_security.AUDIT_DIRECTORY}")
         if controller and (problem := controller_settings_problem(found)):
             hint = "run `moldau cluster join --controller HOST:PORT --save FILE`, and add their settings to that file"
             raise CliError(problem, hint=hint)
@@ -145,19 +158,9 @@ class JoiningNode:
                 addresses[name.upper()] = (socket.getfqdn() if host in WILDCARDS else host, port)
         return addresses
 
-    def _with_secrets(self, state: JoinState) -> dict[str, str]:
-        merged = {**state.settings, **self._own}
-        logins = join_security.logins_from_client(merged, self._connection.settings)
-        if missing := [name for name in state.secrets if name not in merged and name not in logins]:
-            raise CliError(
-                f"this node needs {', '.join(missing)}, and brokers do not reveal secrets",
-                hint="copy them from another node into a file for -c, or give the nodes' login with --command-config",
-            )
-        return {**state.settings, **{name: logins[name] for name in state.secrets if name not in merged}}
-
     def _check_login(self, found: ClusterNodes, state: JoinState) -> None:
         """A client's login may be unknown to the controllers. The node would retry it for a minute."""
-        borrowed = self._with_secrets(state).keys() - state.settings.keys()
+        borrowed = joined_settings(state, self._own, self._connection).keys() - state.settings.keys()
         if not borrowed:
             return
         user = self._connection.settings["sasl.username"]

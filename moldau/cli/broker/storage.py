@@ -134,8 +134,19 @@ def format_command(
 )
 @click.option("--rejoin", is_flag=True, help="On a node that stopped because it has metadata that a recovery dropped.")
 @click.option("--listener", "listeners", multiple=True, metavar="ADDRESS", help="As for `moldau serve`.")
+@click.option("--profile", metavar="NAME", help="As for `moldau serve --join`.")
+@click.option("--command-config", metavar="FILE", help="As for `moldau serve --join`.")
 @settings_options
-def recover_quorum(dry_run: bool, yes: bool, metadata_from: str | None, rejoin: bool, **given: Any) -> None:
+def recover_quorum(
+    *,
+    dry_run: bool,
+    yes: bool,
+    metadata_from: str | None,
+    rejoin: bool,
+    profile: str | None,
+    command_config: str | None,
+    **given: Any,
+) -> None:
     """Make this stopped controller the only voter, after a majority of the controllers is lost for good.
 
     This can lose the latest metadata changes, so first try to bring a majority back. Run it on one node only, with the
@@ -157,7 +168,8 @@ def recover_quorum(dry_run: bool, yes: bool, metadata_from: str | None, rejoin: 
     if rejoin and metadata_from:
         raise CliError("--rejoin and --metadata-from exclude each other", code=Exit.USAGE)
     sources = {**given, "dev": False, "offline": True}
-    configs = parse_node_config(load_settings(**sources, derived=stored_join_settings(**sources)).values)
+    derived = stored_join_settings(profile, command_config, **sources)
+    configs = parse_node_config(load_settings(**sources, derived=derived).values)
     with stopped_node(OsFiles(), configs) as node:
         if rejoin:
             _rejoin(node, dry_run=dry_run, yes=yes)

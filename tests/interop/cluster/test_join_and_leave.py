@@ -132,7 +132,9 @@ def test_a_node_whose_id_is_taken_before_it_registers_chooses_the_next(
     )
 
 
-def test_a_voter_joins_and_leaves_a_cluster_with_tls_and_logins(tmp_path: Path, stack: ExitStack) -> None:
+def test_a_voter_joins_and_leaves_a_cluster_with_tls_and_logins(
+    tmp_path: Path, stack: ExitStack, capsys: pytest.CaptureFixture[str]
+) -> None:
     site, password = Site(tmp_path), 'p"w'
     module = "org.apache.kafka.common.security.plain.PlainLoginModule"
     jaas = rf'{module} required username="n" password="p\"w" user_n="p\"w" user_admin="other";'
@@ -144,6 +146,7 @@ def test_a_voter_joins_and_leaves_a_cluster_with_tls_and_logins(tmp_path: Path, 
         "sasl.mechanism.controller.protocol": "PLAIN",
         "authorizer.class.name": STANDARD_AUTHORIZER,
         "super.users": "User:n;User:admin",
+        "moldau.audit.dir": str(tmp_path / "audit"),
         "listener.name.plaintext.plain.sasl.jaas.config": jaas,
         "listener.name.controller.plain.sasl.jaas.config": jaas.replace(' user_admin="other"', ""),
     }
@@ -161,9 +164,13 @@ def test_a_voter_joins_and_leaves_a_cluster_with_tls_and_logins(tmp_path: Path, 
     node.start()
     connection = Connection.build(first.bootstrap, "", client.read_text())
     wait_until("it votes", lambda: voters(connection) == {1, 2})
+    assert "the other nodes keep an audit log" in node.log_path.read_text()
     assert "username" not in (node.data_dir / "join.json").read_text()
     assert run(["cluster", "leave", "2", "--yes", "-b", first.bootstrap, "--command-config", str(client)]) == Exit.OK
     assert node.wait(30) == 0
+    options = ["--data-dir", str(node.data_dir), "--listener", "9092", "--listener", node.more_listeners[-1]]
+    run(["storage", "recover-quorum", "--rejoin", *options, "--command-config", str(client)])
+    assert "has not met a recovered quorum" in capsys.readouterr().err  # so its settings are complete
 
     client.write_text(tls)
     node.launch()
