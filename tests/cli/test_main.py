@@ -166,6 +166,11 @@ def test_streams_may_be_closed(closed: str) -> None:
     assert "2>&-" in closed or "no broker answers" in done.stderr
 
 
+def test_unbuffered_output_that_is_cut_short_fails(tmp_path) -> None:
+    command = f'ulimit -f 1; "{sys.executable}" -u -m moldau config reference >{tmp_path}/out'
+    assert subprocess.run(["sh", "-c", command], capture_output=True, timeout=60).returncode
+
+
 def test_help_pages_contain_no_backspace_markers() -> None:
     def pages(command: click.Command, path: str) -> Iterator[tuple[str, str]]:
         context = click.Context(command, info_name=path)
