@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 
 import msgspec
 
+from moldau.core.base.errors import some_of
 from moldau.core.base.quantities import count_text
 from moldau.core.metadata.image.metadata_image import (
     NO_LEADER,
@@ -24,6 +25,7 @@ from moldau.core.placement.config import INTERNAL_REPLICAS, BalancerConfig
 from moldau.core.placement.model import Broker, BrokerState, Mobility, Partition
 from moldau.core.protocol.messages.broker_heartbeat import BrokerLoadReport
 from moldau.core.server.balancer.plan_job import PlanJob
+from moldau.security.tenants.tenant import owner_of
 
 PARTITIONS_PER_SLICE = 500  # about two milliseconds
 
@@ -45,6 +47,7 @@ class Survey:
     holders: set[int] = field(default_factory=set)  # the brokers that have replicas
     stranded: Counter[int] = field(default_factory=Counter)  # leaderless partitions, by broker that is gone
     held_back: int = 0  # partitions that an operator has recently moved
+    short_tenants: set[str] = field(default_factory=set)  # whose internal topics lack replicas
     _chunks: list[bytes] = field(default_factory=list)
 
     def scan(self) -> Iterator[None]:
@@ -58,6 +61,11 @@ class Survey:
         for topic in self.image.topics_by_id.values():
             is_fixed = topic.name in own_topics or bool(excluded.fullmatch(topic.name))
             wanted = self.factors.get(topic.name, INTERNAL_REPLICAS if internal.fullmatch(topic.name) else 0)
+            tenant = owner_of(self.image.tenants, topic.name) if wanted else None
+            if tenant is not None and tenant.limits.storage_bytes is not None:
+                if any(len(state.replicas) < min(wanted, places) for state in topic.partitions):
+                    self.short_tenants.add(tenant.name)
+                wanted = 0  # further replicas could use up its limit, and so stop its writes
             hosts = self._hosts(topic)
             for index, state in enumerate(topic.partitions):
                 rows.append(self._partition(topic.name, index, state, hosts, min(wanted, places), is_fixed=is_fixed))
@@ -148,6 +156,11 @@ class Survey:
             notes.append(
                 f"it leaves {count_text(self.held_back, 'partition')} alone for moldau.balancer.cooldown.ms, after an "
                 "operator's reassignment or a cancelled move"
+            )
+        if self.short_tenants:
+            notes.append(
+                "it adds no replicas to the internal topics of tenants with a storage limit: "
+                f"{some_of(sorted(self.short_tenants))}. Use `moldau reassign plan --replication-factor`"
             )
         return notes
 

@@ -1,5 +1,7 @@
 """What the balancer plans for given metadata and reports."""
 
+from dataclasses import replace
+
 import msgspec
 import pytest
 
@@ -10,6 +12,7 @@ from moldau.core.protocol.messages.broker_heartbeat import REPLICA_LOAD, BrokerL
 from moldau.core.protocol.stored.metadata import MoveDetails, PartitionChangeRecord
 from moldau.core.server.balancer.plan_job import PlanResult, run_job
 from moldau.core.server.balancer.survey import Survey
+from moldau.security.tenants.tenant import Tenant, TenantLimits
 from tests.support.metadata.images import replayed
 from tests.support.metadata.moves import STARTED_MS, cluster, moved
 
@@ -44,6 +47,13 @@ def test_internal_topics_get_more_replicas_and_other_topics_do_not():
     assert sizes == {CONSUMER_OFFSETS: 2, "_schemas": 3, "app-sum-changelog": 3}
     assert len(moves(surveyed(image)).get(("orders", 0), {4})) == 1
     assert moves(surveyed(cluster(2, _schemas=[[1]]))) == {("_schemas", 0): {1, 2}}
+
+
+def test_a_tenant_with_a_storage_limit_gets_no_further_replicas():
+    tenants = {"red": Tenant(name="red", limits=TenantLimits(storage_bytes=9)), "blue": Tenant(name="blue")}
+    survey = surveyed(replace(cluster(**{"red._schemas": [[1]], "blue._schemas": [[2]]}), tenants=tenants))
+    assert moves(survey) == {("blue._schemas", 0): {1, 2, 3}}
+    assert "with a storage limit: red." in survey.notes()[0]
 
 
 def test_a_broker_that_is_down_stops_balancing_until_it_is_gone():
