@@ -153,7 +153,8 @@ class BrokerServer:
         config = self.configs.broker
         if not config.authorizer_class_name and CONTROLLER in config.process_roles:  # before it listens or votes
             self._require_authorizer(self.controller.writer.stored())
-        self._assemble(self.controller.writer.stored() if config.authorizer_class_name else None)
+        is_secured = bool(config.authorizer_class_name or self.configs.sasl)
+        self._assemble(self.controller.writer.stored() if is_secured else None)
         await self.listeners.open_for_controllers(self.member)
         await self.listeners.open_for_monitoring()
         self._catching_up = BROKER in config.process_roles  # a controller-only node has no partitions

@@ -223,3 +223,28 @@ def test_a_node_that_was_removed_while_down_stays_out_and_its_id_is_not_reused(
     lost.arguments += ("-X", "moldau.rejoin.enable=true")
     lost.start()
     assert set(nodes(connection).brokers) == {1, 2, 3}
+
+
+def test_controllers_that_log_in_with_scram_restart_together(tmp_path: Path, stack: ExitStack) -> None:
+    first, password, client = first_node(tmp_path / "a", stack), tmp_path / "password", tmp_path / "client.properties"
+    password.write_text("pw\n")
+    assert run(["user", "create", "n", "--password-file", str(password), "-b", first.bootstrap]) == Exit.OK
+    jaas = 'org.apache.kafka.common.security.scram.ScramLoginModule required username="n" password="pw";'
+    mechanisms = "sasl.enabled.mechanisms", "sasl.mechanism.inter.broker.protocol", "sasl.mechanism.controller.protocol"
+    security = [
+        "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
+        *(f"{name}=SCRAM-SHA-512" for name in mechanisms),
+        *(f"listener.name.{name}.scram-sha-512.sasl.jaas.config={jaas}" for name in ("plaintext", "controller")),
+    ]
+    first.arguments = tuple(f"-X{setting}" for setting in security)
+    first.restart()
+    client.write_text(
+        "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-512\nsasl.username=n\nsasl.password=pw"
+    )
+    second = Node(tmp_path / "b", "--join", first.bootstrap, "--command-config", str(client), voter=True)
+    stack.callback(second.kill)
+    second.start()
+    wait_until("it votes", lambda: voters(Connection.build(first.bootstrap, "", client.read_text())) == {1, 2})
+    for step in (Node.kill, Node.launch, Node.wait_ready):
+        step(first)
+        step(second)

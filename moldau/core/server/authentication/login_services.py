@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from moldau.core.base.clock import Clock
 from moldau.core.base.executors import Executor
 from moldau.core.metadata.controller.quorum_controller import QuorumController
+from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.topics.topic_creation import RandomBytes
 from moldau.core.server.authentication.delegation_tokens import DelegationTokenManager
 from moldau.core.server.authentication.inter_node_login import node_principals
@@ -34,6 +35,7 @@ class LoginServices:
     ) -> None:
         self.failed = FailedLoginLimiter(configs.security.failures_per_ip_max)
         self.node_principals = node_principals(configs.given, configs.broker, configs.cluster)
+        self.stored: MetadataImage | None = None  # the metadata on disk, until the committed image has caught up
         self.tokens: DelegationTokenManager | None = None
         self.bearers: dict[str, OAuthTokenValidator] = {}  # by the listener's name
         if configs.tokens.secret:

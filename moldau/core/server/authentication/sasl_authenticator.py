@@ -220,7 +220,20 @@ class SaslAuthenticator:
         """It can be deleted between the two messages of SCRAM, and a later tenant can have a user of that name."""
         if self.dialogue.by_token:
             return delegation_tokens.find(image, self._scram_name, self._ctx.clock.wall_ms()) is not None
-        return scram.exists(image, self._scram_name) and self._tenant_id(self._scram_name) == self._scram_tenant
+        name = self._scram_name
+        return scram.exists(self._credentials(name), name) and self._tenant_id(name) == self._scram_tenant
+
+    def _credentials(self, user: str) -> MetadataImage:
+        """The image with a user's SCRAM credentials.
+
+        After a restart of all controllers nothing is known to be committed until they have logged in to each other. So
+        they use the metadata on disk, but not for a tenant's user, whom the committed image would not restrict.
+        """
+        image, stored = self._ctx.image, self._logins.stored
+        on_controller_listener = self._ctx.services.of_clients is not None
+        if stored is None or image.offset >= stored.offset or not on_controller_listener:
+            return image
+        return stored if tenant_of_principal(stored.tenants, f"User:{user}") is None else image
 
     def _tenant_id(self, user: str) -> str | None:
         tenant = tenant_of_principal(self._ctx.image.tenants, f"User:{user}")
@@ -273,9 +286,10 @@ class SaslAuthenticator:
         def known(name: str, by_token: bool) -> ScramLookupResult | Pending[ScramLookupResult]:
             self._scram_name, self._scram_tenant = name, self._tenant_id(name)
             if not by_token:
-                found = scram.find(self._ctx.image, name, mechanism)
+                image = self._credentials(name)
+                found = scram.find(image, name, mechanism)
                 return (
-                    ScramLookupResult(None, like=scram.any_credential(self._ctx.image, mechanism))
+                    ScramLookupResult(None, like=scram.any_credential(image, mechanism))
                     if found is None
                     else ScramLookupResult(found, name)
                 )

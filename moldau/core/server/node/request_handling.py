@@ -61,6 +61,7 @@ class RequestHandling:
         if config.authorizer_class_name:
             install_guards(table)
         self.logins = LoginServices(configs, controller, env.clock, env.random, env.worker)
+        self.logins.stored = stored
         services = self.services = BrokerServices(
             config=live.current.broker,
             clock=env.clock,
@@ -131,5 +132,5 @@ class RequestHandling:
 
     def _acl_image(self, image: MetadataImage) -> MetadataImage:
         if self._stored is not None and image.offset >= self._stored.offset:
-            self._stored = None
+            self._stored = self.logins.stored = None
         return self._stored or image
