@@ -214,4 +214,5 @@ def child_environment() -> dict[str, str]:
     """This process's environment, with a PYTHONPATH that makes a child import this copy of Moldau."""
     home = str(Path(moldau.__file__).parent.parent)
     path = os.environ.get("PYTHONPATH")
-    return {**os.environ, "PYTHONPATH": f"{home}{os.pathsep}{path}" if path else home}
+    # Unbuffered, a write to the pipe could be cut short by a signal.
+    return {**os.environ, "PYTHONUNBUFFERED": "", "PYTHONPATH": f"{home}{os.pathsep}{path}" if path else home}
