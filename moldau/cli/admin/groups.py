@@ -481,9 +481,13 @@ def _warn_of_unknown_lag(item: dict[str, Any]) -> None:
         )
     parts = (PartitionLag(row["topic"], row["partition"], row["committed"], row["end"]) for row in item["offsets"])
     if places := [f"{part.topic}-{part.partition}" for part in parts if part.is_after_end]:
+        # A reset would hide the lost records from the leader, which moves a share group back by itself.
+        step = "choose an offset with `moldau group reset`"
+        if item.get("type") == SHARE:
+            step = "on Moldau it moves back by itself, and on Apache Kafka it needs a reset"
         message(
             f"warning: the offset of group {item['name']} is after the log end in {', '.join(places)}, so its lag "
-            "there is unknown and it may skip records; choose an offset with `moldau group reset`"
+            f"there is unknown and it may skip records; {step}"
         )
 
 

@@ -75,7 +75,11 @@ class ShareGroupStates:
         """Delete an empty group's state of some topics. Those without state get no results."""
 
         def begin(draft: ShareGroup, image: MetadataImage) -> Requests | Refusal:
-            return _begin_deleting(draft, image, topic_state.known_topics(draft).intersection(topics))
+            known = topic_state.known_topics(draft).intersection(topics)
+            for listed in draft.topics.initialized_topics:  # a recreated topic is listed under its old id
+                if (topic := image.topics_by_name.get(listed.topic_name)) and topic.id in topics:
+                    known |= {listed.topic_id, topic.id}
+            return _begin_deleting(draft, image, known)
 
         def end(draft: ShareGroup, image: MetadataImage, results: Results) -> None:
             topic_state.mark_deleted(draft, image, {topic_id for topic_id, _ in _of_complete_topics(results)})

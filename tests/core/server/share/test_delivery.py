@@ -11,6 +11,7 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.coordinators.share.in_flight import ACCEPT, REJECT, RELEASE
 from moldau.core.metadata.topics.topic_names import SHARE_STATE
 from moldau.core.protocol.messages import create_partitions, delete_records
+from moldau.core.protocol.messages import delete_share_group_offsets as delete_offsets
 from moldau.core.protocol.messages.delete_groups import DeleteGroupsRequest
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from moldau.core.protocol.messages.share_acknowledge import ShareAcknowledgeResponse
@@ -185,6 +186,19 @@ def test_a_topic_that_is_created_after_a_member_has_joined_is_read_from_its_star
     queue.topic = new_topic(queue.wire, name=queue.topic.name)
     queue.produce(3)
     assert queue.member().fetch() == [(0, 2, 1)]
+
+
+def test_the_offsets_of_a_recreated_topic_can_be_deleted(queue):
+    queue.member().leave()
+    call(queue.wire, DeleteTopicsRequest([DeleteTopicState(queue.topic.name)], timeout_ms=30_000))
+    new_topic(queue.wire, name=queue.topic.name)
+    assert queue.progress() == (0, 0)
+    topics = [delete_offsets.DeleteShareGroupOffsetsRequestTopic(queue.topic.name)]
+    assert (
+        call(queue.wire, delete_offsets.DeleteShareGroupOffsetsRequest(queue.group, topics)).responses[0].error_code
+        == 0
+    )
+    assert queue.progress() is None
 
 
 def test_changes_of_the_leader_epoch_do_not_move_a_group_back(tmp_path):
