@@ -26,6 +26,7 @@ from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import message
 from moldau.client.admin.metadata import all_topics
 from moldau.client.config import Connection
+from moldau.client.diagnostics.balancer_copies import NO_COPIES, read_copies
 from moldau.client.errors import Unreachable
 from moldau.client.model import PartitionKey
 from moldau.client.net.broker_pool import BrokerPool
@@ -33,6 +34,7 @@ from moldau.client.reassignment import throttle as throttling
 from moldau.client.reassignment.reassignments import PartitionReassignment, list_reassignments
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.base.options import LONG_MAX
+from moldau.core.placement.config import THROTTLE
 
 POLL_S = 0.5
 OFF = "off"
@@ -76,10 +78,10 @@ def throttle(connection: Connection, rate: str) -> None:
             message("no partition is throttled")
         return
     limit = RATE.convert(rate, None, None)
-    moves = [move for move in list_reassignments(connection) if move.adding]
+    moves = _operators_moves(connection, lambda _: True)
     if not moves:
         hint = "`moldau reassign apply --throttle RATE` starts moves with a throttle"
-        raise CliError("no partition is being copied", code=Exit.NOT_FOUND, hint=hint)
+        raise CliError("no partition is being copied for an operator's reassignment", code=Exit.NOT_FOUND, hint=hint)
     _set(connection, moves, limit)
     message(HINT_WAIT)
 
@@ -106,8 +108,23 @@ def throttle_plan(connection: Connection, targets: Mapping[PartitionKey, Sequenc
 
 def throttle_moves_off(connection: Connection, node: int, rate: int) -> None:
     """Set the throttle of the running moves that remove replicas from a node."""
-    if moves := [move for move in list_reassignments(connection) if move.adding and node in move.removing]:
+    if moves := _operators_moves(connection, lambda move: node in move.removing):
         _set(connection, moves, rate)
+
+
+def _operators_moves(
+    connection: Connection, selected: Callable[[PartitionReassignment], bool]
+) -> list[PartitionReassignment]:
+    """The selected moves that are copying. Warns about the balancer's, which have their own throttle."""
+    moves = [move for move in list_reassignments(connection) if move.adding and selected(move)]
+    copies = read_copies(connection) if moves else NO_COPIES
+    own = [move for move in moves if (move.topic, move.partition) not in copies]
+    if len(own) < len(moves):
+        message(
+            f"warning: {len(moves) - len(own)} moves are the balancer's and keep their rate; "
+            f"`moldau cluster alter --default --set {THROTTLE}=BYTES` changes it"
+        )
+    return own
 
 
 def _set(connection: Connection, moves: Sequence[PartitionReassignment], rate: int) -> None:

@@ -60,3 +60,14 @@ def test_wait_outlasts_a_restart_and_removes_the_throttle(
         assert "down: trying again\nthe moves have ended\nremoved the throttle of 1" in moldau("reassign wait")
         assert "no partition is throttled" in moldau("reassign throttle off")
         assert RATES[0] in [row["name"] for row in moldau.json("cluster config 1")]  # the other topic needs it
+
+
+def test_the_balancers_moves_are_not_claimed_to_be_throttled(capsys, monkeypatch):
+    moves = [PartitionReassignment("t", index, (1, 2), (2,), (1,)) for index in (0, 1)]
+    throttled = []
+    monkeypatch.setattr(reassign_throttle, "list_reassignments", lambda _: moves)
+    monkeypatch.setattr(reassign_throttle, "read_copies", lambda _: {("t", 0): {2}})
+    monkeypatch.setattr(reassign_throttle, "_set", lambda _, selected, _rate: throttled.extend(selected))
+    reassign_throttle.throttle_moves_off(None, 1, 1000)
+    assert throttled == moves[1:]
+    assert "1 moves are the balancer's" in capsys.readouterr().err
