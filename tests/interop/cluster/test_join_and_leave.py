@@ -248,3 +248,31 @@ def test_controllers_that_log_in_with_scram_restart_together(tmp_path: Path, sta
     for step in (Node.kill, Node.launch, Node.wait_ready):
         step(first)
         step(second)
+
+
+def test_a_new_static_quorum_logs_in_with_the_scram_user_from_formatting(tmp_path: Path, stack: ExitStack) -> None:
+    password = tmp_path / "password"
+    password.write_text("pw\n")
+    jaas = 'org.apache.kafka.common.security.scram.ScramLoginModule required username="n" password="pw";'
+    both = {id: Node(tmp_path / str(id), voter=True) for id in (1, 2)}
+    addresses = {id: node.more_listeners[-1].removeprefix("CONTROLLER://") for id, node in both.items()}
+    for id, node in both.items():
+        node.configs |= {
+            "node.id": str(id),
+            "process.roles": "broker,controller",
+            "controller.listener.names": "CONTROLLER",
+            "controller.quorum.voters": ",".join(f"{voter}@{address}" for voter, address in addresses.items()),
+            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
+            "sasl.enabled.mechanisms": "SCRAM-SHA-512",
+            "sasl.mechanism.controller.protocol": "SCRAM-SHA-512",
+            "listener.name.controller.scram-sha-512.sasl.jaas.config": jaas,
+        }
+        file, listeners = tmp_path / f"{id}.properties", f"PLAINTEXT://127.0.0.1:0,CONTROLLER://{addresses[id]}"
+        settings = {**node.configs, "log.dirs": node.data_dir, "listeners": listeners}
+        file.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+        options = ["--cluster-id", "MkU3OEVBNTcwNTJENDM2Qg", "--user", "n", "--password-file", str(password)]
+        assert run(["storage", "format", "-c", str(file), *options]) == Exit.OK
+        stack.callback(node.kill)
+        node.launch()
+    for node in both.values():
+        node.wait_ready()

@@ -108,6 +108,14 @@ class MetadataWriter:
             raise StorageError(f"the metadata log cannot be replayed: {error}") from error
         return loader.image()
 
+    def initial(self, stored: MetadataImage) -> MetadataImage | None:
+        """The image of the bootstrap records; None if `stored` shows that the cluster is not new."""
+        if features.METADATA_VERSION in stored.features:
+            return None
+        loader = MetadataLoader(MetadataImage(cluster_id=stored.cluster_id))
+        loader.replay(self._bootstrap, stored.offset, stored.epoch, stored.timestamp_ms)
+        return loader.image()
+
     def join_quorum(self) -> None:
         """Join the quorum. The only voter is leader when this returns. Raises StorageError."""
         self.load()

@@ -36,6 +36,7 @@ class LoginServices:
         self.failed = FailedLoginLimiter(configs.security.failures_per_ip_max)
         self.node_principals = node_principals(configs.given, configs.broker, configs.cluster)
         self.stored: MetadataImage | None = None  # the metadata on disk, until the committed image has caught up
+        self.initial: MetadataImage | None = None  # the bootstrap records, if the disk had no metadata at the start
         self.tokens: DelegationTokenManager | None = None
         self.bearers: dict[str, OAuthTokenValidator] = {}  # by the listener's name
         if configs.tokens.secret:

@@ -27,6 +27,7 @@ from moldau.core.base.errors import InvariantBroken
 from moldau.core.base.executors import do_nothing
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.pending_results import when_complete
+from moldau.core.metadata.features import METADATA_VERSION
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.security import delegation_tokens, scram
 from moldau.core.server.audit import login_events
@@ -228,9 +229,12 @@ class SaslAuthenticator:
 
         After a restart of all controllers nothing is known to be committed until they have logged in to each other. So
         they use the metadata on disk, but not for a tenant's user, whom the committed image would not restrict.
+        A new cluster has only the users from `storage format`. They apply until the first metadata is committed.
         """
         image, stored = self._ctx.image, self._logins.stored
         on_controller_listener = self._ctx.services.of_clients is not None
+        if self._logins.initial is not None and on_controller_listener and METADATA_VERSION not in image.features:
+            return self._logins.initial
         if stored is None or image.offset >= stored.offset or not on_controller_listener:
             return image
         return stored if tenant_of_principal(stored.tenants, f"User:{user}") is None else image

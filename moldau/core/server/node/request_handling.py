@@ -62,6 +62,7 @@ class RequestHandling:
             install_guards(table)
         self.logins = LoginServices(configs, controller, env.clock, env.random, env.worker)
         self.logins.stored = stored
+        self.logins.initial = None if stored is None else controller.writer.initial(stored)
         services = self.services = BrokerServices(
             config=live.current.broker,
             clock=env.clock,
