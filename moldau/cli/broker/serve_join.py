@@ -12,6 +12,7 @@ from moldau.cli.cluster.node_membership import (
     controller_settings_problem,
     existing_cluster,
     former_max_id,
+    missing_rack_problem,
     security_of_cluster,
     shared_settings_of_cluster,
 )
@@ -118,6 +119,8 @@ class JoiningNode:
         security = join_security.for_node(security_of_cluster(self._connection, found), self._own)
         if security.is_audited and join_security.AUDIT_DIRECTORY not in self._own:
             self._warn(f"the other nodes keep an audit log, but this one does not: set {join_security.AUDIT_DIRECTORY}")
+        if not self._own.get("broker.rack") and (problem := missing_rack_problem(found)):
+            self._warn(problem)
         if controller and (problem := controller_settings_problem(found)):
             hint = "run `moldau cluster join --controller HOST:PORT --save FILE`, and add their settings to that file"
             raise CliError(problem, hint=hint)

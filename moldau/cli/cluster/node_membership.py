@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -14,7 +15,7 @@ from moldau.cli.cluster.drain import drain, replicas_on
 from moldau.cli.cluster.reassign_throttle import RATE
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import connection_options
-from moldau.cli.common.output import message
+from moldau.cli.common.output import confirm, message
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.configs import (
     alter_broker_configs,
@@ -33,7 +34,7 @@ from moldau.client.admin.quorum import (
     unregister_broker,
 )
 from moldau.client.config import Connection
-from moldau.client.errors import error_text
+from moldau.client.errors import Unreachable, error_text
 from moldau.client.model import Address
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, MoldauError
@@ -96,6 +97,8 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
         message(f"warning: {difference}; choose the value for the new node")
     if controller and (problem := controller_settings_problem(found)):
         message(f"warning: {problem}; copy them from a controller")
+    if problem := missing_rack_problem(found):
+        message(f"warning: {problem}")
     lines = [f"{name}={_escaped(value)}" for name, value in {**settings, **agreed(shared), **security.settings}.items()]
     if security.secrets:
         lines += ["# Brokers do not reveal secrets. Copy these from another node:"]
@@ -163,6 +166,13 @@ def controller_settings_problem(found: ClusterNodes) -> str | None:
     return None
 
 
+def missing_rack_problem(found: ClusterNodes) -> str | None:
+    """The warning for a new node without a rack, or None if the cluster has no racks."""
+    if not found.racks:
+        return None
+    return f"the cluster's brokers have racks ({', '.join(sorted(found.racks))}): set broker.rack for the new node"
+
+
 def security_of_cluster(connection: Connection, found: ClusterNodes) -> JoinSecurity:
     """The security settings of the first running broker. Raises CliError if they cannot be read."""
     from moldau.core.server.cluster.join_security import security_to_join
@@ -222,7 +232,21 @@ def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> Non
         if problem := static_quorum_problem(found.levels):
             raise CliError(problem, hint="replace a lost controller with a node that has its id and address")
         _check_voter_removal(state, node, stays_voter=stays_voter)
+    if node in running and (ends_itself or node in voters) and sys.stdin.isatty():
+        # Scripts for earlier releases omit --yes for a node without partitions.
+        count = len(replicas_on(admin, node))
+        partitions = f", and reassign its {count} partitions to other brokers" if count else ""
+        confirm(f"Remove the running node {node} from the cluster{partitions}?", yes=yes)
+        yes = True
     drain(connection, admin, node, yes=yes, rate=rate)
+    if node in running and node in nodes(connection).away:
+        message(f"node {node} has stopped in the meantime")
+        running, ends_itself = others, False
+    if ends_itself and not _request_departure(connection, node):
+        message(f"node {node} cannot shut down by itself, because the active controller does not support that")
+        ends_itself, stays_voter = False, settings.get(AUTO_JOIN) == "true"
+        if node in voters:
+            _check_voter_removal(quorum(connection), node, stays_voter=stays_voter)
     if node in running and not ends_itself:
         if node in voters and not stays_voter:
             _remove_voter(connection, node)
@@ -231,7 +255,6 @@ def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> Non
         return
     message(f"node {node} has been drained")
     if ends_itself:
-        _request_departure(connection, node)
         servers = ",".join(_address_text(found.brokers[id]) for id in sorted(others))
         connection = connection.with_settings({"bootstrap.servers": servers})
     is_recorded = ends_itself or _record_departure(connection, node)
@@ -294,8 +317,22 @@ def _rejects_return(connection: Connection, node: int) -> bool:
     return False
 
 
-def _request_departure(connection: Connection, node: int) -> None:
-    """Tell a running node that it is about to be removed, and wait until it knows."""
+def _request_departure(connection: Connection, node: int) -> bool:
+    """Tell a running node that it is about to be removed. False if the active controller lacks the configs for that."""
+    try:
+        _announce_departure(connection, node)
+    except Unreachable as error:
+        problem = f"node {node} has been drained, but cannot be told to leave: {error_text(error)}"
+        raise CliError(problem, hint=f"{AGAIN}; it also removes a node that is down") from None
+    except KafkaError as error:
+        if error.code != ErrorCode.INVALID_CONFIG:
+            raise
+        return False
+    return True
+
+
+def _announce_departure(connection: Connection, node: int) -> None:
+    """Set the configs of a departure, and wait until the node knows them."""
     now_ms = str(time.time_ns() // 1_000_000)
     with BrokerPool(connection) as brokers:
         alter_default_list(brokers, DEPARTED, str(node), is_listed=True)

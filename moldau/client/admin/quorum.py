@@ -110,7 +110,7 @@ def unregister_broker(connection: Connection, node_id: int) -> None:
 class ClusterNodes:
     """`levels`: the finalized features. `brokers` includes the fenced brokers, whose ids are in `away`.
 
-    `controllers`: the voters, with their addresses on `listener`.
+    `controllers`: the voters, with their addresses on `listener`. `racks`: those of the brokers.
     """
 
     cluster_id: str
@@ -119,6 +119,7 @@ class ClusterNodes:
     away: frozenset[int]
     controllers: dict[int, Address]
     listener: str
+    racks: frozenset[str] = frozenset()
 
 
 def nodes(connection: Connection) -> ClusterNodes:
@@ -135,6 +136,7 @@ def nodes(connection: Connection) -> ClusterNodes:
         frozenset(each.broker_id for each in known.brokers if each.is_fenced),
         {id: (listener.host, listener.port) for id, listener in listeners.items()},
         next((listener.name for listener in listeners.values()), "CONTROLLER"),
+        frozenset(each.rack for each in known.brokers if each.rack),
     )
 
 

@@ -35,6 +35,9 @@ MAX_WAIT_MS = 500
 # The minimum backoff after a failed fetch.
 RETRY_MS = 50
 
+# The interval of the warnings of a controller that asks in vain to become a voter.
+JOIN_WARNING_MS = 30_000
+
 
 @dataclass(slots=True)
 class _SnapshotDownload:
@@ -58,6 +61,8 @@ class QuorumFetcher:
         self._snapshot: _SnapshotDownload | None = None
         self._update_due_ms = 0
         self._introduced = False  # a static voter sends UpdateRaftVoter to each leader, for a later upgrade
+        self._join_warning_due_ms: int | None = None  # None unless this controller is asking to become a voter
+        self._join_problem = ""  # the leader's last reason for rejecting that
         self._verified = False  # the leader's log has this replica's committed records
         self._anchor: CommittedBatch | None = None  # the batch that the current request fetches, to compare it
         self._sent_ms = LONG_AGO_MS  # of the last request
@@ -159,6 +164,7 @@ class QuorumFetcher:
         known = voters.find(mine.key.id)
         is_logged = voters.kraft_version >= DYNAMIC_VOTERS
         if quorum.raft.votes:
+            self._join_warning_due_ms, self._join_problem = None, ""
             is_known = known == mine if is_logged else self._introduced
             return None if is_known else raft_messages.update_voter_request(name, quorum.epoch, mine)
         if not is_logged or not quorum.config.auto_join:
@@ -166,10 +172,24 @@ class QuorumFetcher:
         if not quorum.may_join():
             self._update_due_ms = 0  # check again before the next fetch
             return None
+        self._warn_if_join_is_late()
         if known is not None:  # an earlier directory of this node
             return RemoveRaftVoterRequest(name, *known.key)
         listeners = [Listener(*endpoint) for endpoint in mine.endpoints]
         return AddRaftVoterRequest(name, quorum.config.request_timeout_ms, *mine.key, listeners, False)
+
+    def _warn_if_join_is_late(self) -> None:
+        """The first rejections are normal: the node is catching up, or the leader is adding another voter."""
+        now_ms = self._quorum.host.clock.monotonic_ms()
+        if self._join_warning_due_ms is not None:
+            if now_ms < self._join_warning_due_ms:
+                return
+            log.warning(
+                "this controller is still not a voter, so it cannot replace a failed one. Check that the other "
+                "controllers can connect and log in to its controller listener. The leader's last response: %s",
+                self._join_problem or "none",
+            )
+        self._join_warning_due_ms = now_ms + JOIN_WARNING_MS
 
     def _on_response(self, round: int, address: NodeAddress, answer: Any) -> None:
         if round != self._round:
@@ -197,7 +217,8 @@ class QuorumFetcher:
         raft = quorum.raft
         if isinstance(answer, AddRaftVoterResponse | RemoveRaftVoterResponse):
             if answer.error_code:
-                log.info("not a voter yet: %s", answer.error_message or ErrorCode(answer.error_code).name)
+                self._join_problem = answer.error_message or ErrorCode(answer.error_code).name
+                log.info("not a voter yet: %s", self._join_problem)
             return True
         if isinstance(answer, UpdateRaftVoterResponse):  # the next fetch says more
             self._introduced = answer.error_code in (ErrorCode.NONE, ErrorCode.UNSUPPORTED_VERSION)

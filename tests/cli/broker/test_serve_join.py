@@ -108,3 +108,9 @@ def test_a_voter_does_not_join_without_the_settings_of_a_controller(tmp_path: Pa
     dedicated = replace(KNOWN, levels={"kraft.version": 1}, controllers={9: ("c", 9093)})
     with pytest.raises(CliError, match="the controllers' settings cannot be read"):
         join(tmp_path, dedicated, "PLAINTEXT://d:9092,CONTROLLER://d:9093")
+
+
+@pytest.mark.parametrize("own", [{}, {"broker.rack": "c"}])
+def test_a_missing_rack_is_reported_if_the_cluster_has_racks(tmp_path: Path, capsys, own: dict[str, str]) -> None:
+    join(tmp_path, replace(KNOWN, racks=frozenset("ab")), own=own)
+    assert ("racks (a, b): set broker.rack" in capsys.readouterr().out) == (not own)

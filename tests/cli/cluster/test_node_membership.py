@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 from dataclasses import replace
 from pathlib import Path
 from unittest.mock import Mock
@@ -14,6 +15,7 @@ from moldau.cli.main import run
 from moldau.client.admin import quorum as admin_quorum
 from moldau.client.admin.quorum import ClusterNodes, QuorumInfo, QuorumNodeInfo
 from moldau.client.config import Connection
+from moldau.client.errors import Unreachable
 from moldau.client.model import ConfigDescription, PartitionInfo, TopicDescription
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.base.properties import parse_properties
@@ -39,7 +41,7 @@ class Rig:
         monkeypatch.setattr(commands, "Admin", self.cluster)
         monkeypatch.setattr(commands, "drain", lambda _, __, id, yes, rate: self.asked.append(("drain", id, rate)))
         monkeypatch.setattr(commands, "nodes", lambda _: self.nodes())
-        monkeypatch.setattr(commands, "_request_departure", lambda _, id: self.asked.append(("tell", id)))
+        monkeypatch.setattr(commands, "_announce_departure", lambda _, id: self.asked.append(("tell", id)))
         monkeypatch.setattr(commands, "alter_default_list", lambda *_, is_listed: None)
         monkeypatch.setattr(commands, "describe_broker_configs", lambda *_: [])
         monkeypatch.setattr(commands, "static_broker_configs", lambda *_: {"num.partitions": "2"})
@@ -126,6 +128,49 @@ def test_a_running_node_is_told_before_it_loses_its_vote(rig: Rig, capsys: pytes
         "node 2 has been drained",
         "node 2 has left the cluster: it shuts down by itself",
     ]
+
+
+def test_with_an_older_controller_the_user_is_told_to_stop_the_node(rig: Rig, monkeypatch, capsys) -> None:
+    rig.configure({commands.LEAVE_REQUESTED: "-1", commands.AUTO_JOIN: "true"})
+    monkeypatch.setattr(commands, "_announce_departure", Mock(side_effect=KafkaError(ErrorCode.INVALID_CONFIG)))
+    assert run(["cluster", "leave", "2", "--yes"]) == Exit.OK
+    assert rig.asked == [("drain", 2, None)]
+    assert "stop it, then run this command again" in capsys.readouterr().err
+    rig.voters = (1, 2)
+    assert run(["cluster", "leave", "2", "--yes"]) == Exit.ERROR
+    assert "the other one would lose its majority" in capsys.readouterr().err
+
+
+def test_a_node_that_stops_during_the_drain_is_removed(rig: Rig, monkeypatch) -> None:
+    rig.configure({commands.LEAVE_REQUESTED: "-1"})
+    monkeypatch.setattr(commands, "nodes", lambda _: replace(rig.nodes(), away=frozenset({2} if rig.asked else ())))
+    assert run(["cluster", "leave", "2", "--yes"]) == Exit.OK
+    assert rig.asked == [("drain", 2, None), ("take vote", 2, "dir-2"), ("forget", 2)]
+
+
+def test_a_node_that_is_unreachable_but_not_yet_fenced_needs_another_call(rig: Rig, monkeypatch, capsys) -> None:
+    rig.configure({commands.LEAVE_REQUESTED: "-1"})
+    monkeypatch.setattr(commands, "_announce_departure", Mock(side_effect=Unreachable("refused")))
+    assert run(["cluster", "leave", "2", "--yes"]) == Exit.ERROR
+    assert "run this command again" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("is_terminal", "typed", "leaves"), [(True, "n", False), (True, "y", True), (False, "", True)])
+def test_removing_an_empty_running_node_is_confirmed_only_at_a_terminal(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch, is_terminal: bool, typed: str, leaves: bool
+) -> None:
+    rig.configure({commands.LEAVE_REQUESTED: "-1"})
+    stdin = io.StringIO(f"{typed}\n")
+    monkeypatch.setattr(stdin, "isatty", lambda: is_terminal)
+    monkeypatch.setattr("sys.stdin", stdin)
+    assert run(["cluster", "leave", "2"]) == (Exit.OK if leaves else Exit.ERROR)
+    assert bool(rig.asked) == leaves
+
+
+def test_join_names_the_racks_of_the_cluster(rig: Rig, monkeypatch, capsys) -> None:
+    monkeypatch.setattr(commands, "nodes", lambda _: replace(KNOWN, racks=frozenset("ab")))
+    assert run(["cluster", "join"]) == Exit.OK
+    assert "racks (a, b): set broker.rack" in capsys.readouterr().err
 
 
 def test_a_supervised_broker_is_not_told_to_end_itself(rig: Rig) -> None:

@@ -7,6 +7,7 @@ from typing import Any
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.add_raft_voter import AddRaftVoterRequest, Listener
 from moldau.core.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest
+from moldau.core.quorum import fetcher
 from moldau.core.quorum.voters import ReplicaKey, VoterEndpoint
 from tests.core.quorum.test_fetcher import cluster, leader_of
 from tests.support.simulation.quorum_simulation import CLUSTER, World
@@ -55,6 +56,21 @@ def test_a_controller_with_a_new_disk_becomes_a_voter_by_itself() -> None:
     world.run(10_000)
     assert renewed.key in [voter.key for voter in leader_of(world).quorum.voters.voters]
     assert len(leader_of(world).quorum.voters.voters) == 3
+
+
+def test_a_controller_that_does_not_become_a_voter_warns(monkeypatch, caplog) -> None:
+    def for_another_cluster(_cluster: str, *fields: Any) -> AddRaftVoterRequest:
+        return AddRaftVoterRequest("another", *fields)
+
+    monkeypatch.setattr(fetcher, "AddRaftVoterRequest", for_another_cluster)
+    world = cluster(2, logged=1)
+    world.nodes[2].stop(power=False)
+    world.nodes[2].auto_join = True
+    world.nodes[2].start()
+    world.run(20_000)
+    assert "still not a voter" not in caplog.text
+    world.run(20_000)
+    assert [each.levelname for each in caplog.records if "still not a voter" in each.message] == ["WARNING"]
 
 
 def test_a_removed_leader_hands_over_and_follows() -> None:
