@@ -175,6 +175,8 @@ def test_the_report_names_the_partitions_that_depend_on_lost_nodes(stored: Store
     assert [line for line in lines if line.startswith("    t:")] == ["    t: 1", "    t: 2"]
     assert f"after offset {stored.end.offset - 1} (epoch 1), written at 1970-01-01 00:00:01 UTC" in "".join(lines)
     assert "`moldau cluster leave ID`: 2, 3." in "".join(lines)
+    assert "deleted ones return, possibly with their old records" in " ".join(map(str.strip, lines))
+    assert "Add controllers with `moldau serve --join`" in "".join(lines)
 
 
 @pytest.mark.parametrize(

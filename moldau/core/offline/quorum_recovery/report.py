@@ -62,8 +62,9 @@ def _metadata_losses(stored: StoredLog) -> Iterator[str]:
         f"- All metadata changes after offset {stored.end.offset - 1} (epoch {stored.end.epoch}), "
         f"written at {written:%Y-%m-%d %H:%M:%S} UTC."
     )
-    yield "  Topics and partitions created since then are unknown, and deleted ones return empty. Later reassignments"
-    yield "  and changes of configs, quotas, ACLs and passwords are undone: revoked access works again."
+    yield "  Topics and partitions created since then are unknown, and deleted ones return, possibly with their old"
+    yield "  records. Later reassignments and changes of configs, quotas, ACLs and passwords are undone: revoked access"
+    yield "  works again."
     if stored.damage:
         yield f"- The log cannot be read beyond that offset: {stored.damage}."
 
@@ -96,8 +97,8 @@ def _next_steps(me: ReplicaKey, stored: StoredLog, absent: Collection[int]) -> I
     yield f"   on a lost node first waits for it, for {WAIT_CONFIG} (30 seconds by default)."
     yield "   Writes with acks=all resume once it has min.insync.replicas in-sync replicas."
     yield "3. Check ACLs, users and topics, and repeat the changes that are missing."
-    yield "4. Add controllers with `moldau cluster join --controller HOST:PORT`. A controller that returns with its"
-    yield "   old settings votes again only with controller.quorum.auto.join.enable=true."
+    yield "4. Add controllers with `moldau serve --join` and a controller listener. A controller that returns with"
+    yield "   its old settings votes again only with controller.quorum.auto.join.enable=true."
     if lost := [id for id in absent if id in stored.image.brokers]:
         yield f"5. Remove each lost broker with `moldau cluster leave ID`: {_listed(lost)}."
     if stored.voters.kraft_version == STATIC_VOTERS:
