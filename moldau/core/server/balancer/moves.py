@@ -113,6 +113,21 @@ class Moves:
         self.planned.extendleft(reversed(waiting))
         if targets:
             self._submit(targets)
+        if self.planned and self.planned[0].goal is Goal.EVACUATION and (waiting or len(copying) >= config.moves_max):
+            self._make_room()
+
+    def _make_room(self) -> None:
+        """Healing must not wait for moves that only even out load. Those with a new replica in sync are nearly done."""
+        cancelled = [
+            ReassignmentTarget(*place, None)
+            for place, state in self._partitions()
+            if self.running[place].goal > Goal.DISK
+            and state.leader != NO_LEADER
+            and state.adding
+            and set(state.adding).isdisjoint(state.isr)
+        ]
+        if cancelled:
+            self._controller.reassign(cancelled, factor_may_change=True)
 
     def _submit(self, targets: list[ReassignmentTarget]) -> None:
         """A change that is rejected or lost is not repeated here: the next plan has it again."""

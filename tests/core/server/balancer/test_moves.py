@@ -1,10 +1,11 @@
-"""What becomes of a running move when one of its new brokers is gone."""
+"""What becomes of a running move when a broker is gone."""
 
 from types import SimpleNamespace
 
 import pytest
 
-from moldau.core.placement.model import BrokerState
+from moldau.core.placement.config import BalancerConfig
+from moldau.core.placement.model import BrokerState, Goal, PartitionMove
 from moldau.core.protocol.stored.metadata import MoveDetails, PartitionChangeRecord
 from moldau.core.server.balancer.moves import Moves
 from tests.support.metadata.images import replayed
@@ -27,3 +28,14 @@ def test_a_move_to_a_gone_broker_ends_and_keeps_its_replicas_that_are_in_sync(in
     moves.adopt(image)
     moves.cancel_hopeless(dict.fromkeys(image.brokers, BrokerState.ACTIVE) | {3: state})
     assert [target.replicas for target in requested] == targets
+
+
+@pytest.mark.parametrize(("goal", "is_cancelled"), [(Goal.BYTES, True), (Goal.DISK, False)])
+def test_healing_cancels_the_moves_for_balance_that_hold_its_slots(goal, is_cancelled):
+    image = moved(cluster(t=[[1]], lost=[[1, 3]]), [2], MoveDetails(goal, "why"))
+    requested = []
+    moves = Moves(SimpleNamespace(latest=image, reassign=lambda targets, **_: requested.extend(targets)), clock=None)
+    moves.adopt(image)
+    moves.planned.append(PartitionMove("lost", 0, (1, 3), (1, 2), Goal.EVACUATION, "broker 3 is gone"))
+    moves.start(BalancerConfig(moves_max=1))
+    assert [(target.topic, target.replicas) for target in requested] == [("t", None)] * is_cancelled
