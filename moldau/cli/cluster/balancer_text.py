@@ -68,8 +68,8 @@ def _move_lines(moves: Sequence[MoveStatus], more_columns: Sequence[str], now_ms
         {
             "partition": f"{move.topic}-{move.partition}",
             "replicas": f"{','.join(map(str, move.before))} -> {','.join(map(str, move.after))}",
-            "bytes": size_text(move.bytes),
-            "left": size_text(move.bytes_left),
+            "bytes": None if move.known_bytes is None else size_text(move.bytes),
+            "left": None if move.known_bytes is None else size_text(move.bytes_left),
             "state": move.state,
             "started": None if move.started_ms is None else f"{_duration((now_ms - move.started_ms) / 1000)} ago",
             "reason": move.reason,

@@ -14,6 +14,7 @@ DISK_FULL = 0.95
 # A disk is filled to less than the limit that relieves it, so that growing data does not reverse the move.
 DISK_HEADROOM = 0.05
 SAME_USAGE = 0.01
+COMBINED_REASON = "it evens out replicas and load, together with other moves"
 
 
 class Layout:
@@ -27,6 +28,7 @@ class Layout:
         self.racks = {id: broker.rack for id, broker in self.brokers.items()}
         self.replicas = [list(partition.replicas) for partition in partitions]
         self.reasons: dict[int, tuple[Goal, str]] = {}  # of each partition's first change
+        self._first_changes: dict[int, tuple[int | None, int | None]] = {}  # the giver and the taker
         self.changes = 0
         self.held: dict[int, set[int]] = {id: set() for id in self.brokers}
         self.bytes = dict.fromkeys(self.brokers, 0)
@@ -55,6 +57,10 @@ class Layout:
         if taker is not None:
             self._count(number, taker, 1)
         self.reasons.setdefault(number, (goal, reason))
+        first_giver, first_taker = self._first_changes.setdefault(number, (giver, taker))
+        first_goal = self.reasons[number][0]
+        if first_goal >= Goal.TOPIC_COUNT and (first_taker not in replicas or first_giver in replicas):
+            self.reasons[number] = (first_goal, COMBINED_REASON)  # the first one names a broker that is not involved
         self.changes += 1
 
     def prefer(self, number: int, leader: int, reason: str) -> None:

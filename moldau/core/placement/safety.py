@@ -6,7 +6,7 @@ from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterable
 
-from moldau.core.base.quantities import size_text
+from moldau.core.base.quantities import count_text, size_text
 from moldau.core.placement.layout import DISK_FULL, DISK_HEADROOM, Layout
 from moldau.core.placement.model import BrokerState, Goal, Mobility
 
@@ -21,7 +21,17 @@ def place_required(layout: Layout) -> list[str]:
         and (partition.factor not in (0, len(partition.replicas)) or not leaving.isdisjoint(partition.replicas))
     ]
     affected.sort(key=lambda number: -layout.partitions[number].size)  # small ones fill the gaps
-    return [problem for number in affected if (problem := _place(layout, number, leaving))]
+    by_cause: dict[str, list[int]] = {}
+    for number in affected:
+        if cause := _place(layout, number, leaving):
+            by_cause.setdefault(cause, []).append(number)
+    return [_problem(layout, cause, numbers) for cause, numbers in by_cause.items()]
+
+
+def _problem(layout: Layout, cause: str, numbers: list[int]) -> str:
+    first, others = layout.partitions[numbers[0]], len(numbers) - 1
+    more = f". The same applies to {count_text(others, 'other partition')}" if others else ""
+    return f"{first.topic}-{first.index} {cause}{more}"
 
 
 def _place(layout: Layout, number: int, leaving: set[int]) -> str | None:
@@ -67,14 +77,13 @@ def _best_taker(layout: Layout, number: int, brokers: list[int], ignored: Iterab
 
 def _why_impossible(layout: Layout, number: int, factor: int, able: list[int]) -> str:
     partition = layout.partitions[number]
-    name = f"{partition.topic}-{partition.index}"
     if able:
-        return f"{name} has {size_text(partition.size)}, and no broker that could host it has room: {_listed(able)}"
+        return f"has {size_text(partition.size)}, and no broker that could host it has room: {_listed(able)}"
     hosts = [id for id in layout.replicas[number] if layout.brokers[id].state < BrokerState.LEAVING]
     why = "" if partition.hosts is None else " (only these support its configs)"
     if cordoned := [id for id, broker in layout.brokers.items() if broker.state is BrokerState.CORDONED]:
         why += f" (cordoned: {_listed(cordoned)})"
-    return f"{name} needs {factor} brokers, but only these can host it: {_listed(hosts) or 'none'}{why}"
+    return f"needs {factor} brokers, but only these can host it: {_listed(hosts) or 'none'}{why}"
 
 
 def _listed(brokers: Iterable[int]) -> str:

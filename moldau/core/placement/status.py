@@ -45,6 +45,12 @@ class MoveStatus(Struct, frozen=True):
     bytes_left: int = 0
     started_ms: int | None = None
 
+    @property
+    def known_bytes(self) -> int | None:
+        """None if the size is unknown: the metadata does not record it for an operator's move."""
+        is_unknown = not self.bytes and self.goal == "operator" and not set(self.after) <= set(self.before)
+        return None if is_unknown else self.bytes
+
 
 class BalancerStatus(Struct, frozen=True):
     """`summary` explains `state`. `problems` need an operator; `notes` say why the balancer holds back.

@@ -39,3 +39,10 @@ def test_long_texts_fit_the_terminal_and_keep_their_commands_whole() -> None:
     assert max(map(len, lines)) <= WIDTH
     assert any(command in line for line in lines)
     assert " ".join(" ".join(lines).split()).count("a long reason") == 10
+
+
+def test_an_unknown_size_is_not_shown_as_zero() -> None:
+    past = [move(goal="operator", state="done", bytes=0, before=(1, 2), after=after) for after in ((1, 3), (2, 1))]
+    *_, copied, reordered = (" ".join(line.split()) for line in status_lines(status(past=past), 0))
+    assert "1,3 - done" in copied
+    assert "2,1 0 B done" in reordered

@@ -6,6 +6,7 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
+from moldau.core.placement.layout import COMBINED_REASON, Layout
 from moldau.core.placement.model import Broker, BrokerState, Goal, Mobility, Partition, Tolerances
 from moldau.core.placement.planner import plan
 from tests.support.call_counter import calls_in
@@ -158,3 +159,16 @@ def test_the_work_grows_with_the_partitions_and_not_faster():
         return calls_in(lambda: plan(brokers(5), partitions))
 
     assert calls(800) < 6 * calls(200)
+
+
+def test_partitions_that_lack_the_same_brokers_are_one_problem():
+    assert plan(brokers(3, b3=BrokerState.GONE), topic("t", *[(1, 2, 3)] * 12)).impossible == [
+        "t-0 needs 3 brokers, but only these can host it: 1, 2. The same applies to 11 other partitions"
+    ]
+
+
+def test_a_reason_names_no_broker_that_the_replica_only_passed_in_planning():
+    layout = Layout(brokers(4), topic("t", (1,)), Tolerances())
+    layout.replace(0, 1, 4, Goal.TOPIC_COUNT, "broker 4 has 0")
+    layout.replace(0, 4, 2, Goal.BYTES, "broker 4 would have more")
+    assert [(move.after, move.reason) for move in layout.moves()] == [((2,), COMBINED_REASON)]

@@ -66,7 +66,8 @@ class Balancer:
         self._env = env
         self._current_config = config
         self._down_since: dict[tuple[int, int], int] = {}  # by broker id and epoch
-        self._changed_ms = self._due_ms = 0
+        self._unreported_since: dict[int, int] = {}  # by broker id; a dropped plan does not reset it
+        self._due_ms = 0
         self._generation = 0  # rises whenever a plan would be outdated
         self._is_planning = False
         self._waiting: list[Pending[bool]] = []
@@ -84,6 +85,7 @@ class Balancer:
         states, self.states = self.states, {broker.id: self._state_of(broker) for broker in brokers}
         if states != self.states or (config is not self.config and config != self.config):
             self._drop_plan()
+        self._note_unreported(now_ms)
         self.moves.follow()
         if (self.config.enabled or self._waiting) and now_ms >= self._due_ms and not self._is_planning:
             self._begin_plan(now_ms)
@@ -112,6 +114,11 @@ class Balancer:
         loads = self.controller.membership.loads
         return [broker.id for broker in self.controller.latest.live_brokers() if loads.of(broker) is None]
 
+    def _note_unreported(self, now_ms: int) -> None:
+        """A rolling upgrade changes the brokers' states all the time, which must not restart the wait."""
+        since = self._unreported_since
+        self._unreported_since = {id: since.get(id, now_ms) for id in self.unreported()}
+
     def _state_of(self, broker: BrokerImage) -> BrokerState:
         if broker.live:
             return BrokerState.ACTIVE if broker.accepts_new_replicas else BrokerState.CORDONED
@@ -121,6 +128,7 @@ class Balancer:
         self.is_active = not self.is_active
         self._drop_plan()
         self.moves.forget()
+        self._unreported_since.clear()
         if self.is_active:
             self.moves.adopt(self.controller.latest)
         else:
@@ -128,7 +136,7 @@ class Balancer:
 
     def _drop_plan(self) -> None:
         self._generation += 1
-        self._changed_ms = self._due_ms = self._env.clock.monotonic_ms()
+        self._due_ms = self._env.clock.monotonic_ms()
         self.findings = None
         self.moves.planned.clear()
 
@@ -141,8 +149,8 @@ class Balancer:
 
     def _begin_plan(self, now_ms: int) -> None:
         controller, image = self.controller, self.controller.latest
-        if unreported := self.unreported():
-            if now_ms >= self._changed_ms + REPORT_WAIT_MS:
+        if unreported := self._unreported_since:
+            if now_ms >= min(unreported.values()) + REPORT_WAIT_MS:
                 names = some_of([str(id) for id in unreported])
                 self._finish(Findings(pause=f"broker {names} reports no load, as Apache Kafka and earlier releases do"))
             return

@@ -10,7 +10,14 @@ from typing import Literal
 
 from moldau.core.base.errors import some_of
 from moldau.core.base.quantities import count_text, size_text
-from moldau.core.metadata.image.metadata_image import OPERATOR, BrokerImage, LastMove, MoveState
+from moldau.core.metadata.image.metadata_image import (
+    NO_LEADER,
+    OPERATOR,
+    BrokerImage,
+    LastMove,
+    MoveState,
+    PartitionImage,
+)
 from moldau.core.placement.config import ENABLE
 from moldau.core.placement.model import BrokerState, Goal, PartitionMove
 from moldau.core.placement.status import BalancerState, BalancerStatus, BrokerLoad, MoveStatus
@@ -40,15 +47,19 @@ def balancer_status(balancer: Balancer) -> BalancerStatus:
     own: list[MoveStatus] = []
     of_operators: list[MoveStatus] = []
     past = []
+    displaced = 0
     for topic in image.topics_by_id.values():
         replicas.update([id for state in topic.partitions for id in state.replicas])
         leaders.update([state.leader for state in topic.partitions])
         for index, state in enumerate(topic.partitions):
             move = state.last_move
+            displaced += _can_elect_preferred(state)
             if move is not None and move.state is MoveState.RUNNING:
-                left = bytes_left(state, sizes.get((topic.id, index), {}))
+                reported = sizes.get((topic.id, index), {})
+                left = bytes_left(state, reported)
+                size = max((size for id, size in reported.items() if id in state.isr), default=move.size)
                 (own if state.is_balancing else of_operators).append(
-                    _started((topic.name, index), move, sum(left.values()))
+                    _started((topic.name, index), move, size, sum(left.values()))
                 )
                 if state.is_balancing:
                     incoming.update(left)
@@ -62,14 +73,14 @@ def balancer_status(balancer: Balancer) -> BalancerStatus:
     count, total = len(balancer.moves.planned) + findings.result.omitted, incoming.total()
     return BalancerStatus(
         balancer.config.enabled,
-        *_state(balancer, count, total),
+        *_state(balancer, count, total, displaced),
         [_broker(balancer, image.brokers[id], replicas[id], leaders[id]) for id in sorted(image.brokers)],
         own + of_operators[:LISTED_MAX],
         [_planned(move) for move in islice(balancer.moves.planned, LISTED_MAX)],
         count,
         total,
         math.ceil(max([0, *incoming.values(), *outgoing.values()]) / balancer.config.throttle_bytes_per_second),
-        [_started(place, move, 0) for _, place, move in heapq.nlargest(LISTED_MAX, past)],
+        [_started(place, move, move.size, 0) for _, place, move in heapq.nlargest(LISTED_MAX, past)],
         list(findings.problems),
         list(findings.notes),
         sorted(set(map(int, balancer.config.maintenance_nodes))),
@@ -86,7 +97,14 @@ def current_state(balancer: Balancer) -> BalancerState:
     return "planning" if balancer.findings is None else "idle"
 
 
-def _state(balancer: Balancer, planned: int, total: int) -> tuple[BalancerState, str]:
+def _can_elect_preferred(state: PartitionImage) -> bool:
+    preferred = state.replicas[0]
+    return (
+        state.leader not in (preferred, NO_LEADER) and preferred in state.isr and not (state.adding or state.removing)
+    )
+
+
+def _state(balancer: Balancer, planned: int, total: int, displaced: int) -> tuple[BalancerState, str]:
     findings, running = balancer.findings, len(balancer.moves.running)
     if findings is None:
         unreported = some_of([str(id) for id in balancer.unreported()])
@@ -100,6 +118,11 @@ def _state(balancer: Balancer, planned: int, total: int) -> tuple[BalancerState,
         )
     elif running or planned:
         summary = f"{count_text(running, 'move')} running and {planned} planned, with {size_text(total)} left to copy"
+    elif displaced:
+        summary = (
+            f"{count_text(displaced, 'partition')} {'is not led by its' if displaced == 1 else 'are not led by their'} "
+            "preferred replica. `moldau cluster elect` changes that now"
+        )
     else:
         summary = "nothing more can be moved" if findings.problems or findings.notes else "nothing needs to move"
     return current_state(balancer), summary
@@ -122,8 +145,8 @@ def goal_name(goal: int) -> str:
     return names.get(goal, str(goal))
 
 
-def _started(place: Place, move: LastMove, left: int) -> MoveStatus:
-    size = max(left, move.size * len(set(move.after) - set(move.before)))
+def _started(place: Place, move: LastMove, replica_size: int, left: int) -> MoveStatus:
+    size = max(left, replica_size * len(set(move.after) - set(move.before)))
     state = _MOVE_STATES[move.state]
     return MoveStatus(
         *place, move.before, move.after, state, goal_name(move.goal), move.reason, size, left, move.started_ms

@@ -46,6 +46,8 @@ class Survey:
     wall_ms: int
     holders: set[int] = field(default_factory=set)  # the brokers that have replicas
     stranded: Counter[int] = field(default_factory=Counter)  # leaderless partitions, by broker that is gone
+    lost: Counter[int] = field(default_factory=Counter)  # those of them that have no running replica
+    blocked: dict[int, list[str]] = field(default_factory=dict)  # operators' moves, by target that is gone
     held_back: int = 0  # partitions that an operator has recently moved
     short_tenants: set[str] = field(default_factory=set)  # whose internal topics lack replicas
     _chunks: list[bytes] = field(default_factory=list)
@@ -97,7 +99,13 @@ class Survey:
         mobility = Mobility.LOAD
         avoided: tuple[int, ...] = ()
         if state.leader == NO_LEADER:
-            self.stranded.update(id for id in replicas if self.states.get(id, BrokerState.GONE) is BrokerState.GONE)
+            gone = self._gone(state.replicas)
+            self.stranded.update(gone)
+            if all(self.states.get(id, BrokerState.GONE) > BrokerState.CORDONED for id in state.replicas):
+                self.lost.update(gone)
+        if state.adding and not state.is_balancing:
+            for id in self._gone(state.adding):
+                self.blocked.setdefault(id, []).append(f"{topic}-{index}")
         if state.leader == NO_LEADER or state.adding or state.removing:
             mobility = Mobility.NONE
         elif is_fixed or len(state.isr) < len(replicas):
@@ -111,6 +119,9 @@ class Survey:
                 mobility = Mobility.COUNTS if avoided else Mobility.LOAD
         raised = factor if factor > len(replicas) and not is_fixed else 0
         return Partition(topic, index, replicas, 0, move.traffic if move else 0, mobility, raised, hosts, avoided)
+
+    def _gone(self, brokers: Iterable[int]) -> list[int]:
+        return [id for id in brokers if self.states.get(id, BrokerState.GONE) is BrokerState.GONE]
 
     # After the scan
 
@@ -144,11 +155,23 @@ class Survey:
         return None
 
     def problems(self) -> list[str]:
-        return [
+        electable = [
             f"broker {id} is gone, and {count} of its partitions have no leader to copy from. Bring it back, or accept "
             "the loss with `moldau cluster elect --unclean`"
-            for id, count in sorted(self.stranded.items())
+            for id, count in sorted((self.stranded - self.lost).items())
         ]
+        lost = [
+            f"broker {id} is gone, and {count} of its partitions have no leader and no running replica. Bring it back. "
+            f"If its data is lost, delete their topics, or start an empty node with node.id={id} and then, if they "
+            "still have no leader, run `moldau cluster elect --unclean`"
+            for id, count in sorted(self.lost.items())
+        ]
+        blocked = [
+            f"broker {id} is gone, so an operator's reassignment of {some_of(names)} cannot finish. Bring it back, or "
+            "run `moldau reassign cancel`"
+            for id, names in sorted(self.blocked.items())
+        ]
+        return electable + lost + blocked
 
     def notes(self) -> list[str]:
         notes = [f"load is not evened out while broker {id} is down" for id in self._with_replicas(BrokerState.DOWN)]

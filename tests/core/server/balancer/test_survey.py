@@ -105,3 +105,16 @@ def test_a_replica_that_has_moved_but_is_not_deleted_yet_causes_no_further_relie
     reports = {1: report(image, 85, ("t", 10), ("u", 11)), 2: report(image, 0)}
     assert moves(surveyed(image, reports=reports, tolerance_bytes=99 * MB)) == {("t", 0): {2}}
     assert moves(surveyed(finished(moved(image, [2])), reports=reports, tolerance_bytes=99 * MB)) == {}
+
+
+def test_an_unclean_election_alone_is_advised_only_if_a_replica_is_running():
+    (single,) = surveyed(changed(cluster(t=[[2]]), leader=-1), {2: GONE}).problems()
+    (replicated,) = surveyed(changed(cluster(t=[[2, 1]]), leader=-1, isr=[2]), {2: GONE}).problems()
+    assert "start an empty node with node.id=2" in single
+    assert "accept the loss with `moldau cluster elect --unclean`" in replicated
+
+
+def test_an_operators_move_to_a_broker_that_is_gone_is_a_problem():
+    image = moved(cluster(t=[[1]]), [2])
+    assert "reassignment of t-0 cannot finish" in surveyed(image, {2: GONE}).problems()[0]
+    assert surveyed(image, {2: DOWN}).problems() == []
