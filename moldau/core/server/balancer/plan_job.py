@@ -45,7 +45,7 @@ def run_job(encoded: bytes) -> bytes:
         omitted.update(dict.fromkeys(move.adding, move.size))
     impossible = whole.impossible[:PROBLEMS_MAX]
     if more := len(whole.impossible) - len(impossible):
-        impossible.append(f"{more} more partitions cannot get their replicas")
+        impossible.append(f"more partitions cannot get their replicas, for {more} other reasons")
     shortened = Plan(whole.moves[:MOVES_MAX], impossible, whole.warnings)
     return msgspec.msgpack.encode(PlanResult(shortened, len(whole.moves) - len(shortened.moves), dict(omitted)))
 
