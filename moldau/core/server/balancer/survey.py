@@ -147,7 +147,7 @@ class Survey:
             return f"maintenance of node {', '.join(nodes)}. `moldau cluster maintenance {nodes[0]} --end` ends it"
         down = self._with_replicas(BrokerState.DOWN) + self._with_replicas(BrokerState.GONE)
         total = len(down) + sum(state <= BrokerState.CORDONED for state in self.states.values())
-        if down and 100 * len(down) >= self.config.down_percent_max * total:
+        if down and total > 1 and 100 * len(down) >= self.config.down_percent_max * total:
             return (
                 f"{len(down)} of {total} brokers are down, so a network split is likely. "
                 "`moldau cluster leave ID` removes a broker that is lost"

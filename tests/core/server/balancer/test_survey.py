@@ -118,3 +118,7 @@ def test_an_operators_move_to_a_broker_that_is_gone_is_a_problem():
     image = moved(cluster(t=[[1]]), [2])
     assert "reassignment of t-0 cannot finish" in surveyed(image, {2: GONE}).problems()[0]
     assert surveyed(image, {2: DOWN}).problems() == []
+
+
+def test_the_shutdown_of_a_single_broker_is_no_network_split():
+    assert surveyed(cluster(1, t=[[1]]), {1: DOWN}).pause() is None
