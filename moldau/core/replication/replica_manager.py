@@ -54,6 +54,7 @@ class ReplicaManager:
         "_image",
         "_laggards_due_ms",
         "_outdated",
+        "_rebuilding",
         "_removed_replicas",
         "_standbys",
         "_starting",
@@ -86,7 +87,8 @@ class ReplicaManager:
         self._config_of = config_of
         self._laggards_due_ms = 0
         self._removed_replicas: dict[tuple[bytes, int], tuple[str, int]] = {}  # topic name, and when to delete the log
-        self._outdated: set[tuple[bytes, int]] = set()  # removed replicas that were assigned back
+        self._outdated: set[tuple[bytes, int]] = set()  # compacted logs that must be copied again
+        self._rebuilding: set[tuple[bytes, int]] = set()  # logs that began empty, and have not been in sync yet
         self._standbys: dict[tuple[bytes, int], StandbyVersions] = {}  # of partitions that others lead
         self._starting = True  # no client is served yet
         self.by_name: dict[str, list[LedPartition]] = {}
@@ -244,20 +246,25 @@ class ReplicaManager:
                 self.peers.flush()
 
     def _note_outdated(self, image: MetadataImage, topic: TopicImage, before: TopicImage | None) -> None:
-        """Find compacted logs that are older than their assignment. They are deleted, and then copied again.
+        """Find compacted logs that may have missed tombstones. They are deleted, and then copied again.
 
-        The other replicas kept no tombstones for this one meanwhile, so deleted keys would return with it.
+        No tombstones were kept for a log that is older than its assignment. And if the leader changes during a first
+        copy, the new one may have dropped the tombstones of values that the old one has sent.
         """
         earlier = () if before is None else before.partitions
         for index, state in enumerate(topic.partitions):
-            if self.node_id in state.adding and (index >= len(earlier) or self.node_id not in earlier[index].adding):
-                stored = self.directories.get(topic.name, index)
-                if stored is not None and stored.size and self._config_of(image, topic.name).compacted:
-                    self._outdated.add((topic.id, index))
+            is_added = self.node_id in state.adding
+            if is_added or (self._rebuilding and (topic.id, index) in self._rebuilding):
+                old = earlier[index] if index < len(earlier) else None
+                if old is None or old.leader != state.leader or (is_added and self.node_id not in old.adding):
+                    stored = self.directories.get(topic.name, index)
+                    if stored is not None and stored.size and self._config_of(image, topic.name).compacted:
+                        self._outdated.add((topic.id, index))
 
     def _delete_log_of(self, key: tuple[bytes, int], name: str) -> None:
         """Delete a partition's log, unless it belongs to a newer topic of the same name."""
         topic_id, index = key
+        self._rebuilding.discard(key)
         partition_log = self.directories.get(name, index)
         if partition_log is not None and partition_log.topic_id == topic_id:
             self.directories.delete_log(name, index)
@@ -314,6 +321,8 @@ class ReplicaManager:
         """Pass on what compaction, repairs and throttles need to know of a partition."""
         if self.peers is not None:
             self.peers.move_throttle.note((topic.id, index), state)
+        if self._rebuilding and self.node_id in state.isr:
+            self._rebuilding.discard((topic.id, index))
         partition_log = self.directories.get(topic.name, index)
         if partition_log is not None:
             partition_log.replica.set_under_replicated(len(state.isr) < len(state.replicas))
@@ -397,6 +406,8 @@ class ReplicaManager:
         partition_log = self._log_of(image, topic, index, state)
         if partition_log.offline:
             return
+        if not partition_log.size and self.node_id not in state.isr:
+            self._rebuilding.add(key)
         follower = self.followed[key] = Follower(
             partition_log,
             state.leader,
@@ -565,6 +576,8 @@ class ReplicaManager:
         for index in range(len(topic.partitions)):
             if self.peers is not None:
                 self.peers.move_throttle.note((topic.id, index), None)
+            self._rebuilding.discard((topic.id, index))
+            self._outdated.discard((topic.id, index))
             if self._removed_replicas.pop((topic.id, index), None) is not None:
                 self._delete_log_of((topic.id, index), topic.name)
             follower = self.followed.pop((topic.id, index), None)

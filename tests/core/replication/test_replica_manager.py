@@ -373,6 +373,21 @@ def test_a_compacted_log_from_an_earlier_assignment_is_copied_again(node, policy
     assert (topic.id, 0) in node.replicas.followed or now == {"leader": -1}
 
 
+@pytest.mark.parametrize("adding", [(NODE,), ()])
+@pytest.mark.parametrize(("leader", "is_kept"), [(8, False), (9, True)])
+def test_the_first_copy_of_a_compacted_log_comes_from_one_leader(node, adding, leader, is_kept):
+    image = with_topics(NewTopic("orders", 1))
+    topic, node.configs["orders"] = image.topics_by_name["orders"], LogConfig(cleanup_policy=("compact",))
+    state = topic.partitions[0]._replace(leader=9, replicas=(9, 8, NODE), isr=(9, 8), directories=(), adding=adding)
+    node.replicas.peers = MagicMock(config=ReplicationConfig(), now_ms=0)
+    node.apply(changed(image, "orders", state))
+    append(node.replicas.directories.get("orders", 0), [b"deleted later"])
+    node.rig.settle()
+    node.apply(changed(image, "orders", state._replace(leader=leader, leader_epoch=1)))
+    node.replicas.tick(REMOVED_REPLICA_RETENTION_MS)
+    assert node.replicas.directories.get("orders", 0).end_offset == is_kept
+
+
 def test_new_settings_reach_followers_too() -> None:
     simulation = Simulation(1)
     simulation.heal()
