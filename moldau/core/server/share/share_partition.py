@@ -352,13 +352,13 @@ class SharePartition:
         strategy, partition = self.records.settings.share_auto_offset_reset, self.partition
         if strategy == "latest":
             _, end_offset = partition.log.end_offset_for(joined_epoch, partition.leader_epoch)
-            return partition.high_watermark if end_offset == UNSET else min(end_offset, partition.high_watermark)
+            return self._readable_end() if end_offset == UNSET else min(end_offset, self._readable_end())
         duration_ms = reset_duration_ms(strategy)
         if duration_ms is None:
             return partition.log.start_offset
         since_ms = max(0, self._env.clock.wall_ms() - duration_ms)
         found = partition.log.offset_for_timestamp(since_ms, partition.high_watermark)
-        return partition.high_watermark if found is None else found[0]
+        return self._readable_end() if found is None else found[0]
 
     # Records that are not delivered again
 

@@ -15,7 +15,8 @@ def test_latest_skips_no_record_of_a_leader_that_came_after_the_first_member(joi
     append(log, [b"a", b"b"], 0)
     append(log, [b"c"], 2)
     share = SimpleNamespace(
-        partition=SimpleNamespace(log=log, leader_epoch=2, high_watermark=3),
+        partition=SimpleNamespace(log=log, leader_epoch=2),
+        _readable_end=lambda: 3,
         records=SimpleNamespace(settings=SimpleNamespace(share_auto_offset_reset="latest")),
     )
     assert SharePartition._initial_offset(share, joined_epoch) == start

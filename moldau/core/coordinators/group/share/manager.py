@@ -64,7 +64,7 @@ class ShareGroupManager:
         settings = self._world.share_config.of_group(image, draft.group_id)
         has_missed_response = request.epoch != draft.assignment_of(member_id).member_epoch
         heartbeats.update_member(draft, request, image)
-        if request.topics and settings.share_auto_offset_reset == "latest":
+        if request.topics:
             topic_state.mark_awaited(draft, image, request.topics)
         heartbeats.update_target(draft, image, settings.share_assignment_interval_ms, now.wall_ms)
         is_changed = heartbeats.reconcile(draft, member_id, image)
