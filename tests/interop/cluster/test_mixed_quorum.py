@@ -208,9 +208,11 @@ def test_apache_kafkas_controllers_join(tmp_path: Path) -> None:
 
 
 def without_original_orders(image: MetadataImage) -> MetadataImage:
-    """Only our snapshots keep the order that the replicas had before a reassignment."""
+    """Only our snapshots keep a partition's last reassignment, and the order that its replicas had before."""
     topics = [
-        topic._replace(partitions=tuple(partition._replace(original=()) for partition in topic.partitions))
+        topic._replace(
+            partitions=tuple(partition._replace(original=(), last_move=None) for partition in topic.partitions)
+        )
         for topic in image.topics_by_id.values()
     ]
     by_name, by_id = {topic.name: topic for topic in topics}, {topic.id: topic for topic in topics}
