@@ -47,6 +47,7 @@ log = logging.getLogger("moldau.metadata")
 
 BOOTSTRAP_FILE = "bootstrap.checkpoint"
 JOIN_PENDING_FILE = "join.pending"  # `moldau serve --join` writes it before the directory is formatted
+JOINED_FILE = "join.json"  # its name once the node has joined
 METADATA_DIRECTORY = partition_directory(CLUSTER_METADATA, 0)
 
 _START = SnapshotId(0, 0)

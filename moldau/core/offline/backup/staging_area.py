@@ -35,14 +35,14 @@ from moldau.core.log.file_names import (
 )
 from moldau.core.log.log_dirs.backup_snapshot import DirectorySnapshot, LogSnapshot
 from moldau.core.log.segments.indexes import OffsetIndex, TimeIndex
-from moldau.core.metadata.formatter import BOOTSTRAP_FILE, METADATA_DIRECTORY
+from moldau.core.metadata.formatter import BOOTSTRAP_FILE, JOINED_FILE, METADATA_DIRECTORY
 from moldau.core.quorum.quorum_state import FILE as VOTES_FILE
 
 _NAME = "moldau-backup"
 _OURS = re.compile(rf"{_NAME}-0\.[0-9a-f]{{32}}-delete")
 _METADATA_SNAPSHOT = ".checkpoint"  # follows the 20-digit offset and the epoch
 _INDEXES = {INDEX_SUFFIX: (OffsetIndex, 0), TIME_INDEX_SUFFIX: (TimeIndex, 1)}  # with the field that holds the offset
-_BESIDE_PARTITIONS = (META_FILE, BOOTSTRAP_FILE, CLEANER_OFFSETS_FILE)
+_BESIDE_PARTITIONS = (META_FILE, BOOTSTRAP_FILE, JOINED_FILE, CLEANER_OFFSETS_FILE)
 _BESIDE_SEGMENTS = (EPOCHS_FILE, PARTITION_FILE, VOTES_FILE)
 
 

@@ -17,9 +17,7 @@ from moldau.core.base.errors import ConfigError, CorruptData, StorageError
 from moldau.core.base.files import Files
 from moldau.core.log.file_names import LOCK_FILE, META_FILE, parse_partition_directory
 from moldau.core.log.recovery.checkpoint_files import decode_meta_properties, encode_meta_properties
-from moldau.core.metadata.formatter import JOIN_PENDING_FILE, METADATA_DIRECTORY
-
-JOINED_FILE = "join.json"
+from moldau.core.metadata.formatter import JOIN_PENDING_FILE, JOINED_FILE, METADATA_DIRECTORY
 
 
 class NodeIdTaken(ConfigError):
@@ -43,8 +41,9 @@ def read_proposal(files: Files, directory: str) -> JoinState | None:
     state = _read(files, f"{directory}/{JOIN_PENDING_FILE}")
     if state is None and files.exists(f"{directory}/{META_FILE}"):
         raise ConfigError(
-            f"{directory} belongs to a node that was not added with --join: start it with its own settings, or join "
-            "with an empty directory"
+            f"{directory} belongs to a node that was not added with --join, or its {JOINED_FILE} is lost. Start it "
+            "with its own settings, or join with an empty directory. A node that had joined also needs the settings "
+            "that it took over from the others: with a shorter retention, it deletes records"
         )
     return state
 

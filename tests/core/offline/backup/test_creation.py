@@ -42,6 +42,13 @@ def test_all_directories_of_a_running_broker_are_taken(tmp_path: Path) -> None:
     )
 
 
+def test_the_backup_of_a_running_node_has_the_settings_that_it_joined_with(tmp_path: Path) -> None:
+    with controlled(tmp_path / "data"):
+        (tmp_path / "data" / "join.json").write_text("{}")
+        back_up([f"{tmp_path}/data"], FolderTarget(f"{tmp_path}/backup"))
+    assert (tmp_path / "backup" / "join.json").read_text() == "{}"
+
+
 def test_a_stopped_broker_is_copied_as_it_is(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path / "data"):
         pass
