@@ -23,23 +23,25 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR
 @click.option(
     "--from", "topic", metavar="TOPIC", help="The dead-letter topic.  [default: the one in the group's config]"
 )
+@click.option("--overwrite", is_flag=True, help="Also write to compacted topics, where a job replaces newer values.")
 @click.option("--dry-run", is_flag=True, help="Show what would be queued and change nothing.")
 @connection_options
 @output_option
-def retry(connection: Connection, output: str, name: str, topic: str | None, dry_run: bool) -> None:
+def retry(connection: Connection, output: str, name: str, topic: str | None, overwrite: bool, dry_run: bool) -> None:
     """Queue the jobs of a share group's dead letters again.
 
-    Each job is appended to the topic and partition that it came from, without the __dlq.errors.* headers. So every
+    Each job is appended to the topic and partition that it came from, with the headers that it had. So every
     other group that reads this topic gets the job again too. Dead letters of other groups are skipped.
 
     If a dead letter has no copy of its job, the original is read, and must match the dead letter's checksum. A job of
     an aborted transaction is never queued. A job that cannot be recovered is reported once, and the exit code is 1. So
     are dead letters that were deleted since the last run. A job that cannot be written, even compressed, or whose
-    transaction is still open, stops the command, and the next run continues with it.
+    transaction is still open, stops the command, and the next run continues with it. So does a job of a compacted
+    topic, unless you pass --overwrite: it would replace any newer value or tombstone of its key.
 
     The consumer group NAME-moldau-retry stores the progress after the jobs are written. A job can be queued twice after
     a crash, by two runs at once, or if that group's offsets have expired. The command needs READ on that group and on
-    the dead-letter topic, and READ and WRITE on the jobs' topics.
+    the dead-letter topic, and READ and WRITE on the jobs' topics. Jobs with a key also need DESCRIBE_CONFIGS there.
 
     \b
     Example:
@@ -48,7 +50,7 @@ def retry(connection: Connection, output: str, name: str, topic: str | None, dry
     prefix = _tenant_prefix(connection, name)
     topic = topic or prefix + _dead_letter_topic(connection, name)
     results: list[RetryResult] = []
-    retrier = DeadLetterRetry(connection, name, prefix, _warn, dry_run=dry_run)
+    retrier = DeadLetterRetry(connection, name, prefix, _warn, dry_run=dry_run, overwrite=overwrite)
     try:
         with retrier, closing(retrier.run(topic)) as run:
             for result in run:

@@ -29,6 +29,7 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR
 PROGRESS_SUFFIX = "-moldau-retry"
 
 _HEADER_PREFIX = "__dlq.errors."
+_ORIGINAL_PREFIX = _HEADER_PREFIX + "original."  # in a copy, it replaces that prefix in the job's own headers
 _COMMIT_EVERY = 100  # dead letters
 _POLL_S = 0.2
 _FETCH_BYTES = 16 << 10  # a broker returns a larger batch whole
@@ -59,10 +60,20 @@ class RetryResult(NamedTuple):
 
 
 class DeadLetterRetry(ExitStack):
-    """One run. `prefix` is that of the group's tenant, if an operator runs it: headers have the tenant's own names."""
+    """One run. `prefix` is that of the group's tenant, if an operator runs it: headers have the tenant's own names.
+
+    `overwrite` allows jobs to be written to compacted topics.
+    """
 
     def __init__(
-        self, connection: Connection, group: str, prefix: str, warn: Callable[[str], None], *, dry_run: bool
+        self,
+        connection: Connection,
+        group: str,
+        prefix: str,
+        warn: Callable[[str], None],
+        *,
+        dry_run: bool,
+        overwrite: bool,
     ) -> None:
         super().__init__()
         self.skipped = 0  # records that are not dead letters of this group
@@ -74,6 +85,8 @@ class DeadLetterRetry(ExitStack):
         self._progress_group = group + PROGRESS_SUFFIX
         self._prefix = prefix
         self._dry_run = dry_run
+        self._overwrite = overwrite
+        self._uncompacted: set[str] = set()
         self._topics: dict[str, TopicDescription | None] = {}
         self._originals: dict[bool, OriginalRecords] = {}  # by whether they read committed records only
         self._producers: dict[int, Producer] = {}  # by index in _COMPRESSIONS
@@ -162,9 +175,25 @@ class DeadLetterRetry(ExitStack):
             job = self._job(letter, context, key, offset)
         except Unrecoverable as error:
             return RetryResult(place, source, str(error))
+        if job.key is not None and not self._overwrite:
+            self._require_uncompacted(letter, key[0])
         if not self._dry_run and (failure := self._write(key, job)):
             raise self._stop(letter, f"cannot be written to {key[0]}-{key[1]}: {failure}")
         return RetryResult(place, source)
+
+    def _require_uncompacted(self, letter: Message, topic: str) -> None:
+        """A search for a newer record of the key would not be enough: one can arrive just before the job is written."""
+        if topic in self._uncompacted:
+            return
+        risk = "would replace any newer value or tombstone of its key"
+        try:
+            configs = {config.name: config.value for config in self._cluster.topic_configs(topic)}
+        except (MoldauError, KafkaException) as error:
+            reason = f"{risk} if {topic} is compacted, and its config cannot be read: {error_text(error)}"
+            raise self._stop(letter, f"{reason}. --overwrite queues it without this check") from error
+        if "compact" in (configs.get("cleanup.policy") or ""):
+            raise self._stop(letter, f"{risk}, because {topic} is compacted. --overwrite queues such jobs anyway")
+        self._uncompacted.add(topic)
 
     def _stop(self, letter: Message, reason: str) -> MoldauError:
         topic, partition, offset = letter.topic(), letter.partition(), letter.offset() or 0
@@ -208,13 +237,12 @@ class DeadLetterRetry(ExitStack):
         if not was_open and (copy.key is not None or copy.value is not None or copy.headers):
             return copy
         try:
-            original = self._original_records(read_committed=was_open).find(key, offset, context.get("checksum", ""))
+            return self._original_records(read_committed=was_open).find(key, offset, context.get("checksum", ""))
         except Unrecoverable as error:
             need = "it failed during its transaction" if was_open else "it has no copy"
             raise Unrecoverable(f"{need}, and {error}") from error
         except MoldauError as error:
             raise self._stop(letter, f"cannot be read from {key[0]}-{key[1]}: {error}") from error
-        return original._replace(headers=_own_headers(original.headers))
 
     def _original_records(self, *, read_committed: bool) -> OriginalRecords:
         if read_committed not in self._originals:
@@ -306,4 +334,11 @@ def _source(prefix: str, context: Mapping[str, str]) -> tuple[PartitionKey, int]
 
 
 def _own_headers(headers: Headers) -> Headers:
-    return [(name, value) for name, value in headers if not name.startswith(_HEADER_PREFIX)]
+    """The headers that the job of a dead letter had."""
+    own = []
+    for name, value in headers:
+        if name.startswith(_ORIGINAL_PREFIX):
+            own.append((_HEADER_PREFIX + name.removeprefix(_ORIGINAL_PREFIX), value))
+        elif not name.startswith(_HEADER_PREFIX):
+            own.append((name, value))
+    return own

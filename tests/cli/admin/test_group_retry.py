@@ -103,6 +103,36 @@ def test_jobs_return_once_to_their_topic_and_partition(moldau, queue, copy):
     assert records(moldau, queue.topic.name) == ["2:job-0:", "2:job-1:"] * 2
 
 
+@pytest.mark.parametrize("copy", ["true", "false"])
+@pytest.mark.parametrize("value", [b"job", None])
+def test_a_job_that_is_a_dead_letter_itself_keeps_its_headers(moldau, queue, copy, value):
+    queue.configure({COPY: copy})
+    headers = {
+        **letter_headers("first", "mail"),
+        "__dlq.errors.original.group": "x",
+        "__dlq.errors.transaction": "open",
+    }
+    write(moldau, queue.topic.name, value, headers)
+    reject(queue, 0)
+    moldau(f"group retry {queue.group}")
+    failed, retried = records(moldau, queue.topic.name)
+    assert retried == failed
+
+
+@pytest.mark.parametrize("policy", ["compact", "compact,delete", "delete"])
+def test_a_job_replaces_a_newer_value_of_its_key_only_on_request(moldau, queue, policy):
+    moldau(f"topic alter {queue.topic.name} --set cleanup.policy={policy}")
+    batch = build_batch([Record(0, 1, b"ann", b"old"), Record(1, 1, b"ann", b"new")])
+    assert produce(queue.wire, queue.topic, batch).error_code == 0
+    reject(queue, 0)
+    if policy != "delete":
+        for option in ("--dry-run", ""):
+            assert "is compacted. --overwrite" in moldau(f"group retry {queue.group} {option}", Exit.ERROR)
+        assert records(moldau, queue.topic.name, "%v")[-1] == "new"
+    moldau(f"group retry {queue.group} {'' if policy == 'delete' else '--overwrite'}")
+    assert records(moldau, queue.topic.name, "%v")[-1] == "old"
+
+
 def test_jobs_that_cannot_be_recovered_are_reported_and_not_queued(moldau, queue):
     queue.produce(1, 1)
     reject(queue, 1)

@@ -4,7 +4,8 @@ A record is archived only after its dead letter is committed. So a crash can wri
 one. While the topic cannot be written, the records stay in flight, and the partition stops at its limit of locks.
 
 `moldau group retry` needs three headers that the KIP does not have: `topic.id`, the record's `checksum`, and
-`transaction` if that was aborted or is still open.
+`transaction` if that was aborted or is still open. A record may be a dead letter itself: in its copy, its own
+`__dlq.errors.NAME` headers become `__dlq.errors.original.NAME`.
 """
 
 from __future__ import annotations
@@ -32,6 +33,7 @@ from moldau.core.server.share.dead_letter_topics import DeadLetterTopics, Destin
 log = logging.getLogger("moldau.groups")
 
 HEADER_PREFIX = "__dlq.errors."
+ORIGINAL_PREFIX = HEADER_PREFIX + "original."
 REJECTED = "Offset rejected by client."
 EXHAUSTED = "Offset delivery count exceeded the threshold."
 # Why a dead letter has no copy of its record.
@@ -201,7 +203,7 @@ class DeadLetterQueue:
         if original.transaction:
             context["transaction"] = original.transaction
         _, _, key, value, own_headers = copy or Record(0, 0, None, None)
-        headers = [header for header in own_headers if not header[0].startswith(HEADER_PREFIX)]
+        headers = [(_name_in_copy(name), content) for name, content in own_headers]
         headers += [(HEADER_PREFIX + name, str(text).encode()) for name, text in context.items()]
         return Record(offset, self._topics.clock.wall_ms(), key, value, headers)
 
@@ -226,6 +228,10 @@ class DeadLetterQueue:
             log.error(
                 "share group %r, %s-%d: %s", self._key.group_id, self._partition.topic, self._key.partition, problem
             )
+
+
+def _name_in_copy(header: str) -> str:
+    return ORIGINAL_PREFIX + header.removeprefix(HEADER_PREFIX) if header.startswith(HEADER_PREFIX) else header
 
 
 def _first(failed: list[FailedRecords]) -> list[FailedRecords]:

@@ -86,7 +86,7 @@ def test_a_rejection_is_confirmed_after_its_dead_letter_is_stored(queue, copy):
     (letter,) = letters(queue)
     assert (letter.key, letter.value) == ((b"k", b"v") if copy else (None, None))
     assert letter.headers == [
-        *(own if copy else []),
+        *([*own, ("__dlq.errors.original.offset", b"9")] if copy else []),
         ("__dlq.errors.topic", queue.topic.name.encode()),
         ("__dlq.errors.partition", b"0"),
         ("__dlq.errors.offset", b"1"),
