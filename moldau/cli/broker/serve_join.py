@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import fnmatch
 import os
 import socket
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Set
 from contextlib import suppress
 from pathlib import Path
 
@@ -25,14 +26,17 @@ from moldau.client.net.broker_connection import try_login
 from moldau.core.base.errors import ConfigError, KafkaError
 from moldau.core.base.files import OsFiles
 from moldau.core.base.properties import parse_properties
+from moldau.core.log.file_names import META_FILE
 from moldau.core.server.cluster import join_security, join_state
-from moldau.core.server.cluster.join_settings import next_node_id, settings_to_join
+from moldau.core.server.cluster.join_settings import ExistingCluster, next_node_id, settings_to_join
 from moldau.core.server.cluster.join_state import JoinState
 from moldau.core.server.config.broker_config import BROKER, WILDCARDS
 from moldau.core.server.config.cluster_config import parse_address
 from moldau.core.server.config.shared_settings import agreed, compare, differences, is_set, is_shared
 
 Address = tuple[str, int]
+
+MARKER_DIRECTORY = "moldau.auto.format.marker.dir"
 
 
 def join_connection(bootstrap: str, profile: str | None, command_config: str | None) -> Connection:
@@ -104,6 +108,7 @@ class JoiningNode:
 
     def _derive(self) -> JoinState:
         earlier = join_state.read_proposal(self._files, self._directory)
+        self._check_format_markers()
         self._connection.check()
         found = nodes(self._connection)
         cluster = existing_cluster(found)._replace(former_max_id=former_max_id(self._connection))
@@ -114,6 +119,7 @@ class JoiningNode:
             node_id = earlier_id
             cluster = cluster._replace(brokers={id: at for id, at in cluster.brokers.items() if id != node_id})
         voter = self._advertised().get(found.listener.upper())
+        cluster = self._without_replaced_node(cluster, found.away - self._taken, voter)
         controller = "" if voter is None else f"{f'[{voter[0]}]' if ':' in voter[0] else voter[0]}:{voter[1]}"
         settings = settings_to_join(cluster, int(self._own.get("node.id", node_id)), controller)
         security = join_security.for_node(security_of_cluster(self._connection, found), self._own)
@@ -127,6 +133,40 @@ class JoiningNode:
         state = JoinState({**settings, **self._shared_settings(found), **security.settings}, security.secrets)
         self._check_login(found, state)
         return state
+
+    def _check_format_markers(self) -> None:
+        """The id of a joined node is on its disk. If that is not mounted, any marker may be this node's."""
+        folder = self._own.get(MARKER_DIRECTORY)
+        if not folder or not self._files.exists(folder) or self._files.exists(f"{self._directory}/{META_FILE}"):
+            return
+        names = fnmatch.filter(self._files.list(folder), f"node-{self._own.get('node.id', '*')}")
+        if markers := [os.path.abspath(f"{folder}/{name}") for name in sorted(names)]:
+            raise CliError(
+                f"{self._directory} is empty: is its disk mounted? This node had data",
+                hint=f"if its disk was replaced, remove {', '.join(markers)} and start it again; a new node needs a "
+                f"{MARKER_DIRECTORY} of its own",
+            )
+
+    def _without_replaced_node(
+        self, cluster: ExistingCluster, stopped: Set[int], voter: Address | None
+    ) -> ExistingCluster:
+        """A stopped node with this node's address has lost its disk. Only an explicit node.id takes its place."""
+        addresses = self._advertised().values()
+        former = sorted(id for id, address in cluster.brokers.items() if id in stopped and address in addresses)
+        if former and "node.id" not in self._own:
+            raise CliError(
+                f"node {former[-1]} has this address, but {self._directory} lacks its data: is its disk mounted?",
+                hint=f"if the disk is lost, add -X node.id={former[-1]}: the node then copies what other replicas have",
+            )
+        if not former or (node_id := int(self._own["node.id"])) not in former:
+            return cluster
+        self._warn(
+            f"node {node_id} starts with an empty disk: partitions without another replica have lost their records"
+        )
+        return cluster._replace(
+            brokers={id: at for id, at in cluster.brokers.items() if id != node_id},
+            controllers={id: at for id, at in cluster.controllers.items() if (id, at) != (node_id, voter)},
+        )
 
     def _shared_settings(self, found: ClusterNodes) -> dict[str, str]:
         """The settings on which the running brokers agree. Where they differ, the user must choose."""

@@ -114,3 +114,34 @@ def test_a_voter_does_not_join_without_the_settings_of_a_controller(tmp_path: Pa
 def test_a_missing_rack_is_reported_if_the_cluster_has_racks(tmp_path: Path, capsys, own: dict[str, str]) -> None:
     join(tmp_path, replace(KNOWN, racks=frozenset("ab")), own=own)
     assert ("racks (a, b): set broker.rack" in capsys.readouterr().out) == (not own)
+
+
+def test_a_format_marker_stops_a_node_whose_disk_is_not_mounted(tmp_path: Path) -> None:
+    own = {"moldau.auto.format.marker.dir": str(tmp_path / "markers")}
+    join(tmp_path / "mounted", own=own)
+    format_as(tmp_path / "mounted", 2)
+    (tmp_path / "markers").mkdir()
+    (tmp_path / "markers" / "node-2").touch()
+    join(tmp_path / "mounted", own=own)
+    with pytest.raises(CliError, match="is its disk mounted"):
+        join(tmp_path / "empty", own=own)
+    assert not (tmp_path / "empty").exists()
+    assert join(tmp_path / "empty", own={**own, "node.id": "3"})["node.id"] == "3"
+
+
+def test_a_voter_with_a_new_disk_returns_only_with_its_id_and_address(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(serve_join, "controller_settings_problem", lambda _: None)
+    running = replace(
+        KNOWN,
+        levels={"kraft.version": 1},
+        brokers={**KNOWN.brokers, 2: ("d", 9092)},
+        controllers={**KNOWN.controllers, 2: ("d", 9093)},
+    )
+    stopped, listeners = replace(running, away=frozenset({2})), "PLAINTEXT://d:9092,CONTROLLER://d:9093"
+    with pytest.raises(CliError, match="node 2 has this address"):
+        join(tmp_path, stopped, listeners)
+    for cluster, given in [(running, listeners), (stopped, "PLAINTEXT://d:9092"), (stopped, "PLAINTEXT://e:9092")]:
+        with pytest.raises(ConfigError, match="already has a node 2"):
+            join(tmp_path, cluster, given, own={"node.id": "2"})
+    settings = join(tmp_path, stopped, listeners, own={"node.id": "2"})
+    assert (settings["node.id"], settings["controller.quorum.bootstrap.servers"]) == ("2", "a:9093,d:9093")
