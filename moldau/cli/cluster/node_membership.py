@@ -20,8 +20,9 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.configs import (
     alter_broker_configs,
     alter_default_list,
+    broker_config_sources,
+    comparable_configs,
     describe_broker_configs,
-    static_broker_configs,
 )
 from moldau.client.admin.propagation import read_until
 from moldau.client.admin.quorum import (
@@ -145,18 +146,31 @@ def _listed_ids(connection: Connection, *names: str) -> list[int]:
 
 
 def shared_settings_of_cluster(connection: Connection, found: ClusterNodes) -> dict[str, NodesByValue]:
-    """The running brokers' static settings that are not about one machine. Raises CliError if one cannot be read."""
-    from moldau.core.server.config.shared_settings import compare
+    """The running brokers' static settings that are not about one machine, and the dynamic ones that differ.
 
-    static = {}
+    Raises CliError if one cannot be read, and ConfigError if a new node would lack a dynamic value of all brokers.
+    """
+    from moldau.core.server.config.shared_settings import agreed, compare
+
+    sources = {}
     with BrokerPool(connection) as brokers:
         for node in sorted(found.brokers.keys() - found.away):
             try:
-                static[node] = static_broker_configs(brokers, node)
+                sources[node] = broker_config_sources(brokers, node)
             except MoldauError as error:
                 hint = "the node must be reachable, and this needs the right DescribeConfigs on the cluster"
                 raise CliError(f"the settings of node {node} cannot be read: {error_text(error)}", hint=hint) from None
-    return compare(static)
+    effective = compare(comparable_configs(sources))
+    for static, default, own in sources.values():
+        inherited = agreed(compare({0: {**static, **default}}))
+        for name, value in agreed(effective).items():
+            if name in own and inherited.get(name) != value:  # it may be temporary, so the new node must not store it
+                raise ConfigError(
+                    f"all brokers use {name}={value}, but a new one would not get a value from `moldau cluster alter "
+                    f"ID`: reset it, or run `moldau cluster alter --default --set {name}={value}`"
+                )
+    different = {name: values for name, values in effective.items() if len(values) > 1}
+    return compare({node: configs.static for node, configs in sources.items()}) | different
 
 
 def controller_settings_problem(found: ClusterNodes) -> str | None:

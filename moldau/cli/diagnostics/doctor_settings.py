@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 
 from moldau.cli.diagnostics.doctor_findings import CheckResult, CheckStatus
-from moldau.client.admin.configs import static_broker_configs
+from moldau.client.admin.configs import broker_config_sources, comparable_configs
 from moldau.client.admin.quorum import quorum
 from moldau.client.config import Connection
 from moldau.client.diagnostics.connectivity import PROBE_TIMEOUT_S
@@ -14,7 +14,10 @@ from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import MoldauError
 
 CHECK = "settings"
-HINT = "the result depends on the node that handles a request: give all nodes the same value, and restart them"
+HINT = (
+    "the result depends on the node that handles a request: give all nodes the same value, and restart them; "
+    "`moldau cluster alter ID --reset NAME` removes a broker's dynamic value"
+)
 
 
 def static_settings(connection: Connection, node_ids: Collection[int]) -> Iterator[CheckResult]:
@@ -24,7 +27,7 @@ def static_settings(connection: Connection, node_ids: Collection[int]) -> Iterat
     quick = connection.with_timeout_at_most(PROBE_TIMEOUT_S)
     try:
         with BrokerPool(quick) as brokers:
-            static = {node: static_broker_configs(brokers, node) for node in node_ids}
+            static = comparable_configs({node: broker_config_sources(brokers, node) for node in node_ids})
     except (MoldauError, OSError) as error:
         yield CheckResult(CHECK, CheckStatus.SKIPPED, str(error))
         return

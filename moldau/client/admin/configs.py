@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Mapping
+from typing import NamedTuple
 
 from moldau.client.errors import NotFound, raise_for_error
 from moldau.client.model import ConfigDescription
@@ -24,11 +26,11 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
 
 TOPIC_RESOURCE, BROKER_RESOURCE, GROUP_RESOURCE = 2, 4, 32
 _SET, _DELETE, _APPEND, _SUBTRACT = range(4)
-TOPIC_SOURCE, STATIC_SOURCE, GROUP_SOURCE = 1, 4, 8
+TOPIC_SOURCE, BROKER_SOURCE, BROKER_DEFAULT_SOURCE, STATIC_SOURCE, GROUP_SOURCE = 1, 2, 3, 4, 8
 _SOURCES = {
     TOPIC_SOURCE: "DYNAMIC_TOPIC_CONFIG",
-    2: "DYNAMIC_BROKER_CONFIG",
-    3: "DYNAMIC_DEFAULT_BROKER_CONFIG",
+    BROKER_SOURCE: "DYNAMIC_BROKER_CONFIG",
+    BROKER_DEFAULT_SOURCE: "DYNAMIC_DEFAULT_BROKER_CONFIG",
     STATIC_SOURCE: "STATIC_BROKER_CONFIG",
     5: "DEFAULT_CONFIG",
     6: "DYNAMIC_BROKER_LOGGER_CONFIG",
@@ -75,17 +77,34 @@ def describe_broker_configs(
     return config_descriptions(result)
 
 
-def static_broker_configs(brokers: BrokerPool, node_id: int) -> dict[str, str]:
-    """The settings that a broker was started with, also those that a dynamic config overrides. Omits secrets."""
+class BrokerConfigSources(NamedTuple):
+    """A broker's configs by source, lowest precedence first. `default` and `own` are dynamic."""
+
+    static: Mapping[str, str]
+    default: Mapping[str, str]
+    own: Mapping[str, str]
+
+
+def broker_config_sources(brokers: BrokerPool, node_id: int) -> BrokerConfigSources:
+    """The configs that are set for a broker, also those that another source overrides. Omits secrets."""
     link, resource = _broker_resource(brokers, node_id)
     request = DescribeConfigsRequest([DescribeConfigsResource(BROKER_RESOURCE, resource, None)], include_synonyms=True)
     (result,) = link.ask(request, DescribeConfigsResponse).results
     raise_for_error(result.error_code, result.error_message)
+    by_source: defaultdict[int, dict[str, str]] = defaultdict(dict)
+    for config in result.configs:
+        for synonym in config.synonyms:
+            if synonym.value is not None:
+                by_source[synonym.source][synonym.name] = synonym.value
+    return BrokerConfigSources(by_source[STATIC_SOURCE], by_source[BROKER_DEFAULT_SOURCE], by_source[BROKER_SOURCE])
+
+
+def comparable_configs(sources: Mapping[int, BrokerConfigSources]) -> dict[int, dict[str, str]]:
+    """The static configs by node id, but the effective value of each config that some broker has changed for itself."""
+    changed = {name for configs in sources.values() for name in configs.own}
     return {
-        synonym.name: synonym.value
-        for config in result.configs
-        for synonym in config.synonyms
-        if synonym.source == STATIC_SOURCE and synonym.value is not None
+        node: {**static, **{name: default[name] for name in changed & default.keys()}, **own}
+        for node, (static, default, own) in sources.items()
     }
 
 

@@ -29,6 +29,7 @@ from moldau.core.server.config.broker_config import BROKER, CONTROLLER, Listener
 from moldau.core.server.config.cluster_config import inter_broker_listener
 from moldau.core.server.config.dynamic_config import DynamicBrokerConfig
 from moldau.core.server.config.node_config import NodeConfig, options
+from moldau.core.server.config.sasl_config import described_listener_options
 from moldau.core.server.config.tls_config import dynamic_tls_options
 from moldau.core.server.monitoring.diagnostics import process_diagnostics
 from moldau.core.server.monitoring.status_log import BrokerStatus, StatusLog
@@ -85,7 +86,7 @@ class BrokerServer:
         env, config = self.env, self.configs.broker
         formatter = create_formatter(config, env.files, env.clock, env.random)
         self.directories, identity = open_directories(config, formatter, env.log_directory)
-        known = {**options(), **dynamic_tls_options(self.configs.tls)}
+        known = {**options(), **described_listener_options(self.configs.given), **dynamic_tls_options(self.configs.tls)}
         view = ConfigView(config.node_id, known, self.configs.given, kafka_keys.DYNAMIC)
         self.live = DynamicBrokerConfig(self.configs, view)
         self.live.on_change.append(self._settings_changed)

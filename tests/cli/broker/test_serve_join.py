@@ -11,12 +11,13 @@ import pytest
 from moldau.cli.broker import serve_join
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.main import run
-from moldau.client.admin.quorum import ClusterNodes
+from moldau.client.admin.quorum import ClusterNodes, nodes
 from moldau.client.config import Connection
 from moldau.core.base.errors import ConfigError, StorageError
 from moldau.core.log.recovery.checkpoint_files import MetaProperties, decode_meta_properties, encode_meta_properties
 from moldau.core.server.cluster.join_security import JoinSecurity
-from moldau.core.server.config.shared_settings import compare
+from moldau.core.server.config.shared_settings import agreed, compare
+from tests.support.brokers.in_process import InProcessBroker
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 KNOWN = ClusterNodes(CLUSTER_ID, {}, {1: ("a", 9092)}, frozenset(), {1: ("a", 9093)}, "CONTROLLER")
@@ -145,3 +146,31 @@ def test_a_voter_with_a_new_disk_returns_only_with_its_id_and_address(tmp_path: 
             join(tmp_path, cluster, given, own={"node.id": "2"})
     settings = join(tmp_path, stopped, listeners, own={"node.id": "2"})
     assert (settings["node.id"], settings["controller.quorum.bootstrap.servers"]) == ("2", "a:9093,d:9093")
+
+
+def test_a_brokers_dynamic_config_stops_a_join_until_it_is_the_default(tmp_path: Path) -> None:
+    with InProcessBroker(tmp_path) as broker:
+        connection = Connection.build(f"127.0.0.1:{broker.port}", "")
+
+        def shared_after(*change: str) -> dict[str, str]:
+            assert run(["cluster", "alter", *change, "-b", connection.bootstrap]) == Exit.OK
+            return agreed(serve_join.shared_settings_of_cluster(connection, nodes(connection)))
+
+        for target, value in [("1", -1), ("--default", 1000)]:
+            with pytest.raises(ConfigError, match=r"--default --set log\.retention\.ms=-1"):
+                shared_after(target, "--set", f"log.retention.ms={value}")
+        assert "log.retention.ms" not in shared_after("--default", "--set", "log.retention.ms=-1")
+
+
+def test_the_security_settings_of_a_listener_are_taken_over_without_their_secrets(tmp_path: Path) -> None:
+    visible = {
+        "listener.name.tls.ssl.principal.mapping.rules": "RULE:^CN=(.*),OU=prod$/$1/",
+        "listener.name.sso.sasl.oauthbearer.expected.issuer": "prod",
+        "listener.name.sso.oauthbearer.connections.max.reauth.ms": "60000",
+    }
+    needed = ["listener.name.sso.oauthbearer.sasl.jaas.config", "listener.name.tls.ssl.key.password"]
+    secrets = dict.fromkeys([*needed, "listener.name.sso.scram-sha-256.sasl.jaas.config"], "secret")
+    with InProcessBroker(tmp_path, {**visible, **secrets}) as broker:
+        connection = Connection.build(f"127.0.0.1:{broker.port}", "")
+        security = serve_join.security_of_cluster(connection, nodes(connection))
+    assert (security.settings, security.secrets) == (visible, needed)

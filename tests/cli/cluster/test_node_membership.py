@@ -13,6 +13,7 @@ from moldau.cli.cluster import node_membership as commands
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.client.admin import quorum as admin_quorum
+from moldau.client.admin.configs import BrokerConfigSources
 from moldau.client.admin.quorum import ClusterNodes, QuorumInfo, QuorumNodeInfo
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
@@ -44,7 +45,9 @@ class Rig:
         monkeypatch.setattr(commands, "_announce_departure", lambda _, id: self.asked.append(("tell", id)))
         monkeypatch.setattr(commands, "alter_default_list", lambda *_, is_listed: None)
         monkeypatch.setattr(commands, "describe_broker_configs", lambda *_: [])
-        monkeypatch.setattr(commands, "static_broker_configs", lambda *_: {"num.partitions": "2"})
+        monkeypatch.setattr(
+            commands, "broker_config_sources", lambda *_: BrokerConfigSources({"num.partitions": "2"}, {}, {})
+        )
         monkeypatch.setattr(commands, "remove_voter", lambda _, *who: self.asked.append(("take vote", *who)))
         monkeypatch.setattr(commands, "unregister_broker", lambda _, id: self.asked.append(("forget", id)))
         monkeypatch.setattr(commands, "quorum", lambda _: self.quorum())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from moldau.cli.diagnostics.doctor_findings import CheckStatus
 from moldau.cli.diagnostics.doctor_settings import controllers_without_vote, settings_results
+from moldau.client.admin.configs import BrokerConfigSources, comparable_configs
 
 
 def test_only_settings_that_are_not_about_one_machine_must_agree() -> None:
@@ -17,3 +18,10 @@ def test_a_controller_that_does_not_vote_is_reported() -> None:
     both = {"process.roles": "broker,controller"}
     (found,) = controllers_without_vote({1: both, 2: both, 3: {"process.roles": "broker"}}, {1})
     assert "node 2 has the controller role, but is not a voter" in found.row().values()
+
+
+def test_a_brokers_dynamic_value_is_compared_with_the_effective_value_of_the_others() -> None:
+    forever = {"log.retention.ms": "-1"}
+    for default, status in [({}, CheckStatus.WARN), (forever, CheckStatus.OK)]:
+        sources = {1: BrokerConfigSources({}, default, forever), 2: BrokerConfigSources({}, default, {})}
+        assert [result.status for result in settings_results(comparable_configs(sources))] == [status]

@@ -11,7 +11,7 @@ import pytest
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.client.admin.admin_client import Admin
-from moldau.client.admin.configs import static_broker_configs
+from moldau.client.admin.configs import broker_config_sources
 from moldau.client.admin.quorum import nodes, quorum
 from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
@@ -184,7 +184,7 @@ def test_a_node_takes_over_the_clusters_settings_and_keeps_them(
     shared = {"log.retention.ms": "-1", "auto.create.topics.enable": "false"}
     first = first_node(tmp_path / "a", stack, **shared, **{"broker.rack": "a", "num.partitions": "2"})
     connection = Connection.build(first.bootstrap, "")
-    hidden = ["cluster", "alter", "1", "--set", "log.retention.ms=5000000", "-b", first.bootstrap]
+    hidden = ["cluster", "alter", "--default", "--set", "log.retention.ms=5000000", "-b", first.bootstrap]
     assert run(hidden) == Exit.OK
     node = Node(tmp_path / "b", "--join", first.bootstrap, "-X", "num.partitions=4")
     stack.callback(node.kill)
@@ -193,7 +193,7 @@ def test_a_node_takes_over_the_clusters_settings_and_keeps_them(
     assert "override the cluster's num.partitions=2" in node.log_path.read_text()
     node.restart()
     with BrokerPool(connection) as brokers:
-        static = static_broker_configs(brokers, 2)
+        static = broker_config_sources(brokers, 2).static
     assert static.items() >= {**shared, "num.partitions": "4"}.items()
     assert "broker.rack" not in static
     run(["doctor", "-b", first.bootstrap])

@@ -15,6 +15,7 @@ PROTOCOL_MAP = "listener.security.protocol.map"
 AUDIT_DIRECTORY = "moldau.audit.dir"
 _MODULES = "org.apache.kafka.common.security"
 _KEY_STORE = re.compile(r"(^|\.)ssl\.(keystore\.|key\.password$)")
+_PASSWORD_LOGIN = re.compile(r"\.(plain|scram-sha-\d+)\.sasl\.jaas\.config$")  # see `_login_settings`
 _PREFIXES = (
     *("ssl.", "sasl.", "principal.builder.", "delegation.token.", LISTENER_PREFIX),
     *("moldau.ssl.", "moldau.sasl.", "moldau.oauthbearer."),
@@ -42,9 +43,10 @@ def security_to_join(configured: Mapping[str, str | None], controller_listener: 
     settings = {name: value for name, value in sorted(security.items()) if value is not None}
     listeners = [name for name in _listener_names(configured.get("listeners")) if name != controller_listener.upper()]
     logins = _login_settings(settings, listeners, controller_listener.upper())
+    hidden = [name for name in security.keys() - settings.keys() if not _PASSWORD_LOGIN.search(name)]
     return JoinSecurity(
         settings,
-        sorted({*(security.keys() - settings.keys()), *logins}),
+        sorted({*hidden, *logins}),
         listeners,
         bool(configured.get(AUDIT_DIRECTORY)),
     )
@@ -114,7 +116,7 @@ def _listener_names(listeners: str | None) -> list[str]:
 
 
 def _login_settings(settings: Mapping[str, str], listeners: list[str], controller: str) -> list[str]:
-    """The JAAS settings with PLAIN's users, and with the node's own login. Brokers do not even list their names."""
+    """The JAAS settings with PLAIN's users, and with the node's own login. Earlier releases do not list their names."""
     own_logins = _node_mechanisms(settings, controller)
     names = []
     for listener in (*listeners, controller):

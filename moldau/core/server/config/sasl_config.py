@@ -7,10 +7,10 @@ A key can be set for one listener (`listener.name.inside.sasl.enabled.mechanisms
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from moldau.core.base.errors import ConfigError
-from moldau.core.base.options import KIB, Option, int32_option, option, table
+from moldau.core.base.options import KIB, READ_ONLY, Option, int32_option, option, table
 from moldau.core.server.config import oauth_config
 from moldau.core.server.config.oauth_config import OAuthListenerSettings
 from moldau.core.server.config.tls_config import LISTENER_PREFIX, TlsConfig
@@ -103,6 +103,14 @@ def listener_options(keys: Iterable[str]) -> dict[str, Option]:
         elif plain == JAAS and mechanism.upper() in MECHANISMS:
             found[key] = Option(key, "", str, "", f"A login module for {mechanism.upper()}.", secret=True)
     return found
+
+
+def described_listener_options(keys: Iterable[str]) -> dict[str, Option]:
+    """`listener_options` as DescribeConfigs lists them, so that a joining node can take them over."""
+    return {
+        key: replace(row, key=key, update=READ_ONLY, secret=row.secret or is_secret(key))
+        for key, row in listener_options(keys).items()
+    }
 
 
 def is_secret(key: str) -> bool:
