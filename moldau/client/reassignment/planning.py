@@ -113,8 +113,10 @@ class ClusterLayout:
                 else BrokerState.ACTIVE
             )
             available = [directory for directory in online if not directory.is_cordoned] or online
-            total, used = disk_usage((directory.total_bytes, directory.usable_bytes) for directory in available)
-            brokers.append(Broker(node.id, node.rack or "", state, total, used + arriving[node.id], releasing[node.id]))
+            total, used, disks = disk_usage((directory.total_bytes, directory.usable_bytes) for directory in available)
+            brokers.append(
+                Broker(node.id, node.rack or "", state, total, used + arriving[node.id], releasing[node.id], disks)
+            )
         return brokers
 
 

@@ -121,17 +121,19 @@ class Layout:
     def peak_usage(self, broker_id: int, size: int = 0) -> float:
         """The highest share of its disk that a broker uses during the moves, if it also gets `size` bytes."""
         broker = self.brokers[broker_id]
-        return (broker.used_bytes + self._incoming[broker_id] + size) / broker.disk_bytes if broker.disk_bytes else 0
+        used = broker.used_bytes + self._incoming[broker_id] + size * broker.disks
+        return used / broker.disk_bytes if broker.disk_bytes else 0
 
     def final_used_bytes(self, broker_id: int) -> int:
         broker = self.brokers[broker_id]
         return broker.used_bytes - broker.releasing_bytes + self.bytes[broker_id] - self._initial_bytes[broker_id]
 
     def room_below(self, taker: int, usage: float) -> float:
+        """The size of the largest replica that it can take."""
         broker = self.brokers[taker]
         if not broker.disk_bytes:
             return float("inf")
-        return usage * broker.disk_bytes - broker.used_bytes - self._incoming[taker]
+        return (usage * broker.disk_bytes - broker.used_bytes - self._incoming[taker]) / broker.disks
 
     def room(self, giver: int, taker: int) -> float:
         """The bytes that may move for balance.

@@ -21,7 +21,8 @@ class BrokerState(IntEnum):
 class Broker(Struct, frozen=True, array_like=True):
     """`disk_bytes` is 0 if the size of its disks is unknown. `used_bytes` includes the files of other programs.
 
-    `releasing_bytes` of them belong to replicas that it has lost, and are about to be deleted.
+    `releasing_bytes` of them belong to replicas that it has lost, and are about to be deleted. A replica must fit
+    on one of its `disks`, which are taken to be alike.
     """
 
     id: int
@@ -30,6 +31,7 @@ class Broker(Struct, frozen=True, array_like=True):
     disk_bytes: int = 0
     used_bytes: int = 0
     releasing_bytes: int = 0
+    disks: int = 1
 
 
 class Mobility(IntEnum):
@@ -118,10 +120,10 @@ class Plan(Struct, frozen=True):
         return sum(move.copied_bytes for move in self.moves)
 
 
-def disk_usage(spaces: Iterable[tuple[int, int]]) -> tuple[int, int]:
-    """A broker's total and used bytes, from the total and usable bytes of its log directories.
+def disk_usage(spaces: Iterable[tuple[int, int]]) -> tuple[int, int, int]:
+    """A broker's total bytes, used bytes and disks, from the total and usable bytes of its log directories.
 
     Directories with the same figures are on one file system.
     """
     known = {(total, usable) for total, usable in spaces if total > 0}
-    return sum(total for total, _ in known), sum(total - usable for total, usable in known)
+    return sum(total for total, _ in known), sum(total - usable for total, usable in known), max(1, len(known))

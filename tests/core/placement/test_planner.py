@@ -81,6 +81,12 @@ def test_a_small_disk_is_not_overfilled():
     assert "t-2 has 5.2 MiB, and no broker" in plan(leaving, topic("t", *[(1,)] * 3, size=5_500_000)).impossible[0]
 
 
+@pytest.mark.parametrize(("disks", "moves"), [(1, 1), (3, 0)])
+def test_a_replica_must_fit_on_one_disk(disks, moves):
+    nodes = [Broker(1, disk_bytes=1000 * MB, used_bytes=140 * MB), Broker(2, disk_bytes=180 * MB, disks=disks)]
+    assert len(plan(nodes, topic("t", (1,), (1,), size=70 * MB)).moves) == moves
+
+
 def test_a_full_disk_is_relieved_with_the_smallest_replica_that_is_enough():
     nodes = [Broker(1, disk_bytes=100 * MB, used_bytes=86 * MB), Broker(2, disk_bytes=100 * MB, used_bytes=50 * MB)]
     partitions = [Partition(f"t{size}", 0, (1,), size * MB) for size in (1, 7, 20)]

@@ -70,6 +70,7 @@ class BrokerLoadReport:
     own_topic: str = string()
     replicas: bytes = octets()
     moving: list[ReplicaSize] = array(ReplicaSize)
+    disks: int = int32(default=1)
 
 
 @message("request", 63, "0-2", flexible="0+")

@@ -88,7 +88,7 @@ class LoadReporter:
         self._note_deleted([self._samples[key] for key in self._samples.keys() - samples.keys()])
         self._samples = samples
         report.replicas, report.deleted_bytes = b"".join(rows), sum(size for _, size in self._deleted)
-        report.disk_bytes, report.used_bytes = disk_usage(self._spaces())
+        report.disk_bytes, report.used_bytes, report.disks = disk_usage(self._spaces())
         self._unsent = report
         if self._controller.writer.active:  # a single node sends no heartbeats
             self._controller.membership.loads.record(self._controller.broker_id, self._controller.broker_epoch, report)

@@ -131,7 +131,8 @@ class Survey:
         for id, state in self.states.items():
             report = self.reports.get(id) or BrokerLoadReport()
             rack = self.image.brokers[id].rack or ""
-            brokers.append(Broker(id, rack, state, report.disk_bytes, report.used_bytes, report.deleted_bytes))
+            space = (report.disk_bytes, report.used_bytes, report.deleted_bytes, report.disks)
+            brokers.append(Broker(id, rack, state, *space))
         job = PlanJob(
             self.config.tolerances(evens_out=evens_out and not self._with_replicas(BrokerState.DOWN)),
             brokers,
