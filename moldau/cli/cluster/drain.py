@@ -5,11 +5,14 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping
 
+from confluent_kafka import KafkaException
+
 from moldau.cli.cluster.reassign_throttle import release_idle, throttle_moves_off, throttle_plan
 from moldau.cli.common.errors import CliError
 from moldau.cli.common.output import confirm, message
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.configs import alter_broker_configs
+from moldau.client.admin.log_dirs import describe_log_dirs
 from moldau.client.config import Connection
 from moldau.client.errors import error_text
 from moldau.client.model import PartitionInfo, PartitionKey
@@ -25,6 +28,7 @@ IDLE_LOOKS = 10  # a broker learns slightly later than the controller that a rea
 
 def drain(connection: Connection, admin: Admin, node: int, *, yes: bool, rate: int | None = None) -> None:
     """Cordon a node, reassign all its replicas to other brokers at up to `rate`, and wait until that is done."""
+    _check_no_hidden_topics(connection, admin, node)
     held = replicas_on(admin, node)
     _check_no_election_pending(admin, node, held)
     only_there = [f"{topic}-{index}" for (topic, index), part in held.items() if part.leader < 0]
@@ -46,8 +50,31 @@ def drain(connection: Connection, admin: Admin, node: int, *, yes: bool, rate: i
             throttle_plan(connection, targets, rate)
         reassign(connection, targets)
     _wait_until_empty(connection, admin, node)
+    _check_no_hidden_topics(connection, admin, node)  # one may have been created before the cordon
     if rate is not None:
         release_idle(connection, lambda _: True)  # also that of an interrupted run
+
+
+def _check_no_hidden_topics(connection: Connection, admin: Admin, node: int) -> None:
+    """Raise CliError if the node may have replicas that the user's ACLs hide from `replicas_on`."""
+    unlisted = _stored_topics(connection, node).difference(topic.name for topic in admin.topics())
+    for name in sorted(unlisted):
+        try:
+            admin.has_topic(name)  # it is no problem if the topic was just created or deleted
+        except KafkaException as error:
+            raise CliError(
+                f"topic {name} may have replicas on node {node}, but cannot be described: {error_text(error)}",
+                hint="run this command as a user with the right Describe on all topics",
+            ) from None
+
+
+def _stored_topics(connection: Connection, node: int) -> set[str]:
+    """The topics on the node's disks, whatever their ACLs. For a node that is down, those of all running brokers."""
+    with BrokerPool(connection) as brokers:
+        running = list(brokers.nodes())
+        asked = [node] if node in running else running
+        results = [result for id in asked for result in describe_log_dirs(brokers.node(id))]
+    return {topic.name for result in results for topic in result.topics}
 
 
 def _check_no_election_pending(admin: Admin, node: int, held: Mapping[PartitionKey, PartitionInfo]) -> None:

@@ -6,6 +6,7 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import click
@@ -27,6 +28,7 @@ from moldau.client.admin.configs import (
 from moldau.client.admin.propagation import read_until
 from moldau.client.admin.quorum import (
     NO_CONTROLLER,
+    SILENT_MS,
     ClusterNodes,
     QuorumInfo,
     nodes,
@@ -256,6 +258,8 @@ def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> Non
     if node in running and node in nodes(connection).away:
         message(f"node {node} has stopped in the meantime")
         running, ends_itself = others, False
+    if ends_itself and node in voters:  # before the node is listed as departed
+        _check_voter_removal(_confirmed_quorum(connection, node), node)
     if ends_itself and not _request_departure(connection, node):
         message(f"node {node} cannot shut down by itself, because the active controller does not support that")
         ends_itself, stays_voter = False, settings.get(AUTO_JOIN) == "true"
@@ -361,12 +365,28 @@ def _announce_departure(connection: Connection, node: int) -> None:
 
 def _remove_voter(connection: Connection, node: int) -> bool:
     """Remove the node from the voters; False if it is none. The quorum may have changed during the drain."""
-    state = quorum(connection)
+    state = _confirmed_quorum(connection, node)
     voter = next((each for each in state.voters if each.id == node), None)
     if voter is not None:
         _check_voter_removal(state, node)
         _despite_election(lambda: remove_voter(connection, node, voter.directory_id), ErrorCode.VOTER_NOT_FOUND)
     return voter is not None
+
+
+def _confirmed_quorum(connection: Connection, node: int) -> QuorumInfo:
+    """The quorum, in which only voters that fetch from now on count as running: one may have died a moment ago."""
+    start_s, waited_ms = time.monotonic(), 0
+    while True:
+        state = quorum(connection)
+        others = [voter for voter in state.voters if voter.id != node]
+        unheard = [voter for voter in others if not 0 <= voter.silent_ms <= waited_ms]
+        if len(others) == len(state.voters) or 2 * len(unheard) < len(others):
+            return state
+        if waited_ms > SILENT_MS or not others:
+            replicas = (replace(replica, silent_ms=-1) if replica in unheard else replica for replica in state.replicas)
+            return replace(state, replicas=tuple(replicas))
+        time.sleep(LOOK_S)
+        waited_ms = int(1000 * (time.monotonic() - start_s))
 
 
 def _unregister(connection: Connection, node: int) -> None:

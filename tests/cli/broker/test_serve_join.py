@@ -18,6 +18,7 @@ from moldau.core.log.recovery.checkpoint_files import MetaProperties, decode_met
 from moldau.core.server.cluster.join_security import JoinSecurity
 from moldau.core.server.config.shared_settings import agreed, compare
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.brokers.ports import free_port
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 KNOWN = ClusterNodes(CLUSTER_ID, {}, {1: ("a", 9092)}, frozenset(), {1: ("a", 9093)}, "CONTROLLER")
@@ -174,3 +175,15 @@ def test_the_security_settings_of_a_listener_are_taken_over_without_their_secret
         connection = Connection.build(f"127.0.0.1:{broker.port}", "")
         security = serve_join.security_of_cluster(connection, nodes(connection))
     assert (security.settings, security.secrets) == (visible, needed)
+
+
+def test_a_broker_that_finds_no_controller_names_the_setting_with_their_addresses(tmp_path: Path) -> None:
+    settings = {
+        "moldau.cluster.id": CLUSTER_ID,
+        "process.roles": "broker",
+        "controller.listener.names": "CONTROLLER",
+        "controller.quorum.bootstrap.servers": f"127.0.0.1:{free_port()}",
+        "initial.broker.registration.timeout.ms": "100",
+    }
+    with pytest.raises(ConfigError, match="If the controllers were replaced"), InProcessBroker(tmp_path, settings):
+        pass

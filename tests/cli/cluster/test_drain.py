@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
+from confluent_kafka import KafkaError, KafkaException
 
 from moldau.cli.cluster import drain as draining
 from moldau.cli.cluster import reassign_throttle
@@ -24,6 +27,7 @@ class Rig:
         monkeypatch.setattr(draining, "LOOK_S", 0)
         monkeypatch.setattr(draining, "list_reassignments", lambda _: [])
         monkeypatch.setattr(draining, "read_layout", self.layout)
+        monkeypatch.setattr(draining, "_stored_topics", lambda *_: set())
         monkeypatch.setattr(draining, "_cordon", lambda *_: None)
         monkeypatch.setattr(draining, "reassign", self.reassign)
 
@@ -53,6 +57,18 @@ def test_replicas_move_to_other_brokers(rig: Rig) -> None:
     rig.hold(1, 3)
     rig.drain(3)
     assert [set(targets["t", 0]) for targets in rig.moves] == [{1, 2}]
+
+
+def test_a_topic_that_acls_hide_stops_the_drain_but_a_deleted_one_does_not(rig: Rig, monkeypatch) -> None:
+    rig.hold(1, 3)
+    monkeypatch.setattr(draining, "_stored_topics", lambda *_: {"t", "payroll"})
+    denied = KafkaException(KafkaError(KafkaError.TOPIC_AUTHORIZATION_FAILED))
+    monkeypatch.setattr(rig.cluster, "has_topic", Mock(side_effect=[denied, False, False]), raising=False)
+    with pytest.raises(CliError, match="topic payroll may have replicas on node 3"):
+        rig.drain(3)
+    assert not rig.moves
+    rig.drain(3)
+    assert rig.moves
 
 
 def test_a_second_call_waits_for_the_moves_of_the_first(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:

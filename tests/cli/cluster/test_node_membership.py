@@ -207,6 +207,18 @@ def test_a_voter_stays_while_the_majority_needs_it(
     assert run(["cluster", "leave", "3", "--yes"]) == Exit.OK
 
 
+@pytest.mark.parametrize("settings", [{}, {commands.LEAVE_REQUESTED: "-1"}])
+def test_a_voter_that_has_just_died_does_not_count_for_the_majority(rig: Rig, capsys, monkeypatch, settings) -> None:
+    rig.configure(settings)
+    *running, gone = rig.quorum().replicas
+    state = replace(rig.quorum(), replicas=(*running, replace(gone, silent_ms=4000)))
+    monkeypatch.setattr(commands, "quorum", lambda _: state)
+    monkeypatch.setattr(commands, "SILENT_MS", 0)
+    assert run(["cluster", "leave", "2", "--yes"]) == Exit.ERROR
+    assert "no majority, because node 3 does not respond" in capsys.readouterr().err
+    assert rig.asked == [("drain", 2, None)]
+
+
 def test_leave_succeeds_for_a_node_that_has_left_but_not_for_an_unknown_one(rig, capsys, monkeypatch) -> None:
     monkeypatch.setattr(
         commands, "describe_broker_configs", lambda *_: [ConfigDescription(commands.DEPARTED, "7,88", "")]

@@ -278,7 +278,8 @@ class ClusterMembership:
         except TimeoutError:
             raise ConfigError(
                 f"this broker could not register with a controller in {timeout_ms} ms "
-                "(initial.broker.registration.timeout.ms): see the log for the cause"
+                "(initial.broker.registration.timeout.ms): see the log for the cause. If the controllers were "
+                "replaced, set controller.quorum.bootstrap.servers to the addresses that `moldau cluster join` prints"
             ) from None
         if self._is_id_proposed:
             await self._confirm_id()
