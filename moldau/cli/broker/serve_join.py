@@ -26,7 +26,6 @@ from moldau.client.net.broker_connection import try_login
 from moldau.core.base.errors import ConfigError, KafkaError
 from moldau.core.base.files import OsFiles
 from moldau.core.base.properties import parse_properties
-from moldau.core.log.file_names import META_FILE
 from moldau.core.server.cluster import join_security, join_state
 from moldau.core.server.cluster.join_settings import ExistingCluster, next_node_id, settings_to_join
 from moldau.core.server.cluster.join_state import JoinState
@@ -137,7 +136,7 @@ class JoiningNode:
     def _check_format_markers(self) -> None:
         """The id of a joined node is on its disk. If that is not mounted, any marker may be this node's."""
         folder = self._own.get(MARKER_DIRECTORY)
-        if not folder or not self._files.exists(folder) or self._files.exists(f"{self._directory}/{META_FILE}"):
+        if not folder or not self._files.exists(folder) or join_state.is_formatted(self._files, self._directory):
             return
         names = fnmatch.filter(self._files.list(folder), f"node-{self._own.get('node.id', '*')}")
         if markers := [os.path.abspath(f"{folder}/{name}") for name in sorted(names)]:

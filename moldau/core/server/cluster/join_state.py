@@ -104,3 +104,7 @@ def confirm(files: Files, directory: str) -> None:
         files.sync_directory(directory)
     except OSError as error:
         raise StorageError(f"{directory}/{JOINED_FILE} cannot be written: {error}") from error
+
+
+def is_formatted(files: Files, directory: str) -> bool:
+    return files.exists(f"{directory}/{META_FILE}")
