@@ -16,7 +16,14 @@ from moldau.core.log.log_dirs.log_manager import LogManager
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.segments.damage import Damage, DamageKind, missing_records
 from moldau.core.metadata.brokers.log_directories import directory_of
-from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage, PartitionImage, ResourceType, TopicImage
+from moldau.core.metadata.image.metadata_image import (
+    NO_LEADER,
+    MetadataImage,
+    MoveState,
+    PartitionImage,
+    ResourceType,
+    TopicImage,
+)
 from moldau.core.metadata.topics.topic_names import INTERNAL_TOPICS
 from moldau.core.replication.append.conditional_log import ConditionalLog
 from moldau.core.replication.append.rejected_batches import RejectedBatches
@@ -41,6 +48,8 @@ REMOVED_REPLICA_RETENTION_MS = 10_000
 
 # A damaged replica is about to be replaced. If it fetched meanwhile, a leader with a shorter log would hand over to it.
 DAMAGED_FOLLOWER_DELAY_MS = 10_000
+
+CLOCK_SKEW_MS = 5000  # between a broker and the controller; more only makes a restarted broker copy again
 
 # None: this broker does not lead the partition.
 LedPartition = Partition | None
@@ -258,7 +267,13 @@ class ReplicaManager:
                 old = earlier[index] if index < len(earlier) else None
                 if old is None or old.leader != state.leader or (is_added and self.node_id not in old.adding):
                     stored = self.directories.get(topic.name, index)
-                    if stored is not None and stored.size and self._config_of(image, topic.name).compacted:
+                    if (
+                        stored is not None
+                        and stored.size
+                        and (
+                            self._config_of(image, topic.name).compacted or (is_added and _predates_move(stored, state))
+                        )
+                    ):
                         self._outdated.add((topic.id, index))
 
     def _delete_log_of(self, key: tuple[bytes, int], name: str) -> None:
@@ -552,7 +567,7 @@ class ReplicaManager:
                 if (other := directory.case_conflict(topic.name, index)) and other not in image.topics_by_name:
                     log.warning("%s-%d on the disk belongs to a deleted topic: deleting it", other, index)
                     directories.delete_log(other, index)
-            size = state.last_move.size if state.last_move is not None and self.node_id in state.adding else 0
+            size = state.last_move.size if state.last_move is not None and self.node_id in state.adding else None
             return directories.create_log(topic.name, index, topic.id, config, assigned, size)
         existing.topic_id = topic.id  # it may have had none: a crash can take the file that keeps it
         existing.reconfigure(config)
@@ -596,6 +611,17 @@ class ReplicaManager:
                 self.on_lost_leadership(partition)
             self.directories.delete_log(topic.name, partition.index)
             partition.log.listen(None)  # the cycle would leave both to a long garbage collection
+
+
+def _predates_move(stored: PartitionLog, state: PartitionImage) -> bool:
+    """Whether it was last written long before the reassignment. Its topic may have been compacted for a while since."""
+    if state.last_move is None or state.last_move.state is not MoveState.RUNNING:
+        return False
+    newest = next(segment for segment in reversed(stored.segments) if segment.size)
+    try:
+        return stored.files.modified_ms(newest.path()) < state.last_move.started_ms - CLOCK_SKEW_MS
+    except OSError:
+        return True
 
 
 def _maintain_isr(partition: Partition, in_sync: IsrState, *, laggards: bool) -> None:

@@ -14,7 +14,14 @@ from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.log.config import KEY_VERSION, PAGE_CACHE, LogConfig
 from moldau.core.log.log_dirs.log_manager import LogManager
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.metadata.image.metadata_image import MetadataImage, PartitionImage, ResourceType, TopicImage
+from moldau.core.metadata.image.metadata_image import (
+    LastMove,
+    MetadataImage,
+    MoveState,
+    PartitionImage,
+    ResourceType,
+    TopicImage,
+)
 from moldau.core.metadata.topics import topic_records
 from moldau.core.metadata.topics.topic_creation import NewTopic
 from moldau.core.metadata.topics.topic_records import TopicToDelete
@@ -354,6 +361,8 @@ def test_a_replica_that_moved_away_before_a_crash_is_deleted_after_it(node: Node
     [
         ("compact", {}, False),
         ("delete", {}, True),
+        ("delete", {"last_move": LastMove(0, "", 0, (9,), (9, NODE), 0, 0, False, MoveState.RUNNING)}, True),
+        ("delete", {"last_move": LastMove(0, "", 1 << 50, (9,), (9, NODE), 0, 0, False, MoveState.RUNNING)}, False),
         ("compact", {"isr": (9, NODE)}, True),
         ("compact", {"leader": -1}, True),
     ],

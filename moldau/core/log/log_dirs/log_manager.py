@@ -73,14 +73,14 @@ class LogManager:
         return None
 
     def create_log(
-        self, topic: str, partition: int, topic_id: bytes, config: LogConfig, wanted: bytes, size: int = 0
+        self, topic: str, partition: int, topic_id: bytes, config: LogConfig, wanted: bytes, size: int | None = None
     ) -> PartitionLog:
         """Create a log in the directory with the id `wanted`, or else in the preferred or least used one.
 
-        In an offline directory the log is offline too. `size` is how much is going to be copied into it, if known.
+        In an offline directory the log is offline too. `size` is how much a move copies into it; 0 if unknown.
         """
         place = self.by_id(wanted) or self._preferred.pop((topic, partition), None) or self.place(size)
-        if size:
+        if size is not None:
             self._arriving[topic, partition] = size
         former = self._left.pop((topic, partition), None)
         # Otherwise a power loss could revive the old log next to the new one, which may move before its first write.
@@ -116,25 +116,29 @@ class LogManager:
         """The directories for new partitions: those that are not cordoned, if there are any."""
         return [each for each in self.online if not each.cordoned] or self.online
 
-    def place(self, size: int = 0) -> LogDirectory:
+    def place(self, size: int | None = None) -> LogDirectory:
         """The directory for a new partition: the first in `log.dirs` among those with the fewest.
 
-        With a `size`, it is the one that will be the least full. The planner relies on that: it adds up their space.
+        A moved one gets the directory that will be the least full, because the planner adds up their space. If its
+        `size` is unknown, each directory gets a share of the moves in proportion to its free space.
         """
         candidates = sorted(self.available or self.all, key=lambda each: len(each.logs) - (METADATA in each.logs))
-        return min(candidates, key=lambda each: self._usage_with(each, size)) if size else candidates[0]
+        return candidates[0] if size is None else min(candidates, key=lambda each: self._load_with(each, size))
 
-    def _usage_with(self, directory: LogDirectory, size: int) -> float:
+    def _load_with(self, directory: LogDirectory, size: int) -> float:
+        left = []
         for key in self._arriving.keys() & directory.logs.keys():
-            left = self._arriving[key] - directory.logs[key].size
-            size += max(0, left)
-            if left <= 0 or not directory.logs[key].replica.under_replicated:
+            if directory.logs[key].replica.under_replicated:
+                left.append(max(0, self._arriving[key] - directory.logs[key].size))
+            else:
                 del self._arriving[key]
         try:
             total, usable = directory.space()
         except OSError:
             return math.inf
-        return (total - usable + size) / total if total else math.inf
+        if not total or not usable:
+            return math.inf
+        return (total - usable + sum(left) + size) / total if size else (len(left) + 1) / usable
 
     def delete_log(self, topic: str, partition: int) -> None:
         """Delete a log. If the rename fails, the directory goes offline: a new log would mix with the old files."""

@@ -187,12 +187,13 @@ def test_a_preferred_directory_is_used_once() -> None:
     assert case.create("a").path == "/d2"
 
 
-def test_arriving_replicas_fill_disks_of_different_sizes_evenly(monkeypatch) -> None:
+@pytest.mark.parametrize("size", [12, 0])
+def test_arriving_replicas_fill_disks_of_different_sizes_evenly(monkeypatch, size) -> None:
     case = Case()
     totals = {"/d1": 30, "/d2": 300, "/d3": 1000}
     monkeypatch.setattr(case.files, "space", lambda path: (totals[path], totals[path]))
     case.directories.cordon(["/d3"])
     for index in range(20):
-        log = case.directories.create_log("t", index, TOPIC_ID, LogConfig(), NOWHERE, size=12)
+        log = case.directories.create_log("t", index, TOPIC_ID, LogConfig(), NOWHERE, size=size)
         log.replica.set_under_replicated(True)
     assert [len(directory.logs) for directory in case.made] == [1, 19, 0]
