@@ -281,6 +281,8 @@ def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> Non
     if node in found.brokers:
         _unregister(connection, node)
         _warn_about_cordon(connection, node, others)
+    elif node in voters and node not in state.silent_voters:
+        _check_stays_out(connection, node)
     if ends_itself:
         outlook = "it shuts down by itself"
     elif is_recorded and node in found.brokers and _rejects_return(connection, node):
@@ -387,6 +389,20 @@ def _confirmed_quorum(connection: Connection, node: int) -> QuorumInfo:
             return replace(state, replicas=tuple(replicas))
         time.sleep(LOOK_S)
         waited_ms = int(1000 * (time.monotonic() - start_s))
+
+
+def _check_stays_out(connection: Connection, node: int) -> None:
+    """Watch a running controller-only node for a few seconds. Brokers cannot tell whether it has auto-join enabled."""
+    for _ in range(ELECTION_LOOKS):
+        time.sleep(LOOK_S)
+        voters = []
+        with suppress(MoldauError, OSError):  # no active controller at the moment
+            voters = quorum(connection).voters
+        if any(voter.id == node for voter in voters):
+            raise CliError(
+                f"node {node} is still running, and has become a voter again",
+                hint=f"restart it with -X {AUTO_JOIN}=false, and {AGAIN}",
+            )
 
 
 def _unregister(connection: Connection, node: int) -> None:

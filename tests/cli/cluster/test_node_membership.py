@@ -219,6 +219,14 @@ def test_a_voter_that_has_just_died_does_not_count_for_the_majority(rig: Rig, ca
     assert rig.asked == [("drain", 2, None)]
 
 
+def test_leave_fails_if_a_controller_only_node_becomes_a_voter_again(rig: Rig, capsys, monkeypatch) -> None:
+    rig.voters = (1, 9)
+    assert run(["cluster", "leave", "9", "--yes"]) == Exit.ERROR
+    assert "has become a voter again" in capsys.readouterr().err
+    monkeypatch.setattr(commands, "remove_voter", lambda *_: setattr(rig, "voters", (1,)))
+    assert run(["cluster", "leave", "9", "--yes"]) == Exit.OK
+
+
 def test_leave_succeeds_for_a_node_that_has_left_but_not_for_an_unknown_one(rig, capsys, monkeypatch) -> None:
     monkeypatch.setattr(
         commands, "describe_broker_configs", lambda *_: [ConfigDescription(commands.DEPARTED, "7,88", "")]
