@@ -8,10 +8,19 @@ from __future__ import annotations
 
 import dataclasses
 
-from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage, PartitionImage
+from moldau.core.base.options import INT_MAX
+from moldau.core.metadata.brokers.departed_brokers import MAX_ID
+from moldau.core.metadata.image.metadata_image import (
+    CLUSTER_DEFAULT,
+    NO_LEADER,
+    MetadataImage,
+    PartitionImage,
+    ResourceType,
+)
 
 PRODUCER_ID_JUMP = 1_000_000_000
 EPOCH_STEP = 1_000_000
+NODE_ID_JUMP = 100
 
 
 def recovered_image(image: MetadataImage) -> MetadataImage:
@@ -26,7 +35,16 @@ def recovered_image(image: MetadataImage) -> MetadataImage:
         topics_by_id={topic.id: topic for topic in topics},
         topics_by_name={topic.name: topic for topic in topics},
         next_producer_id=image.next_producer_id + PRODUCER_ID_JUMP,
+        configs={**image.configs, (ResourceType.BROKER, CLUSTER_DEFAULT): _with_reserved_node_ids(image)},
     )
+
+
+def _with_reserved_node_ids(image: MetadataImage) -> dict[str, str]:
+    """The cluster-wide configs, with which `serve --join` skips the ids of nodes that the survivor has not heard of."""
+    defaults = image.config(ResourceType.BROKER, CLUSTER_DEFAULT)
+    stored = defaults.get(MAX_ID, "")
+    highest = max([*image.brokers, int(stored) if stored.isdecimal() else 0])
+    return {**defaults, MAX_ID: str(min(highest + NODE_ID_JUMP, INT_MAX))}
 
 
 def complete_replicas(partition: PartitionImage) -> tuple[int, ...]:

@@ -5,8 +5,9 @@ from __future__ import annotations
 import dataclasses
 
 from moldau.core.metadata.brokers.broker_records import decide_registration
+from moldau.core.metadata.brokers.departed_brokers import MAX_ID
 from moldau.core.metadata.features import LOG_ENDS, SUPPORTED
-from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage
+from moldau.core.metadata.image.metadata_image import CLUSTER_DEFAULT, NO_LEADER, MetadataImage, ResourceType
 from moldau.core.metadata.partitions.leader_changes import elect_for_unfenced
 from moldau.core.metadata.partitions.log_comparison import Comparison, LogComparisons, compare_logs
 from moldau.core.metadata.partitions.partition_change import default_settings
@@ -54,6 +55,12 @@ def test_producer_ids_and_epochs_jump_and_nobody_leads() -> None:
         was, now = old.partition(name, 0), new.partition(name, 0)
         assert now.leader == NO_LEADER
         assert min(now.leader_epoch - was.leader_epoch, now.partition_epoch - was.partition_epoch) >= EPOCH_STEP
+
+
+def test_each_recovery_reserves_the_ids_of_nodes_that_may_have_joined() -> None:
+    once = recovered_image(before([1]))
+    reserved = [image.config(ResourceType.BROKER, CLUSTER_DEFAULT)[MAX_ID] for image in (once, recovered_image(once))]
+    assert reserved == ["103", "203"]
 
 
 def test_a_returning_broker_leads_at_once_only_where_it_is_the_only_replica() -> None:

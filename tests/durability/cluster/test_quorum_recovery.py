@@ -120,10 +120,10 @@ def test_a_static_quorum_is_recovered_from_a_lagging_survivor_and_grows_back(tmp
         saved = tmp_path / "node-4.properties"
         moldau("cluster", "join", "-b", survivor.bootstrap, "--controller", controller, "--save", str(saved))
         settings = dict(line.split("=", 1) for line in saved.read_text().splitlines() if not line.startswith("#"))
-        fourth = cluster.nodes[4] = MoldauBroker(tmp_path / "node-4", {**settings, **FAST})
+        fourth = cluster.nodes[104] = MoldauBroker(tmp_path / "node-4", {**settings, **FAST})
         fourth.more_listeners.append(f"CONTROLLER://{controller}")
         fourth.start()
-        wait_until("there are three voters", lambda: voters(survivor) == [1, 2, 4])
+        wait_until("there are three voters", lambda: voters(survivor) == [1, 2, 104])
         assert "has left" in moldau("cluster", "leave", "3", "--yes", "-b", survivor.bootstrap)
         cluster.wait_in_sync(TOPIC)
         survivor.kill()
