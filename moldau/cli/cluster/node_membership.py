@@ -153,6 +153,7 @@ def shared_settings_of_cluster(connection: Connection, found: ClusterNodes) -> d
     Raises CliError if one cannot be read, and ConfigError if a new node would lack a dynamic value of all brokers.
     """
     from moldau.core.server.config.shared_settings import agreed, compare
+    from moldau.core.server.config.tls_config import LISTENER_PREFIX
 
     sources = {}
     with BrokerPool(connection) as brokers:
@@ -166,7 +167,8 @@ def shared_settings_of_cluster(connection: Connection, found: ClusterNodes) -> d
     for static, default, own in sources.values():
         inherited = agreed(compare({0: {**static, **default}}))
         for name, value in agreed(effective).items():
-            if name in own and inherited.get(name) != value:  # it may be temporary, so the new node must not store it
+            # It may be temporary, so the new node must not store it. A listener's value cannot become a default.
+            if name in own and inherited.get(name) != value and not name.startswith(LISTENER_PREFIX):
                 raise ConfigError(
                     f"all brokers use {name}={value}, but a new one would not get a value from `moldau cluster alter "
                     f"ID`: reset it, or run `moldau cluster alter --default --set {name}={value}`"

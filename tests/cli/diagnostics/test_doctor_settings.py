@@ -25,3 +25,10 @@ def test_a_brokers_dynamic_value_is_compared_with_the_effective_value_of_the_oth
     for default, status in [({}, CheckStatus.WARN), (forever, CheckStatus.OK)]:
         sources = {1: BrokerConfigSources({}, default, forever), 2: BrokerConfigSources({}, default, {})}
         assert [result.status for result in settings_results(comparable_configs(sources))] == [status]
+
+
+def test_the_settings_of_a_listener_must_agree_on_the_nodes_that_have_it() -> None:
+    lax = {"listeners": "INSIDE://:1, EXT://:2", "listener.name.ext.ssl.keystore.location": "/lax.pem"}
+    strict = {"listeners": "EXT://:2", "listener.name.ext.ssl.client.auth": "required"}
+    (found,) = settings_results({1: strict, 2: lax, 3: {"listeners": "INSIDE://:1"}})
+    assert "listener.name.ext.ssl.client.auth is required on node 1 but not set on node 2" in found.row().values()

@@ -12,6 +12,8 @@ from fnmatch import fnmatchcase
 from moldau.core.base.options import PER_BROKER
 from moldau.core.metadata.configs.config_view import SYNONYM_KEYS, display_value
 from moldau.core.server.config.node_config import options
+from moldau.core.server.config.sasl_config import listener_options
+from moldau.core.server.config.tls_config import LISTENER_PREFIX
 
 OF_ONE_MACHINE = (
     # Identity and roles
@@ -36,10 +38,10 @@ NodesByValue = dict[str | None, list[int]]
 
 def is_shared(name: str) -> bool:
     """False also for secrets, and for settings that this release does not have."""
-    option = options().get(name)
+    option = options().get(name) or listener_options([name]).get(name)
     if option is None or option.secret or option.update == PER_BROKER:
         return False
-    return not any(fnmatchcase(name, pattern) for pattern in OF_ONE_MACHINE)
+    return not any(fnmatchcase(option.key, pattern) for pattern in OF_ONE_MACHINE)
 
 
 def is_set(name: str, settings: Mapping[str, str]) -> bool:
@@ -52,12 +54,20 @@ def compare(static: Mapping[int, Mapping[str, str]]) -> dict[str, NodesByValue]:
     known = options()
     compared: dict[str, NodesByValue] = {}
     for name in sorted(filter(is_shared, {name for settings in static.values() for name in settings})):
-        option = known[name]
-        default = None if option.nullable else option.text(option.default)
+        option = known.get(name) or listener_options([name])[name]
+        default = None if option.nullable or name not in known else option.text(option.default)
         for node, settings in sorted(static.items()):
+            if name not in known and name not in settings and not _has_listener_of(name, settings):
+                continue
             value = display_value(option, settings[name]) if name in settings else default
             compared.setdefault(name, {}).setdefault(value, []).append(node)
     return compared
+
+
+def _has_listener_of(name: str, settings: Mapping[str, str]) -> bool:
+    """Whether a node opens the listener that the setting `name` is for."""
+    listener = name.removeprefix(LISTENER_PREFIX).partition(".")[0]
+    return any(entry.strip().lower().startswith(f"{listener}://") for entry in settings.get("listeners", "").split(","))
 
 
 def agreed(compared: Mapping[str, NodesByValue]) -> dict[str, str]:
