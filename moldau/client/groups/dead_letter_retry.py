@@ -97,9 +97,12 @@ class DeadLetterRetry(ExitStack):
         starts = self._cluster.required_offsets(description.keys, latest=False)
         ends = self._cluster.required_offsets(description.keys, latest=True)
         committed = self._cluster.committed_with_metadata(self._progress_group)
+        has_run = any(key in committed for key in ends)
         letters = self._consumer()
         for key, end in sorted(ends.items()):
             stored = RetryProgress.parse(*committed[key]) if key in committed else None
+            if stored is None and has_run:  # the partition was added since
+                stored = RetryProgress(0, description.id)
             start = self._start(key, description.id, stored, starts[key], end)
             if start.epoch is None and start.offset > starts[key]:  # as after a reset: the next run needs an epoch
                 for previous in self._read(letters, key, start.offset - 1, start.offset):

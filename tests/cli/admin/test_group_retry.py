@@ -191,6 +191,17 @@ def test_dead_letters_that_were_deleted_between_two_runs_are_reported(moldau, qu
     assert records(moldau, queue.topic.name, "%v") == ["a", "b", "c", "c"]
 
 
+def test_dead_letters_that_were_deleted_from_an_added_partition_are_reported(moldau, queue):
+    letters = new_topic(queue.wire, 2).name
+    cluster = Admin(Connection.build(moldau.bootstrap, ""))
+    cluster.commit(f"{queue.group}-moldau-retry", {(letters, 0): 0})  # as by a run before partition 1 existed
+    producer = Connection.build(moldau.bootstrap, "").producer({})
+    producer.produce(letters, b"job", partition=1)
+    assert producer.flush(30) == 0
+    moldau(f"topic trim {letters} --before end --yes")
+    assert "offsets 0 to 0" in moldau(f"group retry {queue.group} --from {letters}", Exit.ERROR)
+
+
 def test_a_first_run_on_a_trimmed_topic_warns_once(moldau, queue):
     write_letters(moldau, queue.letters, queue.group, queue.topic.name, "abc")
     moldau(f"topic trim {queue.letters} --before 2 --yes")
