@@ -98,13 +98,15 @@ def describe(connection: Connection, output: str, name: str) -> None:
 def show_lag(connection: Connection, output: str, names: tuple[str, ...]) -> None:
     """Show the lag of each group, largest first."""
     cluster = Admin(connection)
-    rows, incomplete = [], []
+    rows, incomplete, unstarted = [], [], []
     for name in names or [item.name for item in _all_groups(cluster)]:
         item = group_details(connection, cluster, name)
         behind = [row for row in item["offsets"] if row["lag"]]
         _warn_of_unknown_lag(item)
         if _has_offline(item):
             incomplete.append(name)
+        elif _has_unstarted(item):
+            unstarted.append(name)
         rows.append(
             {
                 "name": name,
@@ -119,7 +121,11 @@ def show_lag(connection: Connection, output: str, names: tuple[str, ...]) -> Non
     emit_rows(output, ("name", "state", "members", "lag", "partitions_behind"), rows)
     if incomplete:
         message(f"The lag leaves out offline partitions: {', '.join(incomplete)}")
-    if bounded := [row["name"] for row in rows if not row["lag_is_exact"] and row["name"] not in incomplete]:
+    if unstarted:
+        message(f"The lag leaves out partitions without a start offset: {', '.join(unstarted)}")
+    if bounded := [
+        row["name"] for row in rows if not row["lag_is_exact"] and row["name"] not in incomplete + unstarted
+    ]:
         message(f"The lag is an upper bound, because not all offsets could be examined: {', '.join(bounded)}")
 
 
@@ -435,7 +441,8 @@ def group_details(connection: Connection, cluster: Admin, name: str) -> dict[str
         "lag": sum(row["lag"] for row in offsets if isinstance(row["lag"], int)),
         "lag_is_exact": all(count.is_exact for count in unread.values())
         and ends.keys() >= set(keys)
-        and not item.offsets_problem,
+        and not item.offsets_problem
+        and None not in item.share_lag.values(),
         **(_share_details(connection, item) if is_shared else {}),
     }
 
@@ -471,6 +478,10 @@ def _has_offline(item: dict[str, Any]) -> bool:
     return bool(item.get("offsets_problem")) or any(row["end"] is None for row in item["offsets"])
 
 
+def _has_unstarted(item: dict[str, Any]) -> bool:
+    return item["type"] == SHARE and any(row["committed"] is None for row in item["offsets"])
+
+
 def _warn_of_unknown_lag(item: dict[str, Any]) -> None:
     if problem := item.get("offsets_problem"):
         message(f"warning: not all offsets of share group {item['name']} could be read: {problem}")
@@ -493,6 +504,8 @@ def _warn_of_unknown_lag(item: dict[str, Any]) -> None:
 
 def _group_lines(item: dict[str, Any]) -> Iterator[str]:
     lag = f"{'' if item['lag_is_exact'] else 'at most '}{item['lag']}"
+    if _has_unstarted(item):
+        lag = f"{item['lag']} + partitions without a start offset"
     if _has_offline(item):
         lag = f"{item['lag']} + offline partitions"
     if item.get("offsets_problem") == SHARE_GROUPS_DISABLED:

@@ -10,7 +10,7 @@ import logging
 from collections.abc import Callable, Collection
 from typing import Any, TypeAlias
 
-from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.errors import ErrorCode, Refusal, some_of
 from moldau.core.base.pending import Pending, completed
 from moldau.core.coordinators.group.coordinator import GroupCoordinator
 from moldau.core.coordinators.group.share import heartbeats, topic_state
@@ -18,7 +18,7 @@ from moldau.core.coordinators.group.share.group import ShareGroup
 from moldau.core.coordinators.group.share.topic_state import StartOffsets, TopicIdPartition
 from moldau.core.coordinators.pending_results import gather_pending, when_complete
 from moldau.core.coordinators.share.operations import DELETE, INITIALIZE, StateOperation
-from moldau.core.coordinators.share.state import UNSET, LogEpoch, SharePartitionKey
+from moldau.core.coordinators.share.state import LogEpoch, SharePartitionKey
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.protocol.messages import delete_share_group_state as delete
 from moldau.core.protocol.messages import initialize_share_group_state as initialize
@@ -53,6 +53,7 @@ class ShareGroupStates:
                 log.warning("share group %r cannot be initialized: %s %s", group_id, error.code.name, error.message)
                 if error.code is ErrorCode.FENCED_STATE_EPOCH:  # by what a deleted group of this name has left
                     heartbeats.bump_epoch(draft, image)
+                    _start_at_oldest(draft, image, results)
             _end_initializing(draft, image, results)
 
         self._change(group_id, INITIALIZE, begin, end, notice=STATE_CREATED)
@@ -170,11 +171,18 @@ def _begin_initializing(draft: ShareGroup, image: MetadataImage, offsets: StartO
     requests: Requests = {}
     for (topic_id, index), start in offsets.items():
         topic = image.topics_by_id.get(topic_id)
-        is_due = start == UNSET and bool(draft.members)  # `latest` means now, even if there is no leader
-        has_epoch = start > 0 or is_due
+        has_epoch = start != 0  # without a start offset, `latest` must not skip the records of later leaders
         log_epoch = LogEpoch(topic.partitions[index].leader_epoch, max(0, start)) if topic and has_epoch else LogEpoch()
         requests[topic_id, index] = initialize.PartitionData(index, draft.metadata.epoch, start, *log_epoch)
     return requests
+
+
+def _start_at_oldest(draft: ShareGroup, image: MetadataImage, results: Results) -> None:
+    """The state that is in the way may also be this group's own, if its records were lost. So no record is skipped."""
+    fenced = {topic_id for (topic_id, _), result in results.items() if result.code is ErrorCode.FENCED_STATE_EPOCH}
+    names = sorted(image.topics_by_id[topic_id].name for topic_id in fenced if topic_id in image.topics_by_id)
+    log.warning("share group %r starts at the oldest records of %s", draft.group_id, some_of(names))
+    topic_state.mark_awaited(draft, image, names)
 
 
 def _end_initializing(draft: ShareGroup, image: MetadataImage, results: Results) -> None:

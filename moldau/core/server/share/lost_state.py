@@ -1,7 +1,8 @@
 """Recreates the state of partitions that a share group lists as initialized, but that their coordinator does not know.
 
 That happens when a restored `__share_group_state` is older than `__consumer_offsets`. Where the group began is then
-unknown, so it starts at the oldest record. Each group is checked once after its shard is loaded.
+unknown, so it starts at the oldest record. Each group is checked after its shard is loaded, and when a share
+coordinator changes, which an unclean election may have caused.
 """
 
 from __future__ import annotations
@@ -16,6 +17,8 @@ from moldau.core.coordinators.group.coordinator import GroupCoordinator
 from moldau.core.coordinators.group.shard import GroupShard
 from moldau.core.coordinators.share.operations import INITIALIZE, READ
 from moldau.core.coordinators.share.state import UNSET, SharePartitionKey
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.topics.topic_names import SHARE_STATE
 from moldau.core.protocol.messages import initialize_share_group_state as initialize
 from moldau.core.protocol.messages import read_share_group_state as read
 from moldau.core.server.share.persister import UNAVAILABLE, StatePersister
@@ -33,6 +36,15 @@ class LostStateCheck:
         self._shards: set[GroupShard] = set()
         self._unchecked: deque[tuple[GroupShard, SharePartitionKey]] = deque()
         self._running = 0
+        self._state_epochs: list[int] = []
+
+    def on_image(self, image: MetadataImage) -> None:
+        topic = image.topics_by_name.get(SHARE_STATE)
+        epochs = [partition.leader_epoch for partition in topic.partitions] if topic else []
+        if self._state_epochs and epochs != self._state_epochs:
+            self._shards = set()
+            self._unchecked.clear()
+        self._state_epochs = epochs
 
     def tick(self, _now_ms: int) -> None:
         before, self._shards = self._shards, set(self._groups.shards())

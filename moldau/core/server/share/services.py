@@ -61,10 +61,11 @@ class ShareServices:
         self.notices = LeaderNotices(self.sessions, replicas, lambda: controller.image)
         self.states = ShareGroupStates(groups, self.persister, self.notices)
         self.backups = BackupTimes(controller, replicas, clock)
-        lost_state = LostStateCheck(groups, self.persister)
+        lost_state = self._lost_state = LostStateCheck(groups, self.persister)
         new_leaders = NewLeaderCheck(self.coordinator, self.notices)
         self.ticks = (self.coordinator.tick, self.persister.tick, self.sessions.tick, lost_state.tick, new_leaders.tick)
 
     def on_image(self, image: MetadataImage) -> None:
         self.coordinator.image = image
         self.sessions.on_image(image)
+        self._lost_state.on_image(image)

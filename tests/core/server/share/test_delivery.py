@@ -12,6 +12,7 @@ from moldau.core.coordinators.share.in_flight import ACCEPT, REJECT, RELEASE
 from moldau.core.metadata.topics.topic_names import SHARE_STATE
 from moldau.core.protocol.messages import create_partitions, delete_records
 from moldau.core.protocol.messages import delete_share_group_offsets as delete_offsets
+from moldau.core.protocol.messages import initialize_share_group_state as initialize
 from moldau.core.protocol.messages.delete_groups import DeleteGroupsRequest
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from moldau.core.protocol.messages.share_acknowledge import ShareAcknowledgeResponse
@@ -185,6 +186,17 @@ def test_a_topic_that_is_created_after_a_member_has_joined_is_read_from_its_star
     call(queue.wire, ShareGroupHeartbeatRequest(queue.group, "early", 0, None, [queue.topic.name]))
     queue.topic = new_topic(queue.wire, name=queue.topic.name)
     queue.produce(3)
+    assert queue.member().fetch() == [(0, 2, 1)]
+
+
+def test_a_new_group_whose_name_has_state_skips_no_record(queue):
+    queue.configure({"share.auto.offset.reset": "latest"})
+    with Queue(queue.broker) as other:
+        other.member()  # creates the internal topics
+    queue.produce(3)
+    topics = [initialize.InitializeStateData(queue.topic.id, [initialize.PartitionData(0, 4, 2)])]
+    response = call(queue.wire, initialize.InitializeShareGroupStateRequest(queue.group, topics))
+    assert response.results[0].partitions[0].error_code == 0
     assert queue.member().fetch() == [(0, 2, 1)]
 
 

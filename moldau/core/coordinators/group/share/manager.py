@@ -65,7 +65,9 @@ class ShareGroupManager:
         has_missed_response = request.epoch != draft.assignment_of(member_id).member_epoch
         heartbeats.update_member(draft, request, image)
         if request.topics:
-            topic_state.mark_awaited(draft, image, request.topics)
+            topic_state.mark_awaited(
+                draft, image, (name for name in request.topics if name not in image.topics_by_name)
+            )
         heartbeats.update_target(draft, image, settings.share_assignment_interval_ms, now.wall_ms)
         is_changed = heartbeats.reconcile(draft, member_id, image)
         deadline_ms = now.monotonic_ms + settings.share_session_timeout_ms

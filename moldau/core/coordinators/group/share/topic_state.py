@@ -57,13 +57,11 @@ def known_topics(group: ShareGroup) -> set[bytes]:
 
 
 def mark_awaited(draft: ShareGroup, image: MetadataImage, names: Iterable[str]) -> None:
-    """List the topics that do not exist yet like deleted ones, each with an id that is derived from its name."""
+    """Have these topics start at 0, by listing them like deleted ones, with ids that are derived from their names."""
     topics = draft.topics.initialized_topics
     absent = set(names).difference(topic.topic_name for topic in topics)
     awaited = [
-        TopicPartitionsInfo(blake2b(name.encode(), digest_size=16).digest(), name, [0])
-        for name in sorted(absent)
-        if name not in image.topics_by_name
+        TopicPartitionsInfo(blake2b(name.encode(), digest_size=16).digest(), name, [0]) for name in sorted(absent)
     ]
     room = DELETED_TOPICS_MAX - sum(topic.topic_id not in image.topics_by_id for topic in topics)
     if awaited and room > 0:
