@@ -117,11 +117,11 @@ class Moves:
             self._make_room()
 
     def _make_room(self) -> None:
-        """Healing must not wait for moves that only even out load. Those with a new replica in sync are nearly done."""
+        """Healing must not wait for moves for racks or balance. Those with a new replica in sync are nearly done."""
         cancelled = [
             ReassignmentTarget(*place, None)
             for place, state in self._partitions()
-            if self.running[place].goal > Goal.DISK
+            if self.running[place].goal not in (Goal.EVACUATION, Goal.FACTOR, Goal.DISK)
             and state.leader != NO_LEADER
             and state.adding
             and set(state.adding).isdisjoint(state.isr)

@@ -30,7 +30,7 @@ def test_a_move_to_a_gone_broker_ends_and_keeps_its_replicas_that_are_in_sync(in
     assert [target.replicas for target in requested] == targets
 
 
-@pytest.mark.parametrize(("goal", "is_cancelled"), [(Goal.BYTES, True), (Goal.DISK, False)])
+@pytest.mark.parametrize(("goal", "is_cancelled"), [(Goal.BYTES, True), (Goal.RACKS, True), (Goal.DISK, False)])
 def test_healing_cancels_the_moves_for_balance_that_hold_its_slots(goal, is_cancelled):
     image = moved(cluster(t=[[1]], lost=[[1, 3]]), [2], MoveDetails(goal, "why"))
     requested = []
