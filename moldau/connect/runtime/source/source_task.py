@@ -438,6 +438,9 @@ class SourceTask:
             if error.code() == KafkaError._STATE:  # an earlier record has failed the transaction
                 self._producer.poll(0)
                 self._raise_rejected()
+            elif error.code() == KafkaError._UNKNOWN_TOPIC:  # the report of an earlier record has the cause
+                self._producer.poll(1)
+                self._raise_rejected()
             raise KafkaException(error)
         size = len(value or b"")
         limits = "raise producer.override.max.request.size and the topic's max.message.bytes"
