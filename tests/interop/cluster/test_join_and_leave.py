@@ -15,7 +15,7 @@ from moldau.client.admin.configs import broker_config_sources
 from moldau.client.admin.quorum import nodes, quorum
 from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.core.server.cluster.departure import LEFT_FILE
+from moldau.core.server.cluster.departure import LEFT_FILE, NOTICED_FILE
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
@@ -93,6 +93,7 @@ def test_two_voters_join_at_once_and_the_active_controller_leaves_for_good(
     (new[1].data_dir / LEFT_FILE).unlink()
     new[1].start()
     wait_until("it votes again", lambda: voters(connection) == {2, 3})
+    assert not (new[1].data_dir / NOTICED_FILE).exists()
     assert not next(each.value for each in Admin(connection).broker_configs(leaving) if "cordoned" in each.name)
 
 

@@ -4,10 +4,10 @@ All of it is stored as dynamic configs, which Apache Kafka and earlier releases 
 
     MAX_ID        cluster-wide   the highest id that was unregistered; `serve --join` chooses a higher one
     DEPARTED      cluster-wide   set by `moldau cluster leave` before it unregisters; a registration removes the id
-    DIRECTORIES   per broker     the log directories of a node that was down when it was removed
+    DIRECTORIES   per broker     the log directories of a node that was removed
 
-A running node records its own departure (`server/cluster/departure.py`). One that was down cannot, so its registration
-is rejected until it asks to rejoin. Directories identify it, because another node may have its id by then.
+A removed node's registration is rejected until it asks to rejoin (`server/cluster/departure.py`). Even one that seemed
+to run may have died before it noticed. Directories identify it, because another node may have its id by then.
 """
 
 from __future__ import annotations
@@ -41,8 +41,7 @@ def unregistration_records(image: MetadataImage, broker: BrokerImage) -> list[Co
     highest = image.config(ResourceType.BROKER, CLUSTER_DEFAULT).get(MAX_ID, "")
     if not highest.isdecimal() or int(highest) < broker.id:
         records.append(_record(CLUSTER_DEFAULT, MAX_ID, [id]))
-    ends_itself = LEAVE_REQUESTED in configs and not broker.fenced
-    if id in _items(image, CLUSTER_DEFAULT, DEPARTED) and not ends_itself:
+    if id in _items(image, CLUSTER_DEFAULT, DEPARTED):
         records.append(_record(id, DIRECTORIES, [*_items(image, id, DIRECTORIES), *map(uuid_text, broker.directories)]))
     return records
 

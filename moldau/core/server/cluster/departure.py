@@ -7,7 +7,8 @@
 Only a request that arrives while the node runs counts. So a restart cancels an interrupted one, and a later node with
 the same id ignores one that the controller has not deleted.
 
-A node that was removed while it was down takes step 3 when the controller rejects its registration.
+A node that was removed while it was down takes step 3 when the controller rejects its registration. It
+needs a setting to return. One that saw its removal also writes NOTICED_FILE, with which deleting LEFT_FILE is enough.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from moldau.core.server.config.cluster_config import REJOIN
 log = logging.getLogger("moldau.server")
 
 LEFT_FILE = "left-cluster"
+NOTICED_FILE = "removal-noticed"  # until the next registration
 
 
 def left_notice(node_id: int, directory: str) -> str:
@@ -48,7 +50,7 @@ class Departure:
             return  # older metadata is about an earlier process
         if self._node_id not in image.brokers:
             if self.is_requested:
-                self._leave()
+                self._leave(has_noticed=True)
         elif (request := self._request(image)) != self._request(before):
             self.is_requested = request is not None
 
@@ -58,19 +60,31 @@ class Departure:
             "node %d was removed with `moldau cluster leave` while it was down. It can return only with %s=true",
             *(self._node_id, REJOIN),
         )
-        self._leave()
+        self._leave(has_noticed=False)
+
+    @property
+    def asks_to_return(self) -> bool:
+        """Whether this node has left while it ran, and an operator has deleted LEFT_FILE since."""
+        return self._files.exists(f"{self._directory}/{NOTICED_FILE}")
+
+    def registered(self) -> None:
+        """Forget an earlier departure."""
+        if self.asks_to_return:
+            self._files.unlink(f"{self._directory}/{NOTICED_FILE}")
 
     def _request(self, image: MetadataImage) -> str | None:
         return image.config(ResourceType.BROKER, str(self._node_id)).get(LEAVE_REQUESTED)
 
-    def _leave(self) -> None:
+    def _leave(self, *, has_noticed: bool) -> None:
         self._has_left = True
         self._lifecycle.stop()  # before it registers again
         path = f"{self._directory}/{LEFT_FILE}"
         try:
             self._files.write_file(path, b"This node has left its cluster. Delete this file to add it again.\n")
+            if has_noticed:
+                self._files.write_file(f"{self._directory}/{NOTICED_FILE}", b"")
         except OSError as error:
-            log.error("node %d has left its cluster, but a start would add it again: %s", self._node_id, error)
+            log.error("node %d has left its cluster, but cannot record that: %s", self._node_id, error)
         else:
             log.warning("%s", left_notice(self._node_id, self._directory))
         self.on_left()

@@ -281,6 +281,8 @@ class ClusterMembership:
                 "(initial.broker.registration.timeout.ms): see the log for the cause. If the controllers were "
                 "replaced, set controller.quorum.bootstrap.servers to the addresses that `moldau cluster join` prints"
             ) from None
+        if self.lifecycle.epoch >= 0:
+            self.departure.registered()
         if self._is_id_proposed:
             await self._confirm_id()
 
@@ -331,5 +333,5 @@ class ClusterMembership:
             rack=registration.rack,
             log_dirs=sorted(registration.directories),
             previous_broker_epoch=previous_epoch,
-            rejoins=self._configs.cluster.rejoin_enable,
+            rejoins=self._configs.cluster.rejoin_enable or self.departure.asks_to_return,
         )

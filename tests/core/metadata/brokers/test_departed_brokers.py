@@ -55,8 +55,8 @@ def test_the_highest_id_never_decreases() -> None:
     assert unregistered(highest, {}).config(ResourceType.BROKER, "") == highest
 
 
-def test_a_running_node_is_left_to_record_its_own_departure() -> None:
-    assert return_problem(unregistered({DEPARTED: "2"}, {LEAVE_REQUESTED: "1"}, fenced=False), REQUEST) is None
+def test_a_node_that_seemed_to_run_stays_out_too() -> None:
+    assert return_problem(unregistered({DEPARTED: "2"}, {LEAVE_REQUESTED: "1"}, fenced=False), REQUEST) is not None
     assert return_problem(unregistered({DEPARTED: "2"}, {LEAVE_REQUESTED: "1"}), REQUEST) is not None
 
 
