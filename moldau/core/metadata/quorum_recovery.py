@@ -7,6 +7,7 @@ and no leader or ISR is trusted: every broker is fenced, and `log_comparison` el
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Iterable
 
 from moldau.core.base.options import INT_MAX
 from moldau.core.metadata.brokers.departed_brokers import MAX_ID
@@ -23,8 +24,8 @@ EPOCH_STEP = 1_000_000
 NODE_ID_JUMP = 100
 
 
-def recovered_image(image: MetadataImage) -> MetadataImage:
-    """The image for the recovered quorum's first snapshot."""
+def recovered_image(image: MetadataImage, voters: Iterable[int] = ()) -> MetadataImage:
+    """The image for the recovered quorum's first snapshot. `voters` are those of the old quorum."""
     topics = [
         topic._replace(partitions=tuple(map(_without_leader, topic.partitions)))
         for topic in image.topics_by_id.values()
@@ -35,15 +36,15 @@ def recovered_image(image: MetadataImage) -> MetadataImage:
         topics_by_id={topic.id: topic for topic in topics},
         topics_by_name={topic.name: topic for topic in topics},
         next_producer_id=image.next_producer_id + PRODUCER_ID_JUMP,
-        configs={**image.configs, (ResourceType.BROKER, CLUSTER_DEFAULT): _with_reserved_node_ids(image)},
+        configs={**image.configs, (ResourceType.BROKER, CLUSTER_DEFAULT): _with_reserved_node_ids(image, voters)},
     )
 
 
-def _with_reserved_node_ids(image: MetadataImage) -> dict[str, str]:
+def _with_reserved_node_ids(image: MetadataImage, voters: Iterable[int]) -> dict[str, str]:
     """The cluster-wide configs, with which `serve --join` skips the ids of nodes that the survivor has not heard of."""
     defaults = image.config(ResourceType.BROKER, CLUSTER_DEFAULT)
     stored = defaults.get(MAX_ID, "")
-    highest = max([*image.brokers, int(stored) if stored.isdecimal() else 0])
+    highest = max([*image.brokers, *voters, int(stored) if stored.isdecimal() else 0])
     return {**defaults, MAX_ID: str(min(highest + NODE_ID_JUMP, INT_MAX))}
 
 

@@ -61,6 +61,7 @@ def test_each_recovery_reserves_the_ids_of_nodes_that_may_have_joined() -> None:
     once = recovered_image(before([1]))
     reserved = [image.config(ResourceType.BROKER, CLUSTER_DEFAULT)[MAX_ID] for image in (once, recovered_image(once))]
     assert reserved == ["103", "203"]
+    assert recovered_image(before([1]), [900]).config(ResourceType.BROKER, CLUSTER_DEFAULT)[MAX_ID] == "1000"
 
 
 def test_a_returning_broker_leads_at_once_only_where_it_is_the_only_replica() -> None:

@@ -103,7 +103,7 @@ class StoppedNode:
             self._files.unlink(marker)
         id = snapshot.SnapshotId(source.end.offset + OFFSET_JUMP, max(source.epoch, self.own.epoch) + EPOCH_JUMP)
         voters = VoterSet((Voter(self.key, self._nodes.endpoints),))
-        values = map(record_serde.encode, loader.dump(recovered_image(source.image)))
+        values = map(record_serde.encode, loader.dump(recovered_image(source.image, source.voters.ids)))
         written_ms = source.image.timestamp_ms
         batches = snapshot.encode(id, voters, values, written_ms, written_ms, Recovery(id.epoch, *source.end))
         self._files.write_file(f"{self.own.directory}/{id.file}", b"".join(batches))
