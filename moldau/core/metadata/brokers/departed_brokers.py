@@ -17,6 +17,7 @@ from collections.abc import Iterable
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.ids import uuid_text
 from moldau.core.metadata.image.metadata_image import CLUSTER_DEFAULT, BrokerImage, MetadataImage, ResourceType
+from moldau.core.placement.config import MAINTENANCE
 from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest
 from moldau.core.protocol.stored.metadata import ConfigRecord
 
@@ -41,6 +42,8 @@ def unregistration_records(image: MetadataImage, broker: BrokerImage) -> list[Co
     highest = image.config(ResourceType.BROKER, CLUSTER_DEFAULT).get(MAX_ID, "")
     if not highest.isdecimal() or int(highest) < broker.id:
         records.append(_record(CLUSTER_DEFAULT, MAX_ID, [id]))
+    if id in (marked := _items(image, CLUSTER_DEFAULT, MAINTENANCE)):  # or the balancer would stay paused
+        records.append(_record(CLUSTER_DEFAULT, MAINTENANCE, [other for other in marked if other != id]))
     if id in _items(image, CLUSTER_DEFAULT, DEPARTED):
         records.append(_record(id, DIRECTORIES, [*_items(image, id, DIRECTORIES), *map(uuid_text, broker.directories)]))
     return records

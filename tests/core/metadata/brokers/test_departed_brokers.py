@@ -9,11 +9,14 @@ from moldau.core.metadata.brokers.departed_brokers import (
     LEAVE_REQUESTED,
     registration_records,
     return_problem,
+    unregistration_records,
 )
 from moldau.core.metadata.image.metadata_image import BrokerImage, MetadataImage, ResourceType
 from moldau.core.metadata.partitions.partition_reassignment import decide_unregistration
+from moldau.core.placement.config import MAINTENANCE
 from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest
-from tests.support.metadata.images import replayed
+from moldau.core.protocol.stored.metadata import ConfigRecord
+from tests.support.metadata.images import replayed, with_brokers
 
 DIRECTORY = b"d" * 16
 REQUEST = BrokerRegistrationRequest(broker_id=2, log_dirs=[DIRECTORY])
@@ -75,3 +78,9 @@ def test_a_node_that_has_rejoined_restarts_without_asking() -> None:
     image = replayed(image, registration_records(image, rejoining))
     assert DIRECTORIES not in image.config(ResourceType.BROKER, "2")
     assert return_problem(image, REQUEST) is None
+
+
+def test_a_maintenance_mark_ends_with_its_broker():
+    image = replayed(with_brokers([1, 2]), [ConfigRecord(ResourceType.BROKER, "", MAINTENANCE, "1,2")])
+    image = replayed(image, unregistration_records(image, image.brokers[2]))
+    assert image.config(ResourceType.BROKER, "")[MAINTENANCE] == "1"
