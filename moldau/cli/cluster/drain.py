@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from confluent_kafka import KafkaException
 
-from moldau.cli.cluster.reassign_throttle import release_idle, throttle_moves_off, throttle_plan
+from moldau.cli.cluster.reassign_throttle import HINT_WAIT, release_idle, throttle_moves_off, throttle_plan
 from moldau.cli.common.errors import CliError
 from moldau.cli.common.output import confirm, message
 from moldau.client.admin.admin_client import Admin
@@ -49,7 +49,12 @@ def drain(connection: Connection, admin: Admin, node: int, *, yes: bool, rate: i
         if rate is not None:
             throttle_plan(connection, targets, rate)
         reassign(connection, targets)
-    _wait_until_empty(connection, admin, node)
+    try:
+        _wait_until_empty(connection, admin, node)
+    except (KeyboardInterrupt, Exception):
+        if rate is not None:
+            message(f"the throttle stays set; {HINT_WAIT}")
+        raise
     _check_no_hidden_topics(connection, admin, node)  # one may have been created before the cordon
     if rate is not None:
         release_idle(connection, lambda _: True)  # also that of an interrupted run

@@ -71,6 +71,14 @@ def test_a_topic_that_acls_hide_stops_the_drain_but_a_deleted_one_does_not(rig: 
     assert rig.moves
 
 
+def test_an_interrupted_drain_says_how_to_remove_its_throttle(rig: Rig, monkeypatch, capsys) -> None:
+    monkeypatch.setattr(draining, "throttle_moves_off", Mock())
+    monkeypatch.setattr(draining, "_wait_until_empty", Mock(side_effect=KeyboardInterrupt))
+    with pytest.raises(KeyboardInterrupt):
+        rig.drain(3, rate=1000)
+    assert "`moldau reassign wait` removes the throttle" in capsys.readouterr().err
+
+
 def test_a_second_call_waits_for_the_moves_of_the_first(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """The partition has two replicas while it moves, and is to have one."""
     rig.hold(1, 3)
