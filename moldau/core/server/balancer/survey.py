@@ -172,7 +172,12 @@ class Survey:
             "run `moldau reassign cancel`"
             for id, names in sorted(self.blocked.items())
         ]
-        return electable + lost + blocked
+        full = [
+            f"the disk of broker {id} is full, so it counts as {state.name.lower()}. Free space there, or enlarge it"
+            for id, state in sorted(self.states.items())
+            if state in (BrokerState.DOWN, BrokerState.GONE) and _is_full(self.reports.get(id))
+        ]
+        return full + electable + lost + blocked
 
     def notes(self) -> list[str]:
         notes = [f"load is not evened out while broker {id} is down" for id in self._with_replicas(BrokerState.DOWN)]
@@ -190,6 +195,10 @@ class Survey:
 
     def _with_replicas(self, wanted: BrokerState) -> list[int]:
         return sorted(id for id, state in self.states.items() if state is wanted and id in self.holders)
+
+
+def _is_full(report: BrokerLoadReport | None) -> bool:
+    return report is not None and 0 < report.disk_bytes <= report.used_bytes
 
 
 def _matcher(patterns: Iterable[str]) -> re.Pattern[str]:

@@ -122,3 +122,8 @@ def test_an_operators_move_to_a_broker_that_is_gone_is_a_problem():
 
 def test_the_shutdown_of_a_single_broker_is_no_network_split():
     assert surveyed(cluster(1, t=[[1]]), {1: DOWN}).pause() is None
+
+
+def test_a_broker_that_is_fenced_for_a_full_disk_is_explained():
+    survey = surveyed(cluster(t=[[2]]), {2: DOWN}, {2: BrokerLoadReport(disk_bytes=9, used_bytes=9)})
+    assert "the disk of broker 2 is full, so it counts as down" in survey.problems()[0]
