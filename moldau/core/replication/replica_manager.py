@@ -96,7 +96,7 @@ class ReplicaManager:
         self._config_of = config_of
         self._laggards_due_ms = 0
         self._removed_replicas: dict[tuple[bytes, int], tuple[str, int]] = {}  # topic name, and when to delete the log
-        self._outdated: set[tuple[bytes, int]] = set()  # compacted logs that must be copied again
+        self._outdated: set[tuple[bytes, int]] = set()  # logs that must be copied again
         self._rebuilding: set[tuple[bytes, int]] = set()  # logs that began empty, and have not been in sync yet
         self._standbys: dict[tuple[bytes, int], StandbyVersions] = {}  # of partitions that others lead
         self._starting = True  # no client is served yet
@@ -255,7 +255,7 @@ class ReplicaManager:
                 self.peers.flush()
 
     def _note_outdated(self, image: MetadataImage, topic: TopicImage, before: TopicImage | None) -> None:
-        """Find compacted logs that may have missed tombstones. They are deleted, and then copied again.
+        """Find logs that may have missed tombstones. They are deleted, and then copied again.
 
         No tombstones were kept for a log that is older than its assignment. And if the leader changes during a first
         copy, the new one may have dropped the tombstones of values that the old one has sent.

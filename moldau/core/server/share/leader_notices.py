@@ -1,7 +1,7 @@
-"""Tells the leaders of a share group's partitions that the group's coordinator has created or changed their state.
+"""Tells the leaders of a share group's partitions that their state was created or changed, or is not yet read.
 
-A leader keeps the state in memory while a session lasts, and a session can outlive its membership. A notice is sent
-once; a leader that misses it finds the change with its next write, or within `REVALIDATE_MS`.
+A leader keeps the state in memory while a session lasts, and a session can outlive its membership. A change is
+announced once; a leader that misses it finds it with its next write, or within `REVALIDATE_MS`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The share sessions of a broker, and the share-partitions that they use.
 
 A session belongs to a member and ends with its connection, which releases the member's records at once. A group's
-share-partitions are kept while it has a session here.
+share-partitions are kept while it has a session here, or until they have stored their changes.
 """
 
 from __future__ import annotations
