@@ -111,6 +111,7 @@ def cli() -> None:
 
 def run(arguments: Sequence[str], command: click.Command = cli) -> int:
     """Run one command line, or one command with its arguments, and return the exit code."""
+    to_log = "serve" in (*arguments[:1], command.name)
     try:
         returned = command.main(list(arguments), prog_name="moldau", standalone_mode=False)
         return returned if isinstance(returned, int) else Exit.OK
@@ -122,21 +123,28 @@ def run(arguments: Sequence[str], command: click.Command = cli) -> int:
         error.show()
         return Exit.USAGE
     except (click.Abort, KeyboardInterrupt) as error:
+        if isinstance(error.__cause__, EOFError):  # click takes any for Ctrl-D, but that of a prompt is not a cause
+            return _report(error.__cause__, to_log=to_log)
         if error.__cause__ is None:  # otherwise click has already ended the line after ^C
             click.echo("", err=True)
         return Exit.INTERRUPTED
     except Exception as error:  # noqa: BLE001 - users must not see a traceback
-        known = describe_error(error)
-        if known is None:
-            known = _bug(error, to_log="serve" in (*arguments[:1], command.name))
-        elif error.__cause__ is not None and os.environ.get(TRACEBACK):  # such as an exception of a user's function
-            import traceback
+        return _report(error, to_log=to_log)
 
-            traceback.print_exception(error.__cause__)
-        click.echo(f"error: {known.message}", err=True)
-        if known.hint:
-            click.echo(f"hint: {with_invocation(known.hint)}", err=True)
-        return known.code
+
+def _report(error: Exception, *, to_log: bool) -> int:
+    """Print an error with its hint, and return its exit code."""
+    known = describe_error(error)
+    if known is None:
+        known = _bug(error, to_log=to_log)
+    elif error.__cause__ is not None and os.environ.get(TRACEBACK):  # such as an exception of a user's function
+        import traceback
+
+        traceback.print_exception(error.__cause__)
+    click.echo(f"error: {known.message}", err=True)
+    if known.hint:
+        click.echo(f"hint: {with_invocation(known.hint)}", err=True)
+    return known.code
 
 
 def _bug(error: Exception, *, to_log: bool) -> CliError:

@@ -167,8 +167,20 @@ def test_streams_may_be_closed(closed: str) -> None:
 
 
 def test_unbuffered_output_that_is_cut_short_fails(tmp_path) -> None:
-    command = f'ulimit -f 1; "{sys.executable}" -u -m moldau config reference >{tmp_path}/out'
-    assert subprocess.run(["sh", "-c", command], capture_output=True, timeout=60).returncode
+    # Without -B the limit would also cut the bytecode files that all other tests load.
+    command = f'ulimit -f 1; "{sys.executable}" -B -u -m moldau config reference >{tmp_path}/out'
+    done = subprocess.run(["sh", "-c", command], capture_output=True, text=True, timeout=60)
+    assert done.returncode == Exit.ERROR
+    assert "File too large" in done.stderr
+
+
+def test_an_unexpected_end_of_file_is_not_taken_for_ctrl_c(capsys) -> None:
+    @click.command()
+    def load() -> None:
+        raise EOFError("marshal data too short")
+
+    assert run([], load) == Exit.ERROR
+    assert "marshal data too short" in capsys.readouterr().err
 
 
 def test_help_pages_contain_no_backspace_markers() -> None:
