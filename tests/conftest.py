@@ -9,6 +9,7 @@ import os
 import shutil
 import signal
 import tempfile
+import threading
 from collections.abc import Callable, Generator
 
 import pytest
@@ -84,6 +85,14 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     for item in items if config.getoption("timeout", None) is None else ():
         if any(item.get_closest_marker(kind) for kind in LONG) and item.get_closest_marker("timeout") is None:
             item.add_marker(pytest.mark.timeout(LONG_S))
+
+
+@pytest.fixture(autouse=True, scope="module")
+def _collect_test_drivers() -> Generator[None]:
+    """A driver's finalizer stops its thread. It would fail in a later test that reaches the recursion limit."""
+    yield
+    if any(thread.name == "async functions" for thread in threading.enumerate()):
+        gc.collect()
 
 
 @pytest.fixture

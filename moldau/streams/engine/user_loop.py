@@ -29,6 +29,7 @@ class UserLoop:
         self.shared: dict[str, Any] = {}  # by the partitions of a step, on the loop's thread
         self._lifespans = lifespans
         self._loop: asyncio.AbstractEventLoop | None = None
+        self._thread: threading.Thread | None = None
         self._stop = asyncio.Event()
         self._main: Future[None] | None = None
         self._calls: set[Future[None]] = set()
@@ -65,6 +66,10 @@ class UserLoop:
 
     def close(self) -> None:
         """Cancel all calls and leave the lifespans, within a few seconds whatever they do."""
+        if self._loop is not None and threading.current_thread() is self._thread:
+            # The garbage collector closes a test driver on any thread, and this one cannot wait for itself.
+            threading.Thread(target=self.close, daemon=True).start()
+            return
         loop, self._loop = self._loop, None
         if loop is None:
             return
@@ -80,7 +85,8 @@ class UserLoop:
     def _running(self) -> asyncio.AbstractEventLoop:
         if self._loop is None:
             self._loop = asyncio.new_event_loop()
-            threading.Thread(target=_run, args=[self._loop], name="async functions", daemon=True).start()
+            self._thread = threading.Thread(target=_run, args=[self._loop], name="async functions", daemon=True)
+            self._thread.start()
         return self._loop
 
     async def _tracked(self, calls: Coroutine[Any, Any, None]) -> None:

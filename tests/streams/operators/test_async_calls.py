@@ -5,11 +5,13 @@ import random
 import threading
 from collections import Counter
 from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from datetime import timedelta
 
 import pytest
 
 from moldau.streams import App, TaskFailed, TestDriver
+from moldau.streams.engine.user_loop import UserLoop
 
 
 def values(driver, topic="out"):
@@ -154,3 +156,20 @@ def test_mistakes_are_found_when_the_program_is_built():
         numbers.map(same, retry=3)
     with pytest.raises(ValueError, match="concurrency must be an int of at least 1"):
         numbers.map(same, concurrency=0)
+
+
+def test_the_loop_can_be_closed_from_its_own_thread():
+    ended = threading.Event()
+
+    @asynccontextmanager
+    async def lifespan():
+        yield
+        ended.set()
+
+    async def close():
+        loop.close()
+
+    loop = UserLoop([lifespan])
+    loop.start()
+    loop.submit(close())
+    assert ended.wait(30)
