@@ -42,6 +42,7 @@ def retry(connection: Connection, output: str, name: str, topic: str | None, ove
     The consumer group NAME-moldau-retry stores the progress after the jobs are written. A job can be queued twice after
     a crash, by two runs at once, or if that group's offsets have expired. The command needs READ on that group and on
     the dead-letter topic, and READ and WRITE on the jobs' topics. Jobs with a key also need DESCRIBE_CONFIGS there.
+    Without --from, it needs DESCRIBE_CONFIGS on the share group.
 
     \b
     Example:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -34,11 +35,19 @@ from moldau.client.groups.offset_reset import (
     plan,
     read_plan,
 )
-from moldau.client.groups.share_offsets import delete_share_offsets, require_share_groups, reset_share_offsets
+from moldau.client.groups.share_offsets import (
+    delete_share_offsets,
+    readable_ends,
+    require_share_groups,
+    reset_share_offsets,
+)
 from moldau.client.model import GroupDescription, MemberDescription, PartitionKey
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import KafkaError
 from moldau.core.base.text import decode_text
+
+_Ranges = tuple[dict[PartitionKey, int], dict[PartitionKey, int]]  # start offsets and end offsets
+_RangeLookup = Callable[[Sequence[PartitionKey]], _Ranges]
 
 _NO_SHARE_GROUPS = "share groups cannot be read with this login; use PEM files, PLAIN, SCRAM or OAUTHBEARER"
 
@@ -167,6 +176,7 @@ def reset(connection: Connection, output: str, name: str, **given: Any) -> None:
     missing or does not respond, nothing is changed.
 
     A share group also forgets its acknowledgements and delivery counts: it gets every record from the new offset on.
+    With read_committed, its range ends before the first open transaction.
     A group that does not exist is created: as a share group with --share, or if it has configs for one.
 
     \b
@@ -182,8 +192,11 @@ def reset(connection: Connection, output: str, name: str, **given: Any) -> None:
         given["share"] = True
     if given["share"] and shared is None:
         _check_new_share_group(connection, cluster, name)
+    ranges_of = partial(offset_ranges_of, cluster)
+    if shared or given["share"]:
+        ranges_of = partial(_share_ranges_of, connection, cluster, name)
     with usage_errors():
-        steps = _steps(cluster, committed, shared.partitions if shared else sorted(committed), given)
+        steps = _steps(cluster, ranges_of, committed, shared.partitions if shared else sorted(committed), given)
     if not steps:
         raise CliError(f"group {name} has no committed offsets", code=Exit.NOT_FOUND, hint="select topics with --topic")
     rows = [{**asdict(step), "change": step.change} for step in steps]
@@ -371,29 +384,39 @@ def _check_new_share_group(connection: Connection, cluster: Admin, name: str) ->
         raise CliError(f"{name} is a consumer group", hint="leave out --share, or choose another name")
 
 
+def _share_ranges_of(connection: Connection, cluster: Admin, name: str, keys: Sequence[PartitionKey]) -> _Ranges:
+    starts, ends = offset_ranges_of(cluster, keys)
+    with BrokerPool(connection) as brokers:
+        return starts, readable_ends(brokers, name, ends)
+
+
 def _steps(
-    cluster: Admin, committed: Mapping[PartitionKey, int], known: list[PartitionKey], given: Mapping[str, Any]
+    cluster: Admin,
+    ranges_of: _RangeLookup,
+    committed: Mapping[PartitionKey, int],
+    known: list[PartitionKey],
+    given: Mapping[str, Any],
 ) -> list[OffsetChange]:
     """The offset changes that the options request, by default for the `known` partitions. Raises ValueError."""
     if given["from_file"] is not None:
         text = decode_text(Path(given["from_file"]).read_bytes(), given["from_file"])
-        return _clamped(cluster, read_plan(text.splitlines(), committed))
+        return _clamped(cluster, ranges_of, read_plan(text.splitlines(), committed))
     target = parse_target(given["target"], time.time_ns() // 1_000_000)
     warn_if_not_milliseconds(given["target"])
     wanted = parse_topics(given["topics"])
     keys = partitions_of(cluster.topics(sorted(wanted)), wanted) if wanted else known
-    starts, ends = offset_ranges_of(cluster, keys)
+    starts, ends = ranges_of(keys)
     at_time = cluster.offsets_at(dict.fromkeys(keys, target.number)) if target.kind is ResetStrategy.TIME else {}
     return plan(target, committed, {key: OffsetBounds(starts[key], ends[key], at_time.get(key, -1)) for key in keys})
 
 
-def _clamped(cluster: Admin, steps: Sequence[OffsetChange]) -> list[OffsetChange]:
+def _clamped(cluster: Admin, ranges_of: _RangeLookup, steps: Sequence[OffsetChange]) -> list[OffsetChange]:
     """Clamp each new offset to its partition's range. Raises ValueError, NotFound."""
     wanted: dict[str, frozenset[int]] = {}
     for step in steps:
         wanted[step.topic] = wanted.get(step.topic, frozenset()) | {step.partition}
     keys = partitions_of(cluster.topics(sorted(wanted)), wanted)
-    return clamped(steps, *offset_ranges_of(cluster, keys))
+    return clamped(steps, *ranges_of(keys))
 
 
 def _check_no_members(cluster: Admin, name: str) -> None:

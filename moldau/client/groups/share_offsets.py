@@ -4,19 +4,23 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import TypeVar
 
 from moldau.client.admin.features import describe_features
-from moldau.client.errors import COORDINATOR_NOT_READY, NotFound, raise_for_error
+from moldau.client.admin.metadata import cluster_state
+from moldau.client.admin.offsets import list_offsets
+from moldau.client.errors import COORDINATOR_NOT_READY, NotFound, UnsupportedApi, raise_for_error, require_offsets
 from moldau.client.groups.group_admin import (
     COORDINATOR_TRIES,
     COORDINATOR_WAIT_S,
     SHARE_GROUPS_DISABLED,
     coordinator_of,
 )
-from moldau.client.model import PartitionKey
+from moldau.client.groups.group_configs import ISOLATION_LEVEL, describe_group_configs
+from moldau.client.model import LATEST, PartitionKey
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.core.base.errors import ErrorCode, MoldauError
+from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.core.protocol.messages.alter_share_group_offsets import (
     AlterShareGroupOffsetsRequest,
     AlterShareGroupOffsetsRequestPartition,
@@ -41,6 +45,22 @@ def require_share_groups(brokers: BrokerPool) -> None:
         raise MoldauError("this cluster does not support share groups: upgrade its brokers (Apache Kafka: to 4.2)")
     if not feature.level:
         raise MoldauError(SHARE_GROUPS_DISABLED)
+
+
+def readable_ends(brokers: BrokerPool, group: str, ends: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
+    """Lower end offsets to the last stable offsets, unless the share group is known to read uncommitted records.
+
+    A group that started after those would get only a part of an open transaction. Raises OffsetsUnknown.
+    """
+    with suppress(KafkaError, UnsupportedApi):  # the user may not describe the configs
+        levels = [
+            entry.value or "" for entry in describe_group_configs(brokers, group) if entry.name == ISOLATION_LEVEL
+        ]
+        if [level.strip().lower() for level in levels] == ["read_uncommitted"]:
+            return dict(ends)
+    stable = list_offsets(brokers, cluster_state(brokers).leaders, dict.fromkeys(ends, LATEST), read_committed=True)
+    require_offsets(ends, {key: found.offset for key, found in stable.items()})
+    return {key: min(end, stable[key].offset) for key, end in ends.items()}
 
 
 def reset_share_offsets(brokers: BrokerPool, group: str, offsets: Mapping[PartitionKey, int]) -> None:

@@ -24,7 +24,7 @@ from moldau.client.groups.offset_reset import (
     plan,
     read_plan,
 )
-from moldau.client.groups.share_offsets import reset_share_offsets
+from moldau.client.groups.share_offsets import readable_ends, reset_share_offsets
 from moldau.client.model import EARLIEST, LATEST
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.console.errors import PageError, input_errors
@@ -128,6 +128,8 @@ def plan_reset(
         raise PageError(f"{leaderless[0][0]}-{leaderless[0][1]} has no leader now: its offsets are not known.", 503)
     starts, ends = (partition_offsets(brokers, state.leaders, keys, where) for where in (EARLIEST, LATEST))
     require_offsets(keys, starts, ends)
+    if find_share_group(brokers, group) is not None:
+        ends = readable_ends(brokers, group, ends)
     if kind == EACH:
         return clamped(given, starts, ends)
     target = target_of(kind, value, now_ms)

@@ -18,6 +18,7 @@ from moldau.client.groups.group_admin import all_groups
 from moldau.client.groups.lag import LagReader
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.pipeline.monitor import PipelineMonitor
+from moldau.console.forms.offset_reset import plan_reset
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from moldau.testing.threaded import ThreadedBroker
 from tests.support.cli.commands import Commands
@@ -234,6 +235,24 @@ def test_aborted_records_are_lag_if_the_group_gets_them(moldau, queue, isolation
         polled = LagReader().read(brokers, state.leaders, all_groups(brokers).groups, now_ms, state.topics)[queue.group]
     assert polled.records == lag
     assert polled.seconds(now_ms) is not None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("isolation", "end"), [("read_uncommitted", 3), ("read_committed", 2)])
+def test_a_reset_to_the_end_does_not_split_an_open_transaction(moldau, queue, isolation, end):
+    queue.configure({"share.isolation.level": isolation})
+    queue.produce(2)
+    connection = Connection.build(moldau.bootstrap, "")
+    producer = connection.producer({"transactional.id": queue.group})
+    producer.init_transactions(30)
+    producer.begin_transaction()
+    producer.produce(queue.topic.name, b"job")
+    producer.flush(30)
+    reset = f"group reset {queue.group} --share -t {queue.topic.name} --to latest --yes"
+    assert [row["new"] for row in moldau.json(reset)] == [end]
+    with BrokerPool(connection) as brokers:
+        assert [step.new for step in plan_reset(brokers, queue.group, "latest", "", [], 0)] == [end]
+    producer.abort_transaction(30)
 
 
 def test_a_reset_creates_a_share_group_if_the_name_has_configs_for_one(moldau, queue):
