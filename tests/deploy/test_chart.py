@@ -216,7 +216,7 @@ def test_only_an_upgrade_that_lowers_the_replicas_drains() -> None:
     assert "lifecycle" not in live["spec"]["template"]["spec"]["containers"][0]
     job = upgraded(live, {"replicas": 3})["Job"]
     kubernetes_validate.validate(job, kubernetes_validate.latest_version(), strict=True)
-    assert job["metadata"]["annotations"]["helm.sh/hook"] == "pre-upgrade"
+    assert job["metadata"]["annotations"]["helm.sh/hook"] == "pre-upgrade,post-upgrade"
     assert "for id in 4 3; do\n    moldau cluster leave" in job["spec"]["template"]["spec"]["containers"][0]["args"][0]
 
 
@@ -465,8 +465,9 @@ def test_scaling_down_drains_and_removes_nodes_and_scaling_up_adds_them_again(tm
         wait_until("all are ready", lambda: all(map(_is_ready, (first, second, third))), PATIENCE_S)
         moldau("topic", "create", "orders", "-p", "3", "-r", "1")
         moldau("produce", "orders")
-        job = pods.job(upgraded(only("three secure nodes", "StatefulSet"), VALUES["scaled down"])["Job"])
-        assert [each.wait() for each in (job, second, third)] == [0, 0, 0]
+        hook = upgraded(only("three secure nodes", "StatefulSet"), VALUES["scaled down"])["Job"]
+        assert [each.wait() for each in (pods.job(hook), second, third)] == [0, 0, 0]
+        assert pods.job(hook).wait() == 0  # after the upgrade
         pods.restart(third)
         assert third.wait() == 0
         assert len(json.loads(moldau("cluster", "brokers", "--output", "json"))) == 1

@@ -12,6 +12,7 @@ clusterId: ""
 replicas: 3
 controllers: 3
 # A `helm upgrade` that lowers `replicas` first runs `moldau cluster leave` for those nodes, in the Job NAME-scale-down.
+# The Job runs again after the upgrade, in case a pod was recreated in between.
 # Give it a --timeout that is long enough for the copying, and change nothing else in that upgrade. If it fails, repeat
 # it; to keep a node instead, delete its pod if it has left, or else reset its cordoned.log.dirs.
 # `kubectl scale`, `helm rollback` and `helm template` (Argo CD) do not run the Job: run that command yourself first.

@@ -8,13 +8,14 @@
 {{- end }}
 # Removes nodes from the cluster before their pods are deleted. Only an upgrade that lowers `replicas` has this Job, so
 # a restart never drains. If it fails, Helm deletes no pod, and the upgrade can be repeated.
+# It runs again afterwards, because a pod that was recreated just before its deletion has joined again.
 apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ $name }}-scale-down
   labels: {{- include "moldau.labels" . | nindent 4 }}
   annotations:
-    helm.sh/hook: pre-upgrade
+    helm.sh/hook: pre-upgrade,post-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   backoffLimit: 2
