@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 import click
@@ -409,7 +410,16 @@ def _check_stays_out(connection: Connection, node: int) -> None:
 
 def _unregister(connection: Connection, node: int) -> None:
     """Unregister the broker, and wait until the next command would see that."""
-    _despite_election(lambda: unregister_broker(connection, node), ErrorCode.BROKER_ID_NOT_REGISTERED)
+    try:
+        unregister = partial(unregister_broker, connection, node, only_if_drained=True)
+        _despite_election(unregister, ErrorCode.BROKER_ID_NOT_REGISTERED)
+    except KafkaError as error:
+        if error.code != ErrorCode.POLICY_VIOLATION:
+            raise
+        raise CliError(
+            f"node {node} stays registered, because it has replicas that are new, or that ACLs hide from you",
+            hint=f"{AGAIN}, as a user with the right Describe on all topics",
+        ) from None
     if node in read_until(lambda: nodes(connection).brokers, lambda known: node not in known, connection.timeout_s):
         raise CliError(f"node {node} has registered again", hint=AGAIN)
 

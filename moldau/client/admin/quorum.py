@@ -99,10 +99,13 @@ def _silent_ms(now_ms: int, heard_ms: int) -> int:
     return now_ms - heard_ms if heard_ms >= 0 else -1
 
 
-def unregister_broker(connection: Connection, node_id: int) -> None:
-    """Unregister a broker that will not return."""
+def unregister_broker(connection: Connection, node_id: int, *, only_if_drained: bool = False) -> None:
+    """Unregister a broker that will not return.
+
+    With `only_if_drained`, a Moldau controller responds with POLICY_VIOLATION if the broker has replicas.
+    """
     with BrokerPool(connection) as brokers:
-        response = brokers.any.ask(UnregisterBrokerRequest(node_id), UnregisterBrokerResponse)
+        response = brokers.any.ask(UnregisterBrokerRequest(node_id, only_if_drained), UnregisterBrokerResponse)
     raise_for_error(response.error_code, response.error_message)
 
 

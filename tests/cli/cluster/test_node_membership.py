@@ -49,7 +49,7 @@ class Rig:
             commands, "broker_config_sources", lambda *_: BrokerConfigSources({"num.partitions": "2"}, {}, {})
         )
         monkeypatch.setattr(commands, "remove_voter", lambda _, *who: self.asked.append(("take vote", *who)))
-        monkeypatch.setattr(commands, "unregister_broker", lambda _, id: self.asked.append(("forget", id)))
+        monkeypatch.setattr(commands, "unregister_broker", lambda _, id, **__: self.asked.append(("forget", id)))
         monkeypatch.setattr(commands, "quorum", lambda _: self.quorum())
 
     def quorum(self) -> QuorumInfo:
@@ -186,7 +186,7 @@ def test_a_supervised_broker_is_not_told_to_end_itself(rig: Rig) -> None:
 def test_unregistering_is_repeated_during_an_election(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     errors = [ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT, ErrorCode.BROKER_ID_NOT_REGISTERED]
 
-    def unregister(_connection: object, id: int) -> None:
+    def unregister(_connection: object, id: int, **__: bool) -> None:
         rig.asked.append(("forget", id))
         raise KafkaError(errors.pop(0))
 

@@ -21,6 +21,7 @@ from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
 from tests.support.clients.group_members import wait_until
 from tests.support.security.certificates import Site
+from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
 
@@ -224,6 +225,24 @@ def test_a_node_that_was_removed_while_down_stays_out_and_its_id_is_not_reused(
     lost.arguments += ("-X", "moldau.rejoin.enable=true")
     lost.start()
     assert set(nodes(connection).brokers) == {1, 2, 3}
+
+
+def test_a_node_stays_if_it_has_the_only_replica_of_a_hidden_topic(tmp_path: Path, stack: ExitStack, capsys) -> None:
+    open_unless_denied = {"authorizer.class.name": STANDARD_AUTHORIZER, "allow.everyone.if.no.acl.found": "true"}
+    first = first_node(tmp_path / "a", stack, **open_unless_denied)
+    connection = Connection.build(first.bootstrap, "")
+    lost = Node(tmp_path / "b", "--join", first.bootstrap)
+    stack.callback(lost.kill)
+    lost.start()
+    make_topic(first.bootstrap, "payroll", replicas=[[2]])
+    assert run(f"acl create allow User:hr all on topic payroll -b {first.bootstrap}".split()) == Exit.OK
+    lost.kill()
+    wait_until("it is fenced", lambda: nodes(connection).away)
+    assert run(["cluster", "leave", "2", "--yes", "-b", first.bootstrap]) == Exit.ERROR
+    assert "that ACLs hide from you" in capsys.readouterr().err
+    lost.start()
+    wait_until("it is back", lambda: not nodes(connection).away)
+    assert set(nodes(connection).brokers) == {1, 2}
 
 
 def test_controllers_that_log_in_with_scram_restart_together(tmp_path: Path, stack: ExitStack) -> None:

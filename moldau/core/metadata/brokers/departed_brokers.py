@@ -34,6 +34,12 @@ DEPARTURE_CONFIGS = (
 )
 
 
+def drain_problem(image: MetadataImage, broker_id: int) -> Refusal | None:
+    """The error if a broker still has replicas. It names no topic, because the client may not be allowed to see it."""
+    count = sum(broker_id in part.replicas for topic in image.topics_by_id.values() for part in topic.partitions)
+    return Refusal(ErrorCode.POLICY_VIOLATION, f"Broker {broker_id} still has {count} replicas.") if count else None
+
+
 def unregistration_records(image: MetadataImage, broker: BrokerImage) -> list[ConfigRecord]:
     """The config changes that go with an UnregisterBrokerRecord."""
     id = str(broker.id)

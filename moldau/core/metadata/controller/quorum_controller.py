@@ -14,7 +14,7 @@ from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.options import Option
 from moldau.core.base.pending import Pending, completed
 from moldau.core.metadata import features, producer_ids
-from moldau.core.metadata.brokers import broker_records, log_directories
+from moldau.core.metadata.brokers import broker_records, departed_brokers, log_directories
 from moldau.core.metadata.brokers.broker_records import LocalRegistration
 from moldau.core.metadata.brokers.heartbeat_manager import BrokerEpoch
 from moldau.core.metadata.configs.config_alteration import AlterConfigResult, ConfigAlteration, decide_alterations
@@ -336,8 +336,10 @@ class QuorumController:
         )
         return self.writer.submit(decision, timeout_ms)
 
-    def unregister_broker(self, broker_id: int) -> Pending[Refusal | bool]:
+    def unregister_broker(self, broker_id: int, *, only_if_drained: bool = False) -> Pending[Refusal | bool]:
         """Unregister a broker that is gone for good. True once committed."""
+        if only_if_drained and (problem := departed_brokers.drain_problem(self.latest, broker_id)):
+            return self.writer.accept(Decision([], problem))
         return self.writer.accept(
             partition_reassignment.decide_unregistration(self.latest, broker_id, self.broker_id, self.settings.topics)
         )

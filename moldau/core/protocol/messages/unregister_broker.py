@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import int16, int32, message, string
+from moldau.core.protocol.schema import EXTENSION_TAGS_FROM, boolean, int16, int32, message, string
 
 
 @message("request", 64, "0", flexible="0+")
 class UnregisterBrokerRequest:
     broker_id: int = int32(entity="brokerId")
+    only_if_drained: bool = boolean(tag=EXTENSION_TAGS_FROM)  # Apache Kafka skips the field
 
 
 @message("response", 64, "0", flexible="0+")

@@ -1,6 +1,7 @@
 """UnregisterBroker v0: removes a broker for good, and responds once that is committed.
 
-Deviations: the active controller does not unregister the broker in its own process (INVALID_REQUEST).
+Deviations: the active controller does not unregister the broker in its own process (INVALID_REQUEST). With a
+tagged field, it rejects a broker that has replicas (POLICY_VIOLATION).
 """
 
 from __future__ import annotations
@@ -21,4 +22,4 @@ def unregister_broker(
             return UnregisterBrokerResponse(0, outcome.code, outcome.message)
         return UnregisterBrokerResponse()
 
-    return ctx.controller.unregister_broker(request.broker_id).map(decided)
+    return ctx.controller.unregister_broker(request.broker_id, only_if_drained=request.only_if_drained).map(decided)
