@@ -12,7 +12,7 @@ from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.configs import broker_config_sources
-from moldau.client.admin.quorum import nodes, quorum
+from moldau.client.admin.quorum import nodes, quorum, unregister_broker
 from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.server.cluster.departure import LEFT_FILE, NOTICED_FILE
@@ -296,3 +296,19 @@ def test_a_new_static_quorum_logs_in_with_the_scram_user_from_formatting(tmp_pat
         node.launch()
     for node in both.values():
         node.wait_ready()
+
+
+def test_a_joining_node_names_the_dynamic_configs_that_it_inherits(tmp_path: Path, stack: ExitStack) -> None:
+    first = first_node(tmp_path / "a", stack)
+    lost, new = (Node(tmp_path / name, "--join", first.bootstrap, "-X", "node.id=2") for name in "bc")
+    stack.callback(lost.kill)
+    stack.callback(new.kill)
+    lost.start()
+    assert run(["cluster", "alter", "2", "--set", "log.retention.ms=86400000", "-b", first.bootstrap]) == Exit.OK
+    lost.kill()
+    connection = Connection.build(first.bootstrap, "")
+    wait_until("it is fenced", lambda: nodes(connection).away)
+    unregister_broker(connection, 2)
+    wait_until("it is unregistered", lambda: 2 not in nodes(connection).brokers)
+    new.start()
+    assert "inherits log.retention.ms=86400000" in new.log_path.read_text()

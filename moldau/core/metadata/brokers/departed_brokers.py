@@ -64,9 +64,14 @@ def return_problem(image: MetadataImage, request: BrokerRegistrationRequest) -> 
 
 
 def registration_records(image: MetadataImage, request: BrokerRegistrationRequest) -> list[ConfigRecord]:
-    """The config changes that go with an accepted registration: the node no longer counts as departed."""
+    """The config changes that go with an accepted registration: the node no longer counts as departed.
+
+    A new machine with the id of a departed node does not inherit that node's dynamic configs.
+    """
     id = str(request.broker_id)
     records = []
+    if _succeeds_departed_node(image, request):
+        records += [_record(id, name, ()) for name in image.config(ResourceType.BROKER, id) if name != DIRECTORIES]
     for resource, name, own in (
         (CLUSTER_DEFAULT, DEPARTED, {id}),
         (id, DIRECTORIES, {*map(uuid_text, request.log_dirs)}),
@@ -75,6 +80,14 @@ def registration_records(image: MetadataImage, request: BrokerRegistrationReques
         if not own.isdisjoint(items):
             records.append(_record(resource, name, [item for item in items if item not in own]))
     return records
+
+
+def _succeeds_departed_node(image: MetadataImage, request: BrokerRegistrationRequest) -> bool:
+    id = str(request.broker_id)
+    if request.broker_id in image.brokers or id not in _items(image, CLUSTER_DEFAULT, DEPARTED):
+        return False
+    departed = set(_items(image, id, DIRECTORIES))
+    return bool(departed) and departed.isdisjoint(map(uuid_text, request.log_dirs))
 
 
 def _items(image: MetadataImage, resource: str, name: str) -> list[str]:

@@ -20,7 +20,7 @@ from moldau.core.metadata.features import (
     node_features,
     unsupported_features,
 )
-from moldau.core.metadata.image.metadata_image import EndpointImage
+from moldau.core.metadata.image.metadata_image import EndpointImage, ResourceType
 from moldau.core.metadata.partitions.leader_changes import shares_an_isr
 from moldau.core.net.node_client import NodeAddress
 from moldau.core.protocol.api_keys import ListenerKind
@@ -43,6 +43,7 @@ from moldau.core.server.config.cluster_config import (
     default_advertised_host,
     inter_broker_listener,
 )
+from moldau.core.server.config.shared_settings import is_shared
 from moldau.core.server.dispatch.api_registry import DispatchTable
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.network.connections import ConnectionManager
@@ -299,6 +300,18 @@ class ClusterMembership:
         join_state.confirm(self._env.files, self._directory)
         self._is_id_proposed = False
         self.lifecycle.on_duplicate = do_nothing
+        self._warn_about_inherited_configs()
+
+    def _warn_about_inherited_configs(self) -> None:
+        """The id's dynamic configs outlive a lost disk and UnregisterBroker, and only this node can describe them."""
+        node_id = self._configs.broker.node_id
+        for name, value in self._controller.image.config(ResourceType.BROKER, str(node_id)).items():
+            if is_shared(name):
+                log.warning(
+                    "this node inherits %s=%s from the earlier node %d, which overrides the cluster's setting: "
+                    "`moldau cluster alter %d --reset %s` removes it",
+                    *(name, value, node_id, node_id, name),
+                )
 
     async def leave(self, allowed_ms: int) -> None:
         """Controlled shutdown: move this broker's leaderships to other brokers, then stop taking part in the quorum."""

@@ -84,3 +84,15 @@ def test_a_maintenance_mark_ends_with_its_broker():
     image = replayed(with_brokers([1, 2]), [ConfigRecord(ResourceType.BROKER, "", MAINTENANCE, "1,2")])
     image = replayed(image, unregistration_records(image, image.brokers[2]))
     assert image.config(ResourceType.BROKER, "")[MAINTENANCE] == "1"
+
+
+def test_only_the_departed_node_itself_gets_its_dynamic_configs_back() -> None:
+    own, new = {"log.retention.ms": "1"}, BrokerRegistrationRequest(broker_id=2, log_dirs=[b"e" * 16])
+
+    def retention_after(image: MetadataImage, request: BrokerRegistrationRequest) -> str | None:
+        image = replayed(image, registration_records(image, request))
+        return image.config(ResourceType.BROKER, "2").get("log.retention.ms")
+
+    assert retention_after(unregistered({DEPARTED: "2"}, own), new) is None
+    assert retention_after(unregistered({DEPARTED: "2"}, own), REQUEST) == "1"
+    assert retention_after(unregistered({}, own), new) == "1"  # as in Kafka
