@@ -136,6 +136,7 @@ def _serve_joined(bootstrap: str, profile: str | None, command_config: str | Non
     while True:
         settings = load_settings(**given, derived=node.settings())
         _warn(settings, *settings.warnings)
+        node.check_listeners(settings.values)
         node.prepare()
         try:
             return runner.serve(settings.values)

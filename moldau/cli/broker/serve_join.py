@@ -13,6 +13,7 @@ from moldau.cli.cluster.node_membership import (
     controller_settings_problem,
     existing_cluster,
     former_max_id,
+    listener_settings_problem,
     missing_rack_problem,
     security_of_cluster,
     shared_settings_of_cluster,
@@ -31,7 +32,7 @@ from moldau.core.server.cluster.join_settings import ExistingCluster, next_node_
 from moldau.core.server.cluster.join_state import JoinState
 from moldau.core.server.config.broker_config import BROKER, WILDCARDS
 from moldau.core.server.config.cluster_config import parse_address
-from moldau.core.server.config.shared_settings import agreed, compare, differences, is_set, is_shared
+from moldau.core.server.config.shared_settings import agreed, broker_listeners, compare, differences, is_set, is_shared
 
 Address = tuple[str, int]
 
@@ -86,6 +87,7 @@ class JoiningNode:
         self._directory = os.path.abspath(own.get("metadata.log.dir") or self._log_dirs[0])
         self._taken: set[int] = set()
         self._proposal: JoinState | None = None
+        self._cluster_listeners: list[str] = []  # known only before the node has joined
 
     def settings(self) -> dict[str, str]:
         """The derived settings, with the login. Asks the cluster only if the node has not joined yet."""
@@ -95,6 +97,15 @@ class JoiningNode:
         settings = joined_settings(state, self._own, self._connection)
         self._report(state.settings, settings)
         return settings
+
+    def check_listeners(self, settings: Mapping[str, str]) -> None:
+        """Raise CliError if a new node with these effective settings lacks a listener of the other brokers."""
+        if missing := [name for name in self._cluster_listeners if name not in broker_listeners(settings)]:
+            raise CliError(
+                f"this node lacks the cluster's listener {', '.join(missing)}, whose clients could not use the "
+                "partitions that it leads",
+                hint=f"add {' '.join(f'--listener {name}://HOST:PORT' for name in missing)}",
+            )
 
     def prepare(self) -> None:
         """Store the settings of a node that has not joined yet. Call it once they are known to be valid."""
@@ -122,6 +133,10 @@ class JoiningNode:
         controller = "" if voter is None else f"{f'[{voter[0]}]' if ':' in voter[0] else voter[0]}:{voter[1]}"
         settings = settings_to_join(cluster, int(self._own.get("node.id", node_id)), controller)
         security = join_security.for_node(security_of_cluster(self._connection, found), self._own)
+        self._cluster_listeners = security.listeners
+        if problem := listener_settings_problem(security):
+            hint = "upgrade one broker first, or run `moldau cluster join --save FILE` and add them to that file"
+            raise CliError(problem, hint=hint)
         if security.is_audited and join_security.AUDIT_DIRECTORY not in self._own:
             self._warn(f"the other nodes keep an audit log, but this one does not: set {join_security.AUDIT_DIRECTORY}")
         if not self._own.get("broker.rack") and (problem := missing_rack_problem(found)):

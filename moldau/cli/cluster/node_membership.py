@@ -25,6 +25,8 @@ from moldau.client.admin.configs import (
     broker_config_sources,
     comparable_configs,
     describe_broker_configs,
+    hides_listener_configs,
+    hiding_nodes,
 )
 from moldau.client.admin.propagation import read_until
 from moldau.client.admin.quorum import (
@@ -101,6 +103,8 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
         message(f"warning: {difference}; choose the value for the new node")
     if controller and (problem := controller_settings_problem(found)):
         message(f"warning: {problem}; copy them from a controller")
+    if problem := listener_settings_problem(security):
+        message(f"warning: {problem}; copy them from another node")
     if problem := missing_rack_problem(found):
         message(f"warning: {problem}")
     lines = [f"{name}={_escaped(value)}" for name, value in {**settings, **agreed(shared), **security.settings}.items()]
@@ -164,8 +168,8 @@ def shared_settings_of_cluster(connection: Connection, found: ClusterNodes) -> d
             except MoldauError as error:
                 hint = "the node must be reachable, and this needs the right DescribeConfigs on the cluster"
                 raise CliError(f"the settings of node {node} cannot be read: {error_text(error)}", hint=hint) from None
-    effective = compare(comparable_configs(sources))
-    for static, default, own in sources.values():
+    effective = compare(comparable_configs(sources), hiding_nodes(sources))
+    for static, default, own, _ in sources.values():
         inherited = agreed(compare({0: {**static, **default}}))
         for name, value in agreed(effective).items():
             # It may be temporary, so the new node must not store it. A listener's value cannot become a default.
@@ -175,7 +179,7 @@ def shared_settings_of_cluster(connection: Connection, found: ClusterNodes) -> d
                     f"ID`: reset it, or run `moldau cluster alter --default --set {name}={value}`"
                 )
     different = {name: values for name, values in effective.items() if len(values) > 1}
-    return compare({node: configs.static for node, configs in sources.items()}) | different
+    return compare({node: configs.static for node, configs in sources.items()}, hiding_nodes(sources)) | different
 
 
 def controller_settings_problem(found: ClusterNodes) -> str | None:
@@ -183,6 +187,14 @@ def controller_settings_problem(found: ClusterNodes) -> str | None:
     if found.controllers.keys().isdisjoint(found.brokers.keys() - found.away):
         return "the controllers' settings cannot be read, because none of them runs as a broker"
     return None
+
+
+def listener_settings_problem(security: JoinSecurity) -> str | None:
+    """Why a new node's listeners could be less strict than those of the others, or None."""
+    if not security.unreadable:
+        return None
+    names = ", ".join(f"listener.name.{name.lower()}.*" for name in security.unreadable)
+    return f"the settings {names} cannot be read, because brokers of an earlier release do not reveal them"
 
 
 def missing_rack_problem(found: ClusterNodes) -> str | None:
@@ -193,10 +205,10 @@ def missing_rack_problem(found: ClusterNodes) -> str | None:
 
 
 def security_of_cluster(connection: Connection, found: ClusterNodes) -> JoinSecurity:
-    """The security settings of the first running broker. Raises CliError if they cannot be read."""
+    """The security settings of the running broker that reveals the most. Raises CliError if they cannot be read."""
     from moldau.core.server.cluster.join_security import security_to_join
 
-    problem = "no broker is running"
+    problem, candidates = "no broker is running", []
     for node in sorted(found.brokers.keys() - found.away):
         try:
             entries = Admin(connection).broker_configs(node)
@@ -204,8 +216,11 @@ def security_of_cluster(connection: Connection, found: ClusterNodes) -> JoinSecu
             problem = error_text(error)
         else:
             configured = {entry.name: entry.value for entry in entries if entry.source != "DEFAULT_CONFIG"}
-            return security_to_join(configured, found.listener)
-    raise CliError(f"the cluster's security settings cannot be read: {problem}")
+            is_complete = not hides_listener_configs({entry.name for entry in entries})
+            candidates.append(security_to_join(configured, found.listener, is_complete=is_complete))
+    if not candidates:
+        raise CliError(f"the cluster's security settings cannot be read: {problem}")
+    return max(candidates, key=lambda security: (len(security.listeners), not security.unreadable))
 
 
 def _escaped(value: str) -> str:

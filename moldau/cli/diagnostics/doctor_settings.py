@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 
 from moldau.cli.diagnostics.doctor_findings import CheckResult, CheckStatus
-from moldau.client.admin.configs import broker_config_sources, comparable_configs
+from moldau.client.admin.configs import broker_config_sources, comparable_configs, hiding_nodes
 from moldau.client.admin.quorum import quorum
 from moldau.client.config import Connection
 from moldau.client.diagnostics.connectivity import PROBE_TIMEOUT_S
@@ -27,11 +27,12 @@ def static_settings(connection: Connection, node_ids: Collection[int]) -> Iterat
     quick = connection.with_timeout_at_most(PROBE_TIMEOUT_S)
     try:
         with BrokerPool(quick) as brokers:
-            static = comparable_configs({node: broker_config_sources(brokers, node) for node in node_ids})
+            sources = {node: broker_config_sources(brokers, node) for node in node_ids}
     except (MoldauError, OSError) as error:
         yield CheckResult(CHECK, CheckStatus.SKIPPED, str(error))
         return
-    yield from settings_results(static)
+    static = comparable_configs(sources)
+    yield from settings_results(static, hiding_nodes(sources))
     with suppress(MoldauError, OSError):  # the check of the quorum reports that
         yield from controllers_without_vote(static, {voter.id for voter in quorum(quick).voters})
 
@@ -45,9 +46,27 @@ def controllers_without_vote(static: Mapping[int, Mapping[str, str]], voters: Co
         yield CheckResult("quorum", CheckStatus.WARN, found, hint)
 
 
-def settings_results(static: Mapping[int, Mapping[str, str]]) -> list[CheckResult]:
-    """A warning for each setting that differs. `static`: the settings by node id."""
+def settings_results(static: Mapping[int, Mapping[str, str]], hiding: Collection[int] = ()) -> list[CheckResult]:
+    """A warning for each setting that differs, and for each listener that some brokers lack.
+
+    `static`: the settings by node id. `hiding`: the nodes that do not reveal their per-listener settings.
+    """
     from moldau.core.server.config.shared_settings import compare, differences
 
-    warnings = [CheckResult(CHECK, CheckStatus.WARN, text, HINT) for text in differences(compare(static)).values()]
-    return warnings or [CheckResult(CHECK, CheckStatus.OK, f"the same on {len(static)} brokers")]
+    different = differences(compare(static, hiding)).values()
+    results = [*(CheckResult(CHECK, CheckStatus.WARN, text, HINT) for text in different), *_missing_listeners(static)]
+    results = results or [CheckResult(CHECK, CheckStatus.OK, f"the same on {len(static)} brokers")]
+    if hiding:
+        found = f"listener.name.* of node {', '.join(map(str, hiding))}: an earlier release does not reveal them"
+        results.append(CheckResult(CHECK, CheckStatus.SKIPPED, found))
+    return results
+
+
+def _missing_listeners(static: Mapping[int, Mapping[str, str]]) -> Iterator[CheckResult]:
+    from moldau.core.server.config.shared_settings import broker_listeners
+
+    listeners = {node: broker_listeners(settings) for node, settings in sorted(static.items())}
+    for name in sorted({name for names in listeners.values() for name in names}):
+        if lacking := [str(node) for node, names in listeners.items() if name not in names]:
+            hint = "clients of that listener cannot use the partitions that the node leads: add it to `listeners`"
+            yield CheckResult(CHECK, CheckStatus.WARN, f"node {', '.join(lacking)} lacks the listener {name}", hint)

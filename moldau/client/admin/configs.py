@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from moldau.client.errors import NotFound, raise_for_error
@@ -83,6 +83,12 @@ class BrokerConfigSources(NamedTuple):
     static: Mapping[str, str]
     default: Mapping[str, str]
     own: Mapping[str, str]
+    hides_listener_configs: bool = False
+
+
+def hides_listener_configs(listed: Collection[str]) -> bool:
+    """Whether a broker that lists these configs omits `listener.name.*`, as earlier releases of Moldau do."""
+    return "moldau.event.loop" in listed and "moldau.rejoin.enable" not in listed
 
 
 def broker_config_sources(brokers: BrokerPool, node_id: int) -> BrokerConfigSources:
@@ -96,7 +102,17 @@ def broker_config_sources(brokers: BrokerPool, node_id: int) -> BrokerConfigSour
         for synonym in config.synonyms:
             if synonym.value is not None:
                 by_source[synonym.source][synonym.name] = synonym.value
-    return BrokerConfigSources(by_source[STATIC_SOURCE], by_source[BROKER_DEFAULT_SOURCE], by_source[BROKER_SOURCE])
+    return BrokerConfigSources(
+        by_source[STATIC_SOURCE],
+        by_source[BROKER_DEFAULT_SOURCE],
+        by_source[BROKER_SOURCE],
+        hides_listener_configs({config.name for config in result.configs}),
+    )
+
+
+def hiding_nodes(sources: Mapping[int, BrokerConfigSources]) -> list[int]:
+    """The ids of the brokers that omit `listener.name.*`."""
+    return sorted(node for node, configs in sources.items() if configs.hides_listener_configs)
 
 
 def comparable_configs(sources: Mapping[int, BrokerConfigSources]) -> dict[int, dict[str, str]]:
@@ -104,7 +120,7 @@ def comparable_configs(sources: Mapping[int, BrokerConfigSources]) -> dict[int, 
     changed = {name for configs in sources.values() for name in configs.own}
     return {
         node: {**static, **{name: default[name] for name in changed & default.keys()}, **own}
-        for node, (static, default, own) in sources.items()
+        for node, (static, default, own, _) in sources.items()
     }
 
 

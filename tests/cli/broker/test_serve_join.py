@@ -11,12 +11,15 @@ import pytest
 from moldau.cli.broker import serve_join
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.main import run
+from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.quorum import ClusterNodes, nodes
 from moldau.client.config import Connection
+from moldau.client.model import ConfigDescription
 from moldau.core.base.errors import ConfigError, StorageError
 from moldau.core.log.recovery.checkpoint_files import MetaProperties, decode_meta_properties, encode_meta_properties
 from moldau.core.server.cluster.join_security import JoinSecurity
 from moldau.core.server.config.shared_settings import agreed, compare
+from moldau.core.server.process import runner
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
 
@@ -187,3 +190,49 @@ def test_a_broker_that_finds_no_controller_names_the_setting_with_their_addresse
     }
     with pytest.raises(ConfigError, match="If the controllers were replaced"), InProcessBroker(tmp_path, settings):
         pass
+
+
+def serve_joined(directory: Path, patch: pytest.MonkeyPatch, brokers: list[dict[str, str]], *listeners: str) -> int:
+    """The exit code of `serve --join` up to the node's start. `brokers`: the configs that each one lists."""
+
+    def broker_configs(_: Admin, node: int) -> list[ConfigDescription]:
+        return [ConfigDescription(name, value, "STATIC_BROKER_CONFIG") for name, value in brokers[node].items()]
+
+    cluster = replace(KNOWN, brokers={node: ("a", 9000 + node) for node in range(len(brokers))})
+    patch.setattr(Connection, "check", lambda _: None)
+    patch.setattr(Admin, "__init__", lambda *_: None)
+    patch.setattr(Admin, "broker_configs", broker_configs)
+    patch.setattr(serve_join, "nodes", lambda _: cluster)
+    patch.setattr(serve_join, "shared_settings_of_cluster", lambda *_: {})
+    patch.setattr(serve_join, "former_max_id", lambda _: 0)
+    patch.setattr(runner, "serve", lambda _: Exit.OK)
+    flags = [f"--listener={listener}" for listener in listeners]
+    return run(["serve", "--join", "a:9092", "--data-dir", str(directory), *flags])
+
+
+def test_a_node_does_not_join_without_a_listener_of_the_others(tmp_path: Path, monkeypatch, capsys) -> None:
+    inside = {
+        "listeners": "INSIDE://:1",
+        "inter.broker.listener.name": "INSIDE",
+        "listener.security.protocol.map": "INSIDE:PLAINTEXT,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
+    }
+    brokers = [inside, {**inside, "listeners": "INSIDE://:1,PLAINTEXT://:2"}]
+    assert serve_joined(tmp_path, monkeypatch, brokers, "9092") == Exit.ERROR
+    assert "add --listener PLAINTEXT://HOST:PORT" in capsys.readouterr().err
+    assert not list(tmp_path.iterdir())
+    assert serve_joined(tmp_path, monkeypatch, brokers, "9092", "PLAINTEXT://127.0.0.1:9094") == Exit.OK
+
+
+def test_a_secured_listener_needs_a_broker_that_reveals_its_settings(tmp_path: Path, monkeypatch, capsys) -> None:
+    def old(protocol: str) -> dict[str, str]:
+        protocols = f"PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,EXT:{protocol}"
+        listeners = "PLAINTEXT://:1,EXT://:2"
+        return {"moldau.event.loop": "auto", "listeners": listeners, "listener.security.protocol.map": protocols}
+
+    listeners = ("9092", "EXT://127.0.0.1:9094")
+    assert serve_joined(tmp_path, monkeypatch, [old("PLAINTEXT")], *listeners) == Exit.OK
+    secured = {**old("SASL_PLAINTEXT"), "sasl.enabled.mechanisms": "SCRAM-SHA-512"}
+    assert serve_joined(tmp_path, monkeypatch, [secured], *listeners) == Exit.ERROR
+    assert "listener.name.ext.* cannot be read" in capsys.readouterr().err
+    upgraded = {**secured, "moldau.rejoin.enable": "false"}
+    assert serve_joined(tmp_path, monkeypatch, [secured, upgraded], *listeners) == Exit.OK

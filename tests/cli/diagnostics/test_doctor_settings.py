@@ -30,5 +30,17 @@ def test_a_brokers_dynamic_value_is_compared_with_the_effective_value_of_the_oth
 def test_the_settings_of_a_listener_must_agree_on_the_nodes_that_have_it() -> None:
     lax = {"listeners": "INSIDE://:1, EXT://:2", "listener.name.ext.ssl.keystore.location": "/lax.pem"}
     strict = {"listeners": "EXT://:2", "listener.name.ext.ssl.client.auth": "required"}
-    (found,) = settings_results({1: strict, 2: lax, 3: {"listeners": "INSIDE://:1"}})
+    found, *_ = settings_results({1: strict, 2: lax, 3: {"listeners": "INSIDE://:1"}})
     assert "listener.name.ext.ssl.client.auth is required on node 1 but not set on node 2" in found.row().values()
+
+
+def test_the_listener_settings_of_an_earlier_release_count_as_unknown() -> None:
+    old = {"listeners": "EXT://:2"}
+    same, skipped = settings_results({1: old, 2: {**old, "listener.name.ext.ssl.client.auth": "required"}}, [1])
+    assert (same.status, skipped.status) == (CheckStatus.OK, CheckStatus.SKIPPED)
+
+
+def test_a_broker_that_lacks_a_client_listener_is_reported() -> None:
+    voter = {"listeners": "PLAINTEXT://:1, ext://:2,CTL://:3", "controller.listener.names": "CTL"}
+    (found,) = settings_results({1: voter, 2: {}})
+    assert "node 2 lacks the listener EXT" in found.row().values()

@@ -14,6 +14,7 @@ from moldau.core.server.config.tls_config import LISTENER_PREFIX
 PROTOCOL_MAP = "listener.security.protocol.map"
 AUDIT_DIRECTORY = "moldau.audit.dir"
 _MODULES = "org.apache.kafka.common.security"
+_SECURED = ("SSL", "SASL_PLAINTEXT", "SASL_SSL")
 _KEY_STORE = re.compile(r"(^|\.)ssl\.(keystore\.|key\.password$)")
 _PASSWORD_LOGIN = re.compile(r"\.(plain|scram-sha-\d+)\.sasl\.jaas\.config$")  # see `_login_settings`
 _PREFIXES = (
@@ -35,20 +36,31 @@ class JoinSecurity(NamedTuple):
     secrets: list[str]
     listeners: list[str]
     is_audited: bool = False  # the broker keeps an audit log, in a directory of its machine
+    unreadable: tuple[str, ...] = ()  # the TLS and SASL listeners whose own settings the broker does not reveal
 
 
-def security_to_join(configured: Mapping[str, str | None], controller_listener: str) -> JoinSecurity:
-    """`configured`: a broker's settings that are not defaults; a secret's value is None."""
+def security_to_join(
+    configured: Mapping[str, str | None], controller_listener: str, *, is_complete: bool = True
+) -> JoinSecurity:
+    """`configured`: a broker's settings that are not defaults; a secret's value is None.
+
+    `is_complete`: they include the per-listener settings.
+    """
     security = {name: value for name, value in configured.items() if name in _NAMES or name.startswith(_PREFIXES)}
     settings = {name: value for name, value in sorted(security.items()) if value is not None}
-    listeners = [name for name in _listener_names(configured.get("listeners")) if name != controller_listener.upper()]
+    of_controller = {
+        name.upper() for name in (controller_listener, *_items(configured.get("controller.listener.names")))
+    }
+    listeners = [name for name in _listener_names(configured.get("listeners")) if name not in of_controller]
     logins = _login_settings(settings, listeners, controller_listener.upper())
     hidden = [name for name in security.keys() - settings.keys() if not _PASSWORD_LOGIN.search(name)]
+    secured = [name for name in (*listeners, controller_listener.upper()) if protocol_of(settings, name) in _SECURED]
     return JoinSecurity(
         settings,
         sorted({*hidden, *logins}),
         listeners,
         bool(configured.get(AUDIT_DIRECTORY)),
+        () if is_complete else tuple(secured),
     )
 
 
@@ -65,7 +77,7 @@ def for_node(security: JoinSecurity, own: Mapping[str, str]) -> JoinSecurity:
     unused = tuple(f"{LISTENER_PREFIX}{name.lower()}." for name in security.listeners if name not in used)
     secrets = [name for name in security.secrets if not name.startswith(unused)]
     secrets = [name for name in secrets if not (has_key and _KEY_STORE.search(name))]
-    return JoinSecurity(settings, secrets, sorted(used), security.is_audited)
+    return security._replace(settings=settings, secrets=secrets)
 
 
 def logins_from_client(settings: Mapping[str, str], client: Mapping[str, str]) -> dict[str, str]:

@@ -6,7 +6,7 @@ being about one machine, so a new setting is shared by default.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from fnmatch import fnmatchcase
 
 from moldau.core.base.options import PER_BROKER
@@ -49,15 +49,18 @@ def is_set(name: str, settings: Mapping[str, str]) -> bool:
     return any(synonym in settings for synonym in SYNONYM_KEYS.get(name, (name,)))
 
 
-def compare(static: Mapping[int, Mapping[str, str]]) -> dict[str, NodesByValue]:
-    """The values of each shared setting that some node sets. `static`: the settings by node id."""
+def compare(static: Mapping[int, Mapping[str, str]], hiding: Collection[int] = ()) -> dict[str, NodesByValue]:
+    """The values of each shared setting that some node sets.
+
+    `static`: the settings by node id. `hiding`: the nodes whose per-listener settings are unknown.
+    """
     known = options()
     compared: dict[str, NodesByValue] = {}
     for name in sorted(filter(is_shared, {name for settings in static.values() for name in settings})):
         option = known.get(name) or listener_options([name])[name]
         default = None if option.nullable or name not in known else option.text(option.default)
         for node, settings in sorted(static.items()):
-            if name not in known and name not in settings and not _has_listener_of(name, settings):
+            if name not in known and name not in settings and (node in hiding or not _has_listener_of(name, settings)):
                 continue
             value = display_value(option, settings[name]) if name in settings else default
             compared.setdefault(name, {}).setdefault(value, []).append(node)
@@ -68,6 +71,13 @@ def _has_listener_of(name: str, settings: Mapping[str, str]) -> bool:
     """Whether a node opens the listener that the setting `name` is for."""
     listener = name.removeprefix(LISTENER_PREFIX).partition(".")[0]
     return any(entry.strip().lower().startswith(f"{listener}://") for entry in settings.get("listeners", "").split(","))
+
+
+def broker_listeners(settings: Mapping[str, str]) -> list[str]:
+    """The names of the listeners that a node opens for clients and other brokers."""
+    of_controller = settings.get("controller.listener.names", "").upper().replace(",", " ").split()
+    entries = (settings.get("listeners") or "PLAINTEXT://").upper().replace(",", " ").split()
+    return [name for entry in entries if (name := entry.partition("://")[0]) not in of_controller]
 
 
 def agreed(compared: Mapping[str, NodesByValue]) -> dict[str, str]:
