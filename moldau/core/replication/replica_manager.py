@@ -8,6 +8,7 @@ from functools import partial
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.executors import DoneCallback, Work
+from moldau.core.base.options import LONG_MAX
 from moldau.core.log.conditional_append.index_memory import IndexMemory
 from moldau.core.log.config import LogConfig
 from moldau.core.log.file_names import METADATA_TOPIC
@@ -31,6 +32,7 @@ from moldau.core.replication.append.standby_versions import StandbyVersions
 from moldau.core.replication.append.time_budget import LoopTimeBudget
 from moldau.core.replication.append.validation_queue import ValidationQueues
 from moldau.core.replication.fetcher.follower import Follower
+from moldau.core.replication.first_copies import FirstCopies
 from moldau.core.replication.isr.handover import is_successor
 from moldau.core.replication.isr.isr_state import LOST_DIRECTORY, IsrState
 from moldau.core.replication.isr.log_ends import LogEndReporter
@@ -60,10 +62,10 @@ class ReplicaManager:
 
     __slots__ = (
         "_config_of",
+        "_first_copies",
         "_image",
         "_laggards_due_ms",
         "_outdated",
-        "_rebuilding",
         "_removed_replicas",
         "_standbys",
         "_starting",
@@ -73,6 +75,7 @@ class ReplicaManager:
         "directories",
         "failures",
         "followed",
+        "incomplete",
         "index_memory",
         "lease",
         "log_ends",
@@ -97,7 +100,8 @@ class ReplicaManager:
         self._laggards_due_ms = 0
         self._removed_replicas: dict[tuple[bytes, int], tuple[str, int]] = {}  # topic name, and when to delete the log
         self._outdated: set[tuple[bytes, int]] = set()  # logs that must be copied again
-        self._rebuilding: set[tuple[bytes, int]] = set()  # logs that began empty, and have not been in sync yet
+        self._first_copies = FirstCopies(directories)
+        self.incomplete: set[tuple[bytes, int]] = set()  # restored logs that lack records; set before the first image
         self._standbys: dict[tuple[bytes, int], StandbyVersions] = {}  # of partitions that others lead
         self._starting = True  # no client is served yet
         self.by_name: dict[str, list[LedPartition]] = {}
@@ -243,7 +247,7 @@ class ReplicaManager:
         for key, (name, due_ms) in list(self._removed_replicas.items()):
             if due_ms > now_ms:
                 continue
-            image = self._image if key in self._outdated else None
+            image = self._image
             topic = None if image is None else image.topics_by_id.get(key[0])
             if topic is not None and topic.partitions[key[1]].leader == NO_LEADER:
                 continue  # it may be the last copy
@@ -260,10 +264,14 @@ class ReplicaManager:
         No tombstones were kept for a log that is older than its assignment. And if the leader changes during a first
         copy, the new one may have dropped the tombstones of values that the old one has sent.
         """
-        earlier = () if before is None else before.partitions
+        earlier, first_copies = () if before is None else before.partitions, self._first_copies.keys
+        if before is None and self.peers is not None and self._config_of(image, topic.name).compacted:
+            for index in range(len(topic.partitions)):
+                if (stored := self.directories.get(topic.name, index)) is not None and not stored.offline:
+                    self._first_copies.load((topic.id, index), stored)
         for index, state in enumerate(topic.partitions):
             is_added = self.node_id in state.adding
-            if is_added or (self._rebuilding and (topic.id, index) in self._rebuilding):
+            if is_added or (first_copies and (topic.id, index) in first_copies):
                 old = earlier[index] if index < len(earlier) else None
                 if old is None or old.leader != state.leader or (is_added and self.node_id not in old.adding):
                     stored = self.directories.get(topic.name, index)
@@ -279,7 +287,7 @@ class ReplicaManager:
     def _delete_log_of(self, key: tuple[bytes, int], name: str) -> None:
         """Delete a partition's log, unless it belongs to a newer topic of the same name."""
         topic_id, index = key
-        self._rebuilding.discard(key)
+        self._first_copies.keys.discard(key)
         partition_log = self.directories.get(name, index)
         if partition_log is not None and partition_log.topic_id == topic_id:
             self.directories.delete_log(name, index)
@@ -336,8 +344,8 @@ class ReplicaManager:
         """Pass on what compaction, repairs and throttles need to know of a partition."""
         if self.peers is not None:
             self.peers.move_throttle.note((topic.id, index), state)
-        if self._rebuilding and self.node_id in state.isr:
-            self._rebuilding.discard((topic.id, index))
+        if self._first_copies.keys and self.node_id in state.isr:
+            self._first_copies.end((topic.id, index), topic.name)
         partition_log = self.directories.get(topic.name, index)
         if partition_log is not None:
             partition_log.replica.set_under_replicated(len(state.isr) < len(state.replicas))
@@ -422,7 +430,7 @@ class ReplicaManager:
         if partition_log.offline:
             return
         if not partition_log.size and self.node_id not in state.isr:
-            self._rebuilding.add(key)
+            self._first_copies.begin(key, partition_log)
         follower = self.followed[key] = Follower(
             partition_log,
             state.leader,
@@ -457,6 +465,8 @@ class ReplicaManager:
         fresh.replica.set_under_replicated(old.replica.under_replicated)
         fresh.begin_at(offset)
         fresh.make_file()
+        self._first_copies.keys.discard((fresh.topic_id, fresh.partition))  # its file is gone with the old log
+        self._first_copies.begin((fresh.topic_id, fresh.partition), fresh)
         return fresh
 
     def _replace_damaged(self, key: tuple[bytes, int]) -> None:
@@ -476,7 +486,7 @@ class ReplicaManager:
                 "%s-%d is copied from broker %d again; until then its old files are kept in %s",
                 *(follower.topic, follower.index, follower.leader, home.damaged_copies[key]),
             )
-            self.directories.delete_log(follower.topic, follower.index)
+            self._delete_log_of(key, follower.topic)
             self.directories.create_log(follower.topic, follower.index, key[0], follower.log.config, home.id)
         self._follow(image, image.topics_by_id[key[0]], follower.index, peers)
         peers.flush()
@@ -541,6 +551,10 @@ class ReplicaManager:
             end_offset = home.vanished.pop((topic.name, index))
             if not partition_log.end_offset:
                 partition_log.mark_missing(missing_records(DamageKind.TAIL, 0, end_offset))
+        if (topic.id, index) in self.incomplete:
+            self.incomplete.remove((topic.id, index))
+            reason = "it was being reassigned when its backup was taken"
+            partition_log.mark_missing(Damage(DamageKind.TAIL, partition_log.end_offset, LONG_MAX, reason))
         partition_log.resolve_gaps(compacted=partition_log.config.compacted)
         epoch, begun = (partition_log.leader_epochs.entries or [(-1, 0)])[-1]
         if epoch > state.leader_epoch and begun < partition_log.replica.recovered_end and len(state.replicas) > 1:
@@ -591,7 +605,7 @@ class ReplicaManager:
         for index in range(len(topic.partitions)):
             if self.peers is not None:
                 self.peers.move_throttle.note((topic.id, index), None)
-            self._rebuilding.discard((topic.id, index))
+            self._first_copies.keys.discard((topic.id, index))
             self._outdated.discard((topic.id, index))
             if self._removed_replicas.pop((topic.id, index), None) is not None:
                 self._delete_log_of((topic.id, index), topic.name)

@@ -13,7 +13,9 @@ from collections.abc import Callable
 from functools import partial
 
 from moldau.core.base.errors import ConfigError, ErrorCode, Refusal, StorageError
+from moldau.core.base.files import unlink_all
 from moldau.core.base.ids import random_uuid
+from moldau.core.log.file_names import RESTORED_FILE
 from moldau.core.metadata.configs.config_view import ConfigView
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.partitions.eligible_leader_replicas import MIN_ISR_CONFIG, overriding_min_isr
@@ -22,6 +24,7 @@ from moldau.core.replication.append.validation_queue import ValidationQueues
 from moldau.core.replication.partition import Partition
 from moldau.core.replication.peer_brokers import PeerBrokers
 from moldau.core.replication.replica_manager import ReplicaManager
+from moldau.core.server.cluster import restored_node
 from moldau.core.server.cluster.membership import ClusterMembership
 from moldau.core.server.cluster.metadata_replica import make_controller
 from moldau.core.server.config import kafka_keys
@@ -109,6 +112,7 @@ class BrokerServer:
             await self._start_single_node()
         else:
             await self._join()
+        unlink_all(env.files, [self._restored_file])
         self.directories.resume_moves()
 
     def _make_replica_manager(self) -> ReplicaManager:
@@ -155,7 +159,9 @@ class BrokerServer:
         if not config.authorizer_class_name and CONTROLLER in config.process_roles:  # before it listens or votes
             self._require_authorizer(self.controller.writer.stored())
         is_secured = bool(config.authorizer_class_name or self.configs.sasl)
-        self._assemble(self.controller.writer.stored() if is_secured else None)
+        is_restored = self.env.files.exists(self._restored_file)
+        stored = self.controller.writer.stored() if is_secured or is_restored else None
+        self._assemble(stored if is_secured else None)
         await self.listeners.open_for_controllers(self.member)
         await self.listeners.open_for_monitoring()
         self._catching_up = BROKER in config.process_roles  # a controller-only node has no partitions
@@ -171,11 +177,31 @@ class BrokerServer:
         if self.controller.quorum.rejoins:
             self.storage.keep_unassigned_partitions()
             self.controller.quorum.finish_rejoin()
-        self._image_changed(self.controller.image, MetadataImage())
+        if is_restored and stored is not None:
+            self._apply_to_restored(stored)
+        else:
+            self._image_changed(self.controller.image, MetadataImage())
         self._check_partitions()
         await self.listeners.open_for_clients()
         self.member.lifecycle.ready()
         await wait_for_pending(self.member.lifecycle.unfenced)
+
+    @property
+    def _restored_file(self) -> str:
+        return f"{self.directories.metadata.path}/{RESTORED_FILE}"
+
+    def _apply_to_restored(self, backup: MetadataImage) -> None:
+        """Apply the first image, minding reassignments that ended between the nodes' backups. Raises StorageError."""
+        image, files = self.controller.image, self.env.files
+        self.storage.keep_unassigned_partitions()
+        self.replicas.incomplete = restored_node.incomplete_replicas(backup, image, self.configs.broker.node_id)
+        notice = restored_node.loss_notice(image, self.replicas.incomplete)
+        self._image_changed(image, MetadataImage())
+        if notice:
+            files.write_file(self._restored_file, notice.encode())
+        elif not (notice := files.read_file(self._restored_file).decode(errors="replace")):
+            return
+        raise StorageError(f"{notice}. Then, or to accept the loss, delete {self._restored_file} and start again")
 
     def _require_authorizer(self, image: MetadataImage) -> None:
         if problem := missing_authorizer(self.configs.broker, image):

@@ -397,6 +397,39 @@ def test_the_first_copy_of_a_compacted_log_comes_from_one_leader(node, adding, l
     assert node.replicas.directories.get("orders", 0).end_offset == is_kept
 
 
+@pytest.mark.parametrize("was_in_sync", [False, True])
+def test_a_first_copy_is_remembered_across_a_restart(node, was_in_sync):
+    image = with_topics(NewTopic("orders", 1))
+    topic, node.configs["orders"] = image.topics_by_name["orders"], LogConfig(cleanup_policy=("compact",))
+    state = topic.partitions[0]._replace(leader=9, replicas=(9, 8, NODE), isr=(9, 8), directories=())
+    node.replicas.peers = MagicMock(config=ReplicationConfig(), now_ms=0)
+    node.apply(changed(image, "orders", state))
+    append(node.replicas.directories.get("orders", 0), [b"deleted later"])
+    if was_in_sync:
+        node.apply(changed(image, "orders", state._replace(isr=(9, 8, NODE))))
+    node.rig.settle()
+    node.restart()
+    node.replicas.peers = MagicMock(config=ReplicationConfig(), now_ms=0)
+    node.apply(changed(image, "orders", state._replace(leader=8, leader_epoch=1)))
+    node.replicas.tick(REMOVED_REPLICA_RETENTION_MS)
+    assert node.replicas.directories.get("orders", 0).end_offset == was_in_sync
+
+
+def test_a_removed_replica_is_kept_while_its_partition_has_no_leader(node):
+    image = with_topics(NewTopic("orders", 1))
+    node.replicas.peers = MagicMock(config=ReplicationConfig(), now_ms=0)
+    node.replicas.peers.isr_timeouts.lag_max_ms = 0
+    node.apply(image)
+    append(node.log("orders"), [b"the last copy"])
+    away = image.topics_by_name["orders"].partitions[0]._replace(leader=-1, replicas=(9,), isr=(9,), directories=())
+    node.apply(changed(image, "orders", away))
+    node.replicas.tick(REMOVED_REPLICA_RETENTION_MS)
+    assert node.replicas.directories.get("orders", 0).end_offset == 1
+    node.apply(changed(image, "orders", away._replace(leader=9)))
+    node.replicas.tick(REMOVED_REPLICA_RETENTION_MS)
+    assert node.replicas.directories.get("orders", 0) is None
+
+
 def test_new_settings_reach_followers_too() -> None:
     simulation = Simulation(1)
     simulation.heal()

@@ -7,6 +7,7 @@ and may do what they might before.
 from __future__ import annotations
 
 import random
+import shutil
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack
@@ -22,6 +23,7 @@ from moldau.cli.main import run
 from moldau.client.admin.acls import acls, create_acls
 from moldau.client.admin.users import set_password, users
 from moldau.client.config import Connection
+from moldau.client.reassignment.reassignments import list_reassignments, reassign
 from moldau.core.offline.topic_reader import topic_records
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from moldau.security import acl_text
@@ -233,3 +235,44 @@ def test_all_nodes_of_a_cluster_are_restored(tmp_path: Path) -> None:
         connection = Connection.build(cluster.bootstrap, "", timeout_s=60.0)
         assert [user.name for user in users(connection)] == [USER]
         assert [acl_text.format_acl(each) for each in acls(connection)] == [f"allow User:{USER} read on topic {INPUT}"]
+
+
+def test_a_replica_that_moved_between_the_backups_is_not_taken_for_complete(tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path, {})
+
+    def back_up(*ids: int) -> None:
+        for id in ids:
+            moldau("backup", str(tmp_path / f"backup-{id}"), "--data-dir", str(cluster.nodes[id].data_dir))
+
+    with cluster:
+        connection = Connection.build(cluster.bootstrap, "", timeout_s=60.0)
+        producer = connection.producer({})
+        for topic, replicas in {"alone": (1,), "copied": (1, 2)}.items():
+            make_topic(cluster.bootstrap, topic, replicas=[replicas])
+            producer.produce(topic, b"old")
+        assert producer.flush(60) == 0
+        back_up(1, 3)
+        reassign(connection, {("alone", 0): (3,), ("copied", 0): (3, 2)})
+        wait_until("both have moved", lambda: not list_reassignments(connection), PATIENCE_S)
+        back_up(2)
+    for id, node in cluster.nodes.items():
+        node.data_dir = tmp_path / f"restored-{id}"
+        moldau("restore", str(tmp_path / f"backup-{id}"), "--data-dir", str(node.data_dir))
+    first, second, third = cluster.nodes.values()
+    with ExitStack() as stack:
+        for node in cluster.nodes.values():
+            stack.callback(node.kill)
+        for step in (MoldauBroker.launch, MoldauBroker.wait_ready):  # without the third, the newer metadata wins
+            step(first)
+            step(second)
+        for _ in range(2):
+            third.launch()
+            assert third.wait(PATIENCE_S)
+            assert "lacks records of alone-0: a reassignment ended" in third.log_tail()
+        (stray,) = first.data_dir.glob("alone-0.*-stray")
+        shutil.copytree(stray, third.data_dir / "alone-0", dirs_exist_ok=True)
+        (third.data_dir / "moldau-restored").unlink()
+        third.start()
+        cluster.wait_in_sync("copied")
+        for topic in ("alone", "copied"):
+            assert len(read_all(cluster.bootstrap, topic, 1)[0]) == 1

@@ -258,6 +258,8 @@ class ReplicaMove:
             (f"{self._path}/{file_names.PARTITION_FILE}", encode_partition_metadata(log.topic_id)),
             (f"{self._path}/{file_names.EPOCHS_FILE}", encode_epochs(log.leader_epochs.entries)),
         ]
+        if files.exists(f"{log.directory}/{file_names.FIRST_COPY_FILE}"):
+            contents.append((f"{self._path}/{file_names.FIRST_COPY_FILE}", b""))
         contents += [  # empty segments: their names record the end of an emptied log or the start of a compacted one
             (f"{self._path}/{file_names.segment_file(segment.base_offset, file_names.LOG_SUFFIX)}", b"")
             for segment in log.segments

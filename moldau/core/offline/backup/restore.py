@@ -19,7 +19,7 @@ import msgspec
 
 from moldau.core.base.errors import StorageError
 from moldau.core.base.files import OsFiles
-from moldau.core.log.file_names import CLEAN_SHUTDOWN_FILE, LOCK_FILE, META_FILE
+from moldau.core.log.file_names import CLEAN_SHUTDOWN_FILE, LOCK_FILE, META_FILE, RESTORED_FILE
 from moldau.core.offline.backup.creation import BackupFolder, BackupManifest
 from moldau.core.offline.backup.targets import CHUNK, MANIFEST, copy_file, tar_files
 
@@ -105,6 +105,7 @@ def _move_into_place(tops: Mapping[str, str], metadata_path: str) -> None:
             if name not in (_PART, META_FILE):
                 shutil.move(f"{top}/{name}", f"{path}/{name}")
         shutil.move(f"{top}/{META_FILE}", f"{path}/{META_FILE}.tmp")
+    OsFiles().write_file(f"{metadata_path}/{RESTORED_FILE}", b"")
     for path in tops:
         shutil.rmtree(f"{path}/{_PART}", ignore_errors=True)
         _give_to_owner(path)

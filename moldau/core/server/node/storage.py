@@ -100,7 +100,7 @@ class NodeStorage:
             self._directories.housekeeping()
 
     def keep_unassigned_partitions(self) -> None:
-        """Set aside what would otherwise be deleted: after a recovery of the quorum it may be the only copy."""
+        """Set aside what would otherwise be deleted: after a restore or a quorum's recovery it may be the only copy."""
         image, node_id = self._controller.image, self._env.configs.broker.node_id
 
         def is_assigned(stored: PartitionLog) -> bool:

@@ -1,0 +1,60 @@
+"""The replicas that began empty, and have not been in sync yet.
+
+If their leader changes, the new one may have dropped the tombstones of values that the old one has sent. A compacted
+log therefore has the empty file FIRST_COPY_FILE meanwhile, so that this is still known after a restart.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+
+from moldau.core.base.files import Files, unlink_all
+from moldau.core.log.file_fencing import FilesGone
+from moldau.core.log.file_names import FIRST_COPY_FILE
+from moldau.core.log.log_dirs.log_manager import LogManager
+from moldau.core.log.partition_log import PartitionLog
+
+log = logging.getLogger("moldau.replication")
+
+Key = tuple[bytes, int]  # topic id, partition
+
+
+class FirstCopies:
+    def __init__(self, directories: LogManager) -> None:
+        self._directories = directories
+        self.keys: set[Key] = set()
+
+    def load(self, key: Key, stored: PartitionLog) -> None:
+        """Take over what an earlier run has noted of a compacted log."""
+        if stored.files.exists(f"{stored.directory}/{FIRST_COPY_FILE}"):
+            self.keys.add(key)
+
+    def begin(self, key: Key, stored: PartitionLog) -> None:
+        """Note that an empty log starts to follow."""
+        is_new = key not in self.keys
+        self.keys.add(key)
+        home = self._directories.directory_of(stored.topic, stored.partition)
+        if is_new and home is not None and stored.config.compacted:
+            home.in_background(partial(_mark, stored.fencing.files, stored.directory), _warn_on_failure)
+
+    def end(self, key: Key, topic: str) -> None:
+        """Note that a replica is in sync."""
+        if key not in self.keys:
+            return
+        self.keys.remove(key)
+        home = self._directories.directory_of(topic, key[1])
+        if home is not None and not home.offline:
+            stored = home.logs[topic, key[1]]
+            paths = [f"{stored.directory}/{FIRST_COPY_FILE}"]
+            home.in_background(partial(unlink_all, stored.fencing.files, paths), _warn_on_failure)
+
+
+def _mark(files: Files, directory: str) -> None:
+    files.make_directory(directory)
+    files.write_file(f"{directory}/{FIRST_COPY_FILE}", b"")
+
+
+def _warn_on_failure(_result: object, failure: BaseException | None) -> None:
+    if failure is not None and not isinstance(failure, FilesGone):
+        log.warning("the file %s cannot be changed: %s", FIRST_COPY_FILE, failure)
