@@ -265,6 +265,8 @@ def test_controllers_that_log_in_with_scram_restart_together(tmp_path: Path, sta
     stack.callback(second.kill)
     second.start()
     wait_until("it votes", lambda: voters(Connection.build(first.bootstrap, "", client.read_text())) == {1, 2})
+    login = ["-b", first.bootstrap, "--command-config", str(client)]
+    assert run(["user", "password", "n", "--generate", *login]) == Exit.ERROR
     for step in (Node.kill, Node.launch, Node.wait_ready):
         step(first)
         step(second)

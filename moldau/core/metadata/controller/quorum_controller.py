@@ -6,7 +6,7 @@ Each is decided by a pure function over the latest image, and completes when its
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple, TypeVar
 
 from moldau.core.base.clock import Clock
@@ -105,6 +105,7 @@ class QuorumController:
         self.membership = ClusterControlManager(self.writer, settings.config, settings.topics, clock)
         self.on_limit_reached: Callable[[LimitReached], None] = ignore_rejection
         self.disk_limit = 1.0  # new partitions avoid brokers whose disks are fuller
+        self.own_logins: Collection[scram.ScramLogin] = ()  # with which this node logs in to others
         self.broker_id = -1
         self.broker_epoch = -1
         self.channel: ControllerChannel | None = None  # to the active controller, if it can be another node
@@ -304,7 +305,9 @@ class QuorumController:
         self, deletions: Sequence[scram.ScramDeletion], upsertions: Sequence[scram.ScramUpsertion]
     ) -> Pending[scram.ScramResults | Refusal]:
         """Set and remove SCRAM credentials; one outcome for each user."""
-        return self._submit_within_caps(scram.decide_alteration(self.latest, deletions, upsertions))
+        has_peers = len({*self.latest.brokers, *self.quorum.voters.ids}) > 1
+        in_use = self.own_logins if has_peers else ()
+        return self._submit_within_caps(scram.decide_alteration(self.latest, deletions, upsertions, in_use))
 
     def decide(self, decide: Callable[[MetadataImage, int], Decision[A]]) -> Pending[A | Refusal]:
         """Submit the decision that `decide` makes from the latest image and the wall clock."""

@@ -5,7 +5,8 @@ Passwords and client proofs are never stored.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
@@ -17,7 +18,14 @@ from moldau.core.protocol.stored.metadata import (
     RemoveUserScramCredentialRecord,
     UserScramCredentialRecord,
 )
-from moldau.security.sasl.scram import ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramMechanism, credential
+from moldau.security.sasl.scram import (
+    ITERATIONS_MAX,
+    ITERATIONS_MIN,
+    ScramCredential,
+    ScramMechanism,
+    credential,
+    salted_password,
+)
 
 KIND = "scram"
 _TWICE = "A user credential cannot be altered twice in the same request"
@@ -38,6 +46,25 @@ class ScramUpsertion(NamedTuple):
     iterations: int
     salt: bytes
     salted_password: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class ScramLogin:
+    """The credentials with which a node logs in to other nodes."""
+
+    name: str
+    mechanism: ScramMechanism
+    password: str = field(repr=False)
+
+    def matches(self, stored: ScramCredential | None) -> bool:
+        """Takes a few milliseconds."""
+        if stored is None:
+            return False
+        salted = salted_password(self.mechanism, self.password, stored.salt, stored.iterations)
+        return credential(self.mechanism, salted, stored.salt, stored.iterations) == stored
+
+    def works(self, image: MetadataImage) -> bool:
+        return self.matches(find(image, self.name, self.mechanism))
 
 
 ScramResults = Mapping[str, Refusal | None]
@@ -71,9 +98,12 @@ def users(image: MetadataImage) -> dict[str, list[tuple[int, int]]]:
 
 
 def decide_alteration(
-    image: MetadataImage, deletions: Sequence[ScramDeletion], upsertions: Sequence[ScramUpsertion]
+    image: MetadataImage,
+    deletions: Sequence[ScramDeletion],
+    upsertions: Sequence[ScramUpsertion],
+    in_use: Collection[ScramLogin] = (),
 ) -> Decision[ScramResults]:
-    """One result per user. A user who is named twice is not altered at all."""
+    """One result per user. A user who is named twice is not altered at all. `in_use`: logins that must keep working."""
     outcomes: dict[str, Refusal | None] = {}
     records: dict[str, MetadataRecord] = {}
     wanted: list[ScramDeletion | ScramUpsertion] = [*deletions, *upsertions]
@@ -83,7 +113,7 @@ def decide_alteration(
         if records.pop(one.name, None) is not None:
             outcomes[one.name] = Refusal(ErrorCode.DUPLICATE_RESOURCE, _TWICE)
             continue
-        problem = _problem(image, one)
+        problem = _problem(image, one) or _lockout_problem(image, one, in_use)
         outcomes[one.name] = problem
         if problem is None:
             records[one.name] = _record(one)
@@ -117,6 +147,23 @@ def _problem(image: MetadataImage, one: ScramDeletion | ScramUpsertion) -> Refus
         return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Too many iterations")
     if not one.salted_password:  # anyone could authenticate with it
         return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Salted password must not be empty")
+    return None
+
+
+def _lockout_problem(
+    image: MetadataImage, change: ScramDeletion | ScramUpsertion, in_use: Collection[ScramLogin]
+) -> Refusal | None:
+    """Open connections would hide the damage until the next election or restart, which then stops the cluster."""
+    for login in in_use:
+        if (login.name, login.mechanism) != (change.name, change.mechanism) or not login.works(image):
+            continue
+        record = _record(change)
+        if not isinstance(record, UserScramCredentialRecord) or not login.matches(_credential_in(record)):
+            text = (
+                f"The cluster's nodes log in to each other as {login.name}, and could not reconnect. First create "
+                "another user with the same rights, and restart each node with that one."
+            )
+            return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, text)
     return None
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from moldau.core.base.errors import ConfigError
+from moldau.core.metadata.security.scram import ScramLogin
 from moldau.core.net.network_client import NodeLogin
 from moldau.core.server.config.broker_config import SASL_PLAINTEXT, SASL_SSL, SSL, BrokerConfig
 from moldau.core.server.config.cluster_config import (
@@ -17,6 +18,7 @@ from moldau.core.server.config.cluster_config import (
     inter_broker_listener,
     is_multi_node,
 )
+from moldau.core.server.config.sasl_config import SCRAM
 from moldau.core.server.config.tls_config import LISTENER_PREFIX, client_tls_settings
 from moldau.core.server.network.tls_context import make_client_context
 from moldau.security.sasl.jaas import jaas_options
@@ -46,13 +48,25 @@ def login_at(listener: str, given: Mapping[str, str], config: BrokerConfig, clus
 
 def node_principals(given: Mapping[str, str], config: BrokerConfig, cluster: ClusterConfig) -> dict[str, str]:
     """For each listener that nodes connect to, this node's SASL principal there; empty if it has none."""
+    return {name: login.user and f"User:{login.user}" for name, login in _own_logins(given, config, cluster).items()}
+
+
+def scram_logins(given: Mapping[str, str], config: BrokerConfig, cluster: ClusterConfig) -> dict[str, ScramLogin]:
+    """This node's SCRAM credentials, by the name of the listener that it uses them on."""
+    return {
+        name: ScramLogin(login.user, SCRAM[login.mechanism], login.password)
+        for name, login in _own_logins(given, config, cluster).items()
+        if login.mechanism in SCRAM
+    }
+
+
+def _own_logins(given: Mapping[str, str], config: BrokerConfig, cluster: ClusterConfig) -> dict[str, NodeLogin]:
     found = {}
     for name in filter(None, (controller_listener(config), inter_broker_listener(config, cluster))):
         try:
-            user = login_at(name, given, config, cluster).user
+            found[name] = login_at(name, given, config, cluster)
         except ConfigError:  # a single node needs no login
-            user = ""
-        found[name] = user and f"User:{user}"
+            found[name] = NodeLogin()
     return found
 
 

@@ -5,21 +5,27 @@ Threads are started only for the features that are enabled.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
+from functools import cached_property
 from typing import TYPE_CHECKING
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.executors import Executor
 from moldau.core.metadata.controller.quorum_controller import QuorumController
 from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.security import scram
 from moldau.core.metadata.topics.topic_creation import RandomBytes
 from moldau.core.server.authentication.delegation_tokens import DelegationTokenManager
-from moldau.core.server.authentication.inter_node_login import node_principals
+from moldau.core.server.authentication.inter_node_login import node_principals, scram_logins
+from moldau.core.server.config.cluster_config import controller_listener
 from moldau.core.server.config.node_config import NodeConfig
 from moldau.security.sasl.failed_logins import FailedLoginLimiter
 
 if TYPE_CHECKING:
     from moldau.core.server.authentication.oauth_validator import OAuthTokenValidator
+
+log = logging.getLogger("moldau.server")
 
 
 class LoginServices:
@@ -35,6 +41,12 @@ class LoginServices:
     ) -> None:
         self.failed = FailedLoginLimiter(configs.security.failures_per_ip_max)
         self.node_principals = node_principals(configs.given, configs.broker, configs.cluster)
+        self._controller = controller
+        own_logins = scram_logins(configs.given, configs.broker, configs.cluster)
+        self._controller_login = own_logins.get(controller_listener(configs.broker))
+        if own_logins:
+            controller.own_logins = set(own_logins.values())
+            controller.on_image.append(self._report_lockout)
         self.stored: MetadataImage | None = None  # the metadata on disk, until the committed image has caught up
         self.initial: MetadataImage | None = None  # the bootstrap records, if the disk had no metadata at the start
         self.tokens: DelegationTokenManager | None = None
@@ -50,6 +62,32 @@ class LoginServices:
             workers = (make_worker("signatures"), make_worker("signature-keys"))
             self.bearers = {name: OAuthTokenValidator(bearer, clock, workers) for name, bearer in asked.items()}
         self.tick(clock.monotonic_ms())
+
+    @cached_property
+    def initial_users(self) -> MetadataImage | None:
+        """The image with the users from `storage format`, if the controllers need them to start a new cluster.
+
+        If this node itself logs in differently, they are outdated: its metadata was lost or removed.
+        """
+        login = self._controller_login
+        return self.initial if self.initial is not None and login is not None and login.works(self.initial) else None
+
+    def _report_lockout(self, image: MetadataImage, before: MetadataImage) -> None:
+        """The active controller protects only its own login, and this node may have another one."""
+        if (
+            image.kept is before.kept
+            or len(image.brokers) < 2
+            or not 0 <= self._controller.broker_epoch <= before.offset
+        ):
+            return
+        for login in self._controller.own_logins:
+            stored = scram.find(image, login.name, login.mechanism)
+            if stored != scram.find(before, login.name, login.mechanism) and not login.matches(stored):
+                log.error(
+                    "this node can no longer log in to others as %s: restore that password, or restart the node with "
+                    "valid credentials",
+                    login.name,
+                )
 
     def tick(self, now_ms: int) -> None:
         """Refresh signing keys and remove expired delegation tokens. Call periodically."""

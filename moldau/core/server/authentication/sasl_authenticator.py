@@ -39,7 +39,7 @@ from moldau.security.sasl.authenticator import SaslResult, SaslServer, SaslServe
 from moldau.security.sasl.oauthbearer import MECHANISM as OAUTHBEARER
 from moldau.security.sasl.oauthbearer import OAuthBearerSaslServer
 from moldau.security.sasl.plain import PlainSaslServer
-from moldau.security.sasl.scram import ScramLookup, ScramLookupResult, ScramMechanism, ScramSaslServer
+from moldau.security.sasl.scram import ScramCredential, ScramLookup, ScramLookupResult, ScramMechanism, ScramSaslServer
 from moldau.security.tenants.logins import external_login_problem, group_principals, login_problem
 from moldau.security.tenants.tenant import tenant_of_principal
 
@@ -83,6 +83,7 @@ class SaslAuthenticator:
         self._checking: Pending[SaslOutcome] | None = None
         self._scram_name = ""  # a user name or a token id
         self._scram_tenant: str | None = None  # the id of that user's tenant when its credential was looked up
+        self._provisional: tuple[ScramMechanism, ScramCredential] | None = None  # not from committed metadata
         self._authenticated_ms = 0
         self._renewable_from_ms = 0
         self._session_ms = 0  # session lifetime, counted from authentication; 0: unlimited
@@ -233,11 +234,19 @@ class SaslAuthenticator:
         """
         image, stored = self._ctx.image, self._logins.stored
         on_controller_listener = self._ctx.services.of_clients is not None
-        if self._logins.initial is not None and on_controller_listener and METADATA_VERSION not in image.features:
-            return self._logins.initial
+        if on_controller_listener and METADATA_VERSION not in image.features and self._logins.initial_users is not None:
+            return self._logins.initial_users
         if stored is None or image.offset >= stored.offset or not on_controller_listener:
             return image
         return stored if tenant_of_principal(stored.tenants, f"User:{user}") is None else image
+
+    @property
+    def has_outdated_credential(self) -> bool:
+        """Whether it logged in before the committed metadata was known, with a credential that this one lacks."""
+        if self._provisional is None:
+            return False
+        name, (mechanism, used) = self._scram_name, self._provisional
+        return scram.find(self._credentials(name), name, mechanism) != used
 
     def _tenant_id(self, user: str) -> str | None:
         tenant = tenant_of_principal(self._ctx.image.tenants, f"User:{user}")
@@ -292,6 +301,7 @@ class SaslAuthenticator:
             if not by_token:
                 image = self._credentials(name)
                 found = scram.find(image, name, mechanism)
+                self._provisional = None if found is None or image is self._ctx.image else (mechanism, found)
                 return (
                     ScramLookupResult(None, like=scram.any_credential(image, mechanism))
                     if found is None

@@ -48,3 +48,19 @@ def test_a_user_named_twice_is_rejected_and_others_are_altered() -> None:
     decision = scram.decide_alteration(EMPTY, [], [upsertion(), upsertion(mechanism=2), upsertion("bob")])
     assert [record.name for record in decision.records] == ["bob"]
     assert codes([], [upsertion(), upsertion(mechanism=2)]) == {"alice": ErrorCode.DUPLICATE_RESOURCE}
+
+
+def test_a_login_that_nodes_use_can_only_be_set_to_its_own_password() -> None:
+    image = replayed(EMPTY, scram.decide_alteration(EMPTY, [], [upsertion()]).records)
+    other = upsertion()._replace(salted_password=salted_password(SHA256, "other", b"salt", 4096))
+
+    def is_rejected(password: str, deletions: list[ScramDeletion], upsertions: list[ScramUpsertion]) -> bool:
+        in_use = [scram.ScramLogin("alice", SHA256, password)]
+        return not scram.decide_alteration(image, deletions, upsertions, in_use).records
+
+    assert is_rejected("secret", [], [other])
+    assert is_rejected("secret", [ScramDeletion("alice", 1)], [])
+    assert not is_rejected("secret", [], [upsertion()])
+    assert not is_rejected("secret", [], [upsertion(mechanism=2)])
+    assert not is_rejected("other", [], [other])
+    assert not is_rejected("outdated", [ScramDeletion("alice", 1)], [])
