@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import itertools
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -177,6 +178,16 @@ def test_the_report_names_the_partitions_that_depend_on_lost_nodes(stored: Store
     assert "`moldau cluster leave ID`: 2, 3." in "".join(lines)
     assert "deleted ones return, possibly with their old records" in " ".join(map(str.strip, lines))
     assert "Add controllers with `moldau serve --join`" in "".join(lines)
+
+
+def test_the_stopped_broker_that_supplies_the_metadata_log_is_not_reported_as_lost(stored: StoredLog) -> None:
+    image = with_topics(NewTopic("t", assignments=[(0, [2]), (1, [4])]), image=with_brokers([1, 2, 4]))
+    supplied = stored._replace(image=image, meta=replace(stored.meta, node_id=4))
+    lines = report(me(stored), supplied, [Peer(id, ADDRESS, PeerState.ABSENT) for id in (2, 4)])
+    assert "The metadata log comes from node 4, which counts as surviving." in lines
+    assert [line.split(" at ")[0] for line in lines if "No response" in line] == ["No response from node 2"]
+    assert [line for line in lines if line.startswith("    t:")] == ["    t: 0"]
+    assert "5. Remove each lost broker with `moldau cluster leave ID`: 2." in lines
 
 
 @pytest.mark.parametrize(

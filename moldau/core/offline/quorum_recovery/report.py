@@ -37,12 +37,14 @@ def refusal(me: ReplicaKey, stored: StoredLog, peers: Sequence[Peer]) -> str | N
 
 def report(me: ReplicaKey, stored: StoredLog, peers: Sequence[Peer]) -> list[str]:
     """The lines that the operator reads before confirming."""
-    present = {me.id} | {peer.id for peer in peers if peer.state is not PeerState.ABSENT}
+    supplier = stored.meta.node_id  # with --metadata-from another node, which was stopped to copy its log
+    present = {me.id, supplier} | {peer.id for peer in peers if peer.state is not PeerState.ABSENT}
     absent = {*stored.voters.ids, *stored.image.brokers} - present
-    silent = [peer for peer in peers if peer.state is PeerState.ABSENT]
+    silent = [peer for peer in peers if peer.state is PeerState.ABSENT and peer.id != supplier]
     return [
         f"Node {me.id} becomes the only voter of cluster {stored.meta.cluster_id}, "
         f"in place of nodes {_listed(stored.voters.ids)}.",
+        *([f"The metadata log comes from node {supplier}, which counts as surviving."] if supplier != me.id else []),
         *(f"No response from {peer}: {peer.detail}." for peer in silent),
         "If one of those nodes still has its disk, start it and run this command again. If they only cannot be",
         "reached from here, stop them first: otherwise there will be two clusters.",
