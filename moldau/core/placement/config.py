@@ -131,14 +131,16 @@ class BalancerConfig:
         50,
         at_least=1,
         update=CLUSTER_WIDE,
-        doc="How many partitions the balancer copies at once.",
+        doc="How many partitions the balancer copies at once. Healing does not count running moves for full disks and "
+        "internal topics, so there can be up to twice as many.",
     )
     broker_moves_max: int = int32_option(
         "moldau.balancer.max.moves.per.broker",
         10,
         at_least=1,
         update=CLUSTER_WIDE,
-        doc="How many partitions the balancer copies to one broker at once.",
+        doc="How many partitions the balancer copies to one broker at once. Healing can exceed it, as for "
+        "moldau.balancer.max.moves.",
     )
 
     def tolerances(self, *, evens_out: bool = True) -> Tolerances:

@@ -23,6 +23,7 @@ DISK_BYTES, DISK_LIMIT, DISK_FILL = 400_000, 0.8, 0.75
 TOLERANCE, TOLERANCE_BYTES = 0.1, 4000
 # A move for bytes is required only if it gains this share of what it copies, and this many bytes.
 WORTHWHILE, WORTHWHILE_BYTES = 0.2, TOLERANCE_BYTES // 4
+BESIDE_HEALING = (Goal.FACTOR, Goal.DISK)
 FOR_BALANCE = (Goal.DISK, Goal.TOPIC_COUNT, Goal.BYTES, Goal.TRAFFIC, Goal.COUNT)
 
 
@@ -71,9 +72,11 @@ class MoveRules:
             raise Broken(f"a move of {place} started during a likely split")
 
     def _check_limits(self, started: PartitionImage, image: MetadataImage) -> None:
-        """Moves that wait for a broker to return copy nothing."""
+        """Moves that wait for a broker to return copy nothing. Healing ignores those for disks and internal topics."""
         live = {broker.id for broker in image.live_brokers()}
         moving = [state for state in partitions_of(image).values() if state.is_balancing and state.adding]
+        if started.last_move and started.last_move.goal == Goal.EVACUATION:
+            moving = [state for state in moving if state.last_move and state.last_move.goal not in BESIDE_HEALING]
         copying = [state.adding for state in moving if state.leader in live and live.issuperset(state.adding)]
         for id in started.adding:
             to_broker = sum(id in adding for adding in copying)

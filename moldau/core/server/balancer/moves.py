@@ -29,6 +29,9 @@ MoveEvent: TypeAlias = Literal["started", "done", "cancelled"]
 
 LOOKAHEAD = 200  # planned moves that are examined in one tick
 STALL_MS = 300_000
+# Healing runs beside these moves, with limits of its own, instead of cancelling them. Their copying would have to be
+# repeated, and after a cancellation a partition stays on its full disk for the cooldown.
+KEPT_WHILE_HEALING = (Goal.FACTOR, Goal.DISK)
 
 
 class Moves:
@@ -92,18 +95,22 @@ class Moves:
         """Start the first planned moves for which there is room. Those that no longer apply are dropped."""
         image = self._controller.latest
         # A move that waits for a broker to return must not hold up the others.
-        copying = [
-            (state.adding, self.running[place].size)
+        active = [
+            (state.adding, self.running[place])
             for place, state in self._partitions()
             if state.leader != NO_LEADER and all(id in image.brokers and image.brokers[id].live for id in state.adding)
         ]
+        copying = [(adding, move.size) for adding, move in active]
+        kept = [adding for adding, move in active if move.goal in KEPT_WHILE_HEALING]
         targets, waiting = [], []
         counts = Counter(id for adding, _ in copying for id in adding)
+        kept_counts = Counter(id for adding in kept for id in adding)
         for _ in range(min(LOOKAHEAD, len(self.planned))):
-            if len(copying) >= config.moves_max:
+            is_healing = self.planned[0].goal is Goal.EVACUATION
+            if len(copying) - is_healing * len(kept) >= config.moves_max:
                 break
             move = self.planned.popleft()
-            if any(counts[id] >= config.broker_moves_max for id in move.adding):
+            if any(counts[id] - is_healing * kept_counts[id] >= config.broker_moves_max for id in move.adding):
                 waiting.append(move)
             elif self._applies(move, image) and self._fits(move, copying, config):
                 copying += [(tuple(move.adding), move.size)] * bool(move.adding)
@@ -113,7 +120,8 @@ class Moves:
         self.planned.extendleft(reversed(waiting))
         if targets:
             self._submit(targets)
-        if self.planned and self.planned[0].goal is Goal.EVACUATION and (waiting or len(copying) >= config.moves_max):
+        is_full = len(copying) - len(kept) >= config.moves_max
+        if self.planned and self.planned[0].goal is Goal.EVACUATION and (waiting or is_full):
             self._make_room()
 
     def _make_room(self) -> None:
@@ -121,7 +129,7 @@ class Moves:
         cancelled = [
             ReassignmentTarget(*place, None)
             for place, state in self._partitions()
-            if self.running[place].goal not in (Goal.EVACUATION, Goal.FACTOR, Goal.DISK)
+            if self.running[place].goal not in (Goal.EVACUATION, *KEPT_WHILE_HEALING)
             and state.leader != NO_LEADER
             and state.adding
             and set(state.adding).isdisjoint(state.isr)

@@ -30,7 +30,7 @@ def test_a_move_to_a_gone_broker_ends_and_keeps_its_replicas_that_are_in_sync(in
     assert [target.replicas for target in requested] == targets
 
 
-@pytest.mark.parametrize(("goal", "is_cancelled"), [(Goal.BYTES, True), (Goal.RACKS, True), (Goal.DISK, False)])
+@pytest.mark.parametrize(("goal", "is_cancelled"), [(Goal.BYTES, True), (Goal.RACKS, True), (Goal.EVACUATION, False)])
 def test_healing_cancels_the_moves_for_balance_that_hold_its_slots(goal, is_cancelled):
     image = moved(cluster(t=[[1]], lost=[[1, 3]]), [2], MoveDetails(goal, "why"))
     requested = []
@@ -39,3 +39,16 @@ def test_healing_cancels_the_moves_for_balance_that_hold_its_slots(goal, is_canc
     moves.planned.append(PartitionMove("lost", 0, (1, 3), (1, 2), Goal.EVACUATION, "broker 3 is gone"))
     moves.start(BalancerConfig(moves_max=1))
     assert [(target.topic, target.replicas) for target in requested] == [("t", None)] * is_cancelled
+
+
+@pytest.mark.parametrize("limits", [BalancerConfig(moves_max=1), BalancerConfig(broker_moves_max=1)])
+@pytest.mark.parametrize("running", [Goal.FACTOR, Goal.DISK])
+@pytest.mark.parametrize(("planned", "started"), [(Goal.EVACUATION, [("other", 0, [1, 2])]), (Goal.FACTOR, [])])
+def test_only_healing_has_its_own_slots_beside_moves_for_disks_and_internal_topics(limits, running, planned, started):
+    image = moved(cluster(t=[[1]], other=[[1, 3], [1, 3]]), [2], MoveDetails(running, "why"))
+    requested = []
+    moves = Moves(SimpleNamespace(latest=image, reassign=lambda targets, **_: requested.extend(targets)), clock=None)
+    moves.adopt(image)
+    moves.planned.extend(PartitionMove("other", index, (1, 3), (1, 2), planned, "why") for index in range(2))
+    moves.start(limits)
+    assert [(topic, index, list(replicas)) for topic, index, replicas, _ in requested] == started
