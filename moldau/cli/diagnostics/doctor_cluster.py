@@ -314,7 +314,10 @@ def voters(replicas: Sequence[QuorumNodeInfo]) -> Iterator[CheckResult]:
         hint = "start it, or remove it with `moldau cluster leave`"
         yield CheckResult("quorum", CheckStatus.WARN, f"{text}: voter {', '.join(silent)} does not fetch", hint)
     else:
-        hint = "the failure of either stops the cluster: add a third with `moldau cluster join --controller HOST:PORT`"
+        hint = (
+            "the failure of either stops the cluster: add a third with "
+            "`moldau serve --join BROKER --listener HOST:PORT --listener CONTROLLER://HOST:PORT`"
+        )
         yield check_result("quorum", text, None if spare else CheckStatus.WARN, hint)
 
 

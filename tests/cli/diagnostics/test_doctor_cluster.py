@@ -241,3 +241,9 @@ def test_a_quorum_that_tolerates_no_failure_is_reported(silent_ms: list[int], ex
     replicas = [QuorumNodeInfo(1, "", "leader", 9, 0), QuorumNodeInfo(9, "", "observer", 9, 0)]
     replicas += [QuorumNodeInfo(id, "", "voter", 9, 0, ms) for id, ms in enumerate(silent_ms, 2)]
     assert [(result.status, result.found) for result in doctor_cluster.voters(replicas)] == expected
+
+
+def test_the_hint_for_two_voters_adds_a_third_in_one_step() -> None:
+    (result,) = doctor_cluster.voters([QuorumNodeInfo(1, "", "leader", 9, 0), QuorumNodeInfo(2, "", "voter", 9, 0, 5)])
+    assert "`moldau serve --join " in result.hint
+    assert "--listener CONTROLLER://" in result.hint
