@@ -8,28 +8,33 @@ from typing import Any
 from starlette.responses import Response
 
 from moldau.client.admin.configs import alter_broker_configs, describe_broker_configs
+from moldau.client.config import Connection
+from moldau.client.diagnostics.balancer_copies import NO_COPIES, Copies, lagging_replicas
 from moldau.client.errors import NotFound
 from moldau.client.model import ConfigDescription
 from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.reassignment.reassignments import list_reassignments
 from moldau.console.errors import PageError, parse_id
 from moldau.console.monitoring.cluster_monitor import ClusterSnapshot, latest_snapshot
 from moldau.console.page import ConsolePage, PageContext
 from moldau.console.rendering.tables import paginate
+from moldau.core.base.errors import MoldauError
 from moldau.security.acl import AclOperation
 
 PAGE = ConsolePage("/brokers", "Brokers")
 COLUMNS = ("id", "address", "rack", "leads", "replicas", "behind", "bytes")
+REASSIGNMENTS_TIMEOUT_S = 2.0  # the page must also load while no controller responds
 
 
-def rows_of(found: ClusterSnapshot) -> list[dict[str, Any]]:
-    """A row for every broker, including those that are down."""
+def rows_of(found: ClusterSnapshot, copies: Copies) -> list[dict[str, Any]]:
+    """A row for every broker, including those that are down. `copies` do not count as out of sync."""
     leads: Counter[int] = Counter()
     replicas: Counter[int] = Counter()
     behind: Counter[int] = Counter()
-    for _, part in found.state.partitions():
+    for topic, part in found.state.partitions():
         leads[part.leader] += 1
         replicas.update(part.replicas)
-        behind.update(set(part.replicas) - set(part.isr))
+        behind.update(lagging_replicas((topic, part.id), part.replicas, part.isr, copies))
     size: Counter[int] = Counter()
     for each in found.directories or ():
         size[each.broker] += each.bytes
@@ -48,6 +53,23 @@ def rows_of(found: ClusterSnapshot) -> list[dict[str, Any]]:
     ]
 
 
+def _copies(context: PageContext, found: ClusterSnapshot) -> Copies:
+    """The replicas that reassignments are adding to running brokers. Empty if the user may not list them."""
+    # The quorum is unknown to tenants, to users without DESCRIBE, and while no controller is active.
+    if found.quorum is None or all(len(part.isr) == len(part.replicas) for _, part in found.state.partitions()):
+        return NO_COPIES
+    adding = context.login.cached("adding replicas", _adding_replicas).value
+    return {key: brokers & found.state.alive for key, brokers in adding.items()}
+
+
+def _adding_replicas(connection: Connection) -> Copies:
+    try:
+        moves = list_reassignments(connection.with_timeout_at_most(REASSIGNMENTS_TIMEOUT_S))
+    except (MoldauError, OSError):
+        return NO_COPIES
+    return {(move.topic, move.partition): set(move.adding) for move in moves}
+
+
 @PAGE.get("/brokers")
 def show(context: PageContext) -> Response:
     """The list, the disks and the controllers."""
@@ -56,7 +78,7 @@ def show(context: PageContext) -> Response:
         "brokers.html",
         age_s=age_s,
         problem=problem,
-        page=paginate(rows_of(found), context.query, "id", COLUMNS),
+        page=paginate(rows_of(found, _copies(context, found)), context.query, "id", COLUMNS),
         seen=found,
         may_move=context.may_change_cluster(found.state.operations, AclOperation.ALTER),
     )
@@ -67,7 +89,7 @@ def show_one(context: PageContext) -> Response:
     """A broker's directories and settings."""
     node = parse_id(context.query.get("id", ""), "broker id")
     found, age_s, problem = latest_snapshot(context.login)
-    rows = {row["id"]: row for row in rows_of(found)}
+    rows = {row["id"]: row for row in rows_of(found, _copies(context, found))}
     if node not in rows:
         raise NotFound(f"Broker {node} is not in the cluster.")
     q, everything = context.query.get("q", ""), context.query.get("all") == "1"
