@@ -20,7 +20,13 @@ from moldau.core.metadata.brokers.departed_brokers import return_problem
 from moldau.core.metadata.brokers.log_directories import directory_of
 from moldau.core.metadata.configs.dead_letters import kafka_node_problem
 from moldau.core.metadata.decision import Decision, MetadataRecord
-from moldau.core.metadata.features import ELIGIBLE_REPLICAS_VERSION, METADATA_VERSION, NEEDS_TENANTS, is_moldau_node
+from moldau.core.metadata.features import (
+    ELIGIBLE_REPLICAS_VERSION,
+    METADATA_VERSION,
+    NEEDS_TENANTS,
+    SUPPORTED,
+    is_moldau_node,
+)
 from moldau.core.metadata.image.metadata_image import (
     MIGRATING_DIRECTORY,
     UNASSIGNED_DIRECTORY,
@@ -128,6 +134,8 @@ def _features_problem(image: MetadataImage, request: BrokerRegistrationRequest) 
                 f"Unable to register because the broker does not support finalized version {level} of {name}. "
                 f"The broker wants a version between {low} and {high}, inclusive."
             )
+            if name in SUPPORTED and SUPPORTED[name].lowest <= high < level:
+                text += f" Upgrade that broker, or run `moldau cluster downgrade --feature {name}={high}`."
             return Refusal(ErrorCode.UNSUPPORTED_VERSION, text)
     return None if is_moldau_node(request.features) else kafka_node_problem(image)
 

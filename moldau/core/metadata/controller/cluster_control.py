@@ -51,6 +51,7 @@ R = TypeVar("R", bound=Any)  # a response with a top-level error code
 PROBE_TIMEOUT_DIVISOR = 4  # a probe gets 1/4 of moldau.broker.silence.max.ms
 CHANGES_PER_SLICE = 100  # partition changes per loop iteration: a few milliseconds
 REPLACED_INCARNATIONS_MAX = 1000  # how many replaced incarnation ids are remembered
+LOGGED_REJECTIONS_MAX = 100  # how many are remembered, so that they are not logged again
 RESTART_REBALANCE_MS = 5000  # between preferred elections after a full restart
 ELECTIONS_MAX = 1000  # automatic elections per tick
 
@@ -77,6 +78,7 @@ class ClusterControlManager:
         self._in_transition: set[BrokerEpoch] = set()
         self._ended: set[BrokerEpoch] = set()  # brokers that exited during their transition
         self._replaced: deque[bytes] = deque(maxlen=REPLACED_INCARNATIONS_MAX)  # incarnation ids
+        self._rejections: deque[tuple[int, bytes, Refusal]] = deque(maxlen=LOGGED_REJECTIONS_MAX)
         writer.on_lead = self._lead
         writer.on_rollback = self._restore_sessions
 
@@ -102,6 +104,12 @@ class ClusterControlManager:
     def _suspect(self, broker: BrokerImage) -> None:
         if self.liveness_probe is not None and not broker.fenced and broker.id != self.own_id:
             self.liveness_probe.check_address(broker)
+
+    def _log_rejection(self, request: BrokerRegistrationRequest, refusal: Refusal) -> None:
+        """Once for each process and cause, because a broker retries several times a second."""
+        if (rejection := (request.broker_id, request.incarnation_id, refusal)) not in self._rejections:
+            self._rejections.append(rejection)
+            log.warning("broker %d is not registered: %s", request.broker_id, refusal.message or refusal.code.name)
 
     # --- requests --------------------------------------------------------------------------------------------------
 
@@ -136,7 +144,7 @@ class ClusterControlManager:
                     self._heard.discard(before)
                 self._replaced.append(known.incarnation_id)
             if refused is not None:
-                log.warning("broker %d is not registered: %s", request.broker_id, refused.message or refused.code.name)
+                self._log_rejection(request, refused)
             self._respond(refused, BrokerRegistrationResponse(broker_epoch=epoch)).then(answer.complete)
 
         if refused is not None:

@@ -181,6 +181,17 @@ def test_a_second_process_with_the_same_id_waits_for_the_first() -> None:
     assert refused.error_code == ErrorCode.DUPLICATE_BROKER_REGISTRATION
 
 
+def test_a_release_without_share_groups_is_logged_once_with_the_next_step(caplog: pytest.LogCaptureFixture) -> None:
+    node = started()
+    for process in (1, 1, 1, 2):
+        request = registration_of(node, 2, process)
+        request.features = [feature for feature in request.features if feature.name != "share.version"]
+        response = answer(node, node.controller.membership.register_broker(request))
+        assert response.error_code == ErrorCode.UNSUPPORTED_VERSION
+    step = "Upgrade that broker, or run `moldau cluster downgrade --feature share.version=0`."
+    assert caplog.text.count("broker 2 is not registered") == caplog.text.count(step) == 2
+
+
 def test_the_late_request_of_an_ended_process_does_not_replace_its_successor() -> None:
     node = cluster()
     register(node, 2, process=2)
