@@ -22,7 +22,7 @@ from tests.support.scale import only_in_prove
 from tests.support.wire import batches
 from tests.support.wire.connection import Wire
 from tests.support.wire.share_member import ShareMember
-from tests.support.wire.simple_requests import produce, wait_for_topic
+from tests.support.wire.simple_requests import fetch_one, produce, wait_for_topic
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.share_workers import ACCEPTING, DELIVERED, GROUP, TOPIC, Workers
 
@@ -79,11 +79,31 @@ def members(cluster):
     return {member.member_id for member in group.members}
 
 
+def high_watermark(node, topic):
+    with connect(node) as wire:
+        return fetch_one(wire, wait_for_topic(wire, topic)).high_watermark
+
+
+def wait_until_kafka_has_the_high_watermark(cluster, topic):
+    """Avoid a race in the coordinators of Apache Kafka 4.3.1, before one of their topics moves there.
+
+    A follower learns the high watermark one fetch late. If it becomes leader before that, its coordinator loads the
+    old value, and only then starts to listen for changes (CoordinatorRuntime.transitionTo). It misses a rise in
+    between, so its last records never count as committed. Reads wait for them and time out, until the next write.
+    """
+    wait_until(
+        f"Kafka has the high watermark of {topic}",
+        lambda: high_watermark(cluster.nodes[KAFKA], topic) == high_watermark(cluster.nodes[MOLDAU], topic) >= 0,
+    )
+
+
 def placements(cluster):
     """Yield after each move."""
     leaders = {role: cluster.partition(role).leader_id for role in ROLES}
     for role in (ROLES[index] for index in MOVES):
         leaders[role] = MOLDAU + KAFKA - leaders[role]
+        if role != TOPIC and leaders[role] == KAFKA:
+            wait_until_kafka_has_the_high_watermark(cluster, role)
         move_leader(cluster, role, leaders[role])
         wait_until("both coordinators have loaded", lambda: lags(cluster), PATIENCE_S)
         yield leaders
