@@ -10,6 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from moldau.cli.cluster.node_membership import (
+    AUTO_JOIN,
     controller_settings_problem,
     existing_cluster,
     former_max_id,
@@ -20,23 +21,27 @@ from moldau.cli.cluster.node_membership import (
 )
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.profile_files import VARIABLE, Profile, active_profile
+from moldau.client.admin.metadata import describe_cluster
 from moldau.client.admin.quorum import ClusterNodes, nodes
 from moldau.client.config import DEFAULT_HOST, Connection, from_java, properties_text
 from moldau.client.errors import LoginFailed, Unreachable, error_text
 from moldau.client.net.broker_connection import try_login
-from moldau.core.base.errors import ConfigError, KafkaError
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import ConfigError, KafkaError, MoldauError
 from moldau.core.base.files import OsFiles
 from moldau.core.base.properties import parse_properties
+from moldau.core.metadata.formatter import JOINED_FILE
 from moldau.core.server.cluster import join_security, join_state
 from moldau.core.server.cluster.join_settings import ExistingCluster, next_node_id, settings_to_join
 from moldau.core.server.cluster.join_state import JoinState
-from moldau.core.server.config.broker_config import BROKER, WILDCARDS
-from moldau.core.server.config.cluster_config import parse_address
+from moldau.core.server.config.broker_config import BROKER, CONTROLLER, WILDCARDS
+from moldau.core.server.config.cluster_config import VOTERS, parse_address
 from moldau.core.server.config.shared_settings import agreed, broker_listeners, compare, differences, is_set, is_shared
 
 Address = tuple[str, int]
 
 MARKER_DIRECTORY = "moldau.auto.format.marker.dir"
+RESTART_PROBE_S = 2.0  # a restart does not depend on the broker of --join
 
 
 def join_connection(bootstrap: str, profile: str | None, command_config: str | None) -> Connection:
@@ -90,10 +95,14 @@ class JoiningNode:
         self._cluster_listeners: list[str] = []  # known only before the node has joined
 
     def settings(self) -> dict[str, str]:
-        """The derived settings, with the login. Asks the cluster only if the node has not joined yet."""
+        """The derived settings, with the login. Needs the cluster only if the node has not joined yet."""
         state = join_state.read_joined(self._files, self._directory)
         if state is None:
             state = self._proposal = self._derive()
+        else:
+            self._check_cluster(state)
+            self._check_role(state)
+            self._check_removed_settings(state)
         settings = joined_settings(state, self._own, self._connection)
         self._report(state.settings, settings)
         return settings
@@ -144,9 +153,49 @@ class JoiningNode:
         if controller and (problem := controller_settings_problem(found)):
             hint = "run `moldau cluster join --controller HOST:PORT --save FILE`, and add their settings to that file"
             raise CliError(problem, hint=hint)
-        state = JoinState({**settings, **self._shared_settings(found), **security.settings}, security.secrets)
+        settings |= self._shared_settings(found) | security.settings
+        repeated = settings.keys() & self._own.keys() & agreed(compare({0: settings, 1: self._own})).keys()
+        state = JoinState(settings, security.secrets, tuple(sorted(repeated)))
         self._check_login(found, state)
         return state
+
+    def _check_cluster(self, state: JoinState) -> None:
+        """The stored settings lead to the cluster of the first start, whichever one --join names now."""
+        try:
+            with BrokerPool(self._connection.with_timeout_at_most(RESTART_PROBE_S)) as brokers:
+                cluster_id = describe_cluster(brokers).cluster_id
+        except (MoldauError, OSError):
+            return
+        if cluster_id != (own_id := state.settings["moldau.cluster.id"]):
+            raise CliError(
+                f"{self._directory} belongs to another cluster ({own_id}) than {self._connection.bootstrap} "
+                f"({cluster_id})",
+                hint="join with an empty directory, or give --join a broker of this node's cluster",
+            )
+
+    def _check_role(self, state: JoinState) -> None:
+        """The listeners decide the roles only at the first start."""
+        listener = state.settings["controller.listener.names"]
+        was_voter = CONTROLLER in state.settings["process.roles"]
+        if "process.roles" in self._own or was_voter == (listener.upper() in self._advertised()):
+            return
+        if was_voter:
+            hint = f"add --listener {listener}://HOST:PORT with its earlier address"
+            raise CliError("this node joined as a controller, but has no controller listener", hint=hint)
+        hint = f"to make it a voter, add -X process.roles=broker,controller -X {AUTO_JOIN}=true"
+        if VOTERS in state.settings:
+            hint = "to make it a voter, remove it with `moldau cluster leave`, and join with an empty directory"
+        raise CliError(f"this node joined as a broker only, but now has the listener {listener}", hint=hint)
+
+    def _check_removed_settings(self, state: JoinState) -> None:
+        """The user may have removed a setting from all nodes, or may rely on the stored value. A guess can harm."""
+        removed = [name for name in state.repeated if name in state.settings and not is_set(name, self._own)]
+        if removed:
+            raise CliError(
+                f"this node joined with {', '.join(f'{name}={state.settings[name]}' for name in removed)}, like the "
+                "cluster, but its settings no longer have that",
+                hint=f'set it again; for the default, delete it from "settings" in {self._directory}/{JOINED_FILE}',
+            )
 
     def _check_format_markers(self) -> None:
         """The id of a joined node is on its disk. If that is not mounted, any marker may be this node's."""

@@ -10,7 +10,7 @@ The most common problem is an advertised address that clients cannot reach, so e
 | Replication | | A topic has one replica, or `__consumer_offsets` fewer than three, despite enough brokers |
 | Log directories | A disk is full or has failed | A broker is fenced |
 | Quorum | | Two voters; a voter does not fetch; a controller does not vote |
-| Settings | | The brokers' files differ in a setting that is not about one machine |
+| Settings | | The brokers' files differ in a setting that is not about one machine; a broker lacks a listener |
 | Balancer | | It has a problem or is paused; a node is in maintenance |
 | Dead letters | A share group cannot write them | |
 | With `--write` | The record does not arrive; the clocks differ by a minute | The clocks differ by a second |

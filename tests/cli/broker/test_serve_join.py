@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import json
+from collections.abc import Callable, Mapping
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
@@ -14,6 +18,7 @@ from moldau.cli.main import run
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.quorum import ClusterNodes, nodes
 from moldau.client.config import Connection
+from moldau.client.errors import Unreachable
 from moldau.client.model import ConfigDescription
 from moldau.core.base.errors import ConfigError, StorageError
 from moldau.core.log.recovery.checkpoint_files import MetaProperties, decode_meta_properties, encode_meta_properties
@@ -236,3 +241,49 @@ def test_a_secured_listener_needs_a_broker_that_reveals_its_settings(tmp_path: P
     assert "listener.name.ext.* cannot be read" in capsys.readouterr().err
     upgraded = {**secured, "moldau.rejoin.enable": "false"}
     assert serve_joined(tmp_path, monkeypatch, [secured, upgraded], *listeners) == Exit.OK
+
+
+@pytest.fixture
+def restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., dict[str, str]]:
+    """Like `join`, after the first start in `tmp_path` has succeeded."""
+
+    def restarted(cluster_id: str | None = CLUSTER_ID, **arguments: Any) -> dict[str, str]:
+        def describe(_: object) -> SimpleNamespace:
+            if cluster_id is None:
+                raise Unreachable("a:9092 is down")
+            return SimpleNamespace(cluster_id=cluster_id)
+
+        monkeypatch.setattr(serve_join, "BrokerPool", nullcontext)
+        monkeypatch.setattr(serve_join, "describe_cluster", describe)
+        if (tmp_path / "join.pending").exists():
+            (tmp_path / "join.pending").rename(tmp_path / "join.json")
+        return join(tmp_path, **arguments)
+
+    return restarted
+
+
+def test_a_setting_that_was_removed_from_the_nodes_file_does_not_stay_in_force(tmp_path: Path, restart) -> None:
+    name = "allow.everyone.if.no.acl.found"
+    join(tmp_path, static={1: {name: "true", "num.partitions": "2"}}, own={name: "true", "num.partitions": "4"})
+    assert restart(own={name: "false"})["num.partitions"] == "2"
+    with pytest.raises(CliError, match=f"joined with {name}=true"):
+        restart()
+    stored = json.loads((tmp_path / "join.json").read_text())
+    del stored["settings"][name]
+    (tmp_path / "join.json").write_text(json.dumps(stored))
+    assert name not in restart()
+
+
+def test_a_joined_node_does_not_restart_with_the_address_of_another_cluster(tmp_path: Path, restart) -> None:
+    assert join(tmp_path) == restart() == restart(None)
+    with pytest.raises(CliError, match="belongs to another cluster"):
+        restart("b3RoZXItY2x1c3Rlci1pZA")
+
+
+@pytest.mark.parametrize("was_voter", [False, True])
+def test_listeners_that_contradict_the_stored_role_are_explained(tmp_path: Path, restart, was_voter: bool) -> None:
+    listeners = ["PLAINTEXT://d:9092", "PLAINTEXT://d:9092,CONTROLLER://d:9093"]
+    join(tmp_path, replace(KNOWN, levels={"kraft.version": 1}), listeners[was_voter])
+    restart(listeners=listeners[was_voter])
+    with pytest.raises(CliError, match="joined as a controller" if was_voter else "joined as a broker only"):
+        restart(listeners=listeners[not was_voter])

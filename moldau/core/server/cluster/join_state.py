@@ -3,8 +3,8 @@
     join.pending    written before the first start: the node id is only a proposal, which another node may take first
     join.json       the same file, renamed once the controller has accepted this node under that id
 
-Both are JSON: the derived `settings`, and the names of the `secrets` that the user supplies at each start. Crash
-safety: a node stores no partition and has no vote before the rename, so its id may change while join.pending exists.
+Both are JSON, with the fields of `JoinState`. Crash safety: a node stores no partition and has no vote before the
+rename, so its id may change while join.pending exists.
 """
 
 from __future__ import annotations
@@ -25,10 +25,14 @@ class NodeIdTaken(ConfigError):
 
 
 class JoinState(NamedTuple):
-    """`settings`: those derived from the cluster. `secrets`: the names of those that brokers do not reveal."""
+    """`settings`: those derived from the cluster. `secrets`: the names of those that brokers do not reveal.
+
+    `repeated`: the names of the shared settings that the user gave too, with the cluster's value.
+    """
 
     settings: dict[str, str]
     secrets: list[str]
+    repeated: tuple[str, ...] = ()
 
 
 def read_joined(files: Files, directory: str) -> JoinState | None:
@@ -53,7 +57,7 @@ def _read(files: Files, path: str) -> JoinState | None:
         return None
     try:
         stored = json.loads(files.read_file(path))
-        return JoinState(dict(stored["settings"]), list(stored["secrets"]))
+        return JoinState(dict(stored["settings"]), list(stored["secrets"]), tuple(stored.get("repeated", ())))
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise StorageError(f"{path} cannot be read: {error}") from error
 
