@@ -49,10 +49,10 @@ def word(value: IntEnum) -> str:
 
 
 def value_of(text: str, among: Sequence[E], what: str) -> E:
-    """The value that `text` names. Raises AclSyntaxError."""
+    """The value that `text` names, also in Kafka's spelling, such as DescribeConfigs. Raises AclSyntaxError."""
     wanted = text.lower().replace("_", "-")
     for value in among:
-        if word(value) == wanted:
+        if wanted in (word(value), word(value).replace("-", "")):
             return value
     raise AclSyntaxError(f"{text} is not a valid {what}: use one of {', '.join(map(word, among))}")
 

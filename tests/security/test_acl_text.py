@@ -93,3 +93,9 @@ def test_a_malformed_entry_is_rejected_with_its_line(line: str, words: str) -> N
 def test_a_number_sign_inside_a_name_begins_no_comment(written, name):
     rule = "allow User:bob read on group "
     assert parse(rule + written) == parse(f'{rule}"{name}"')
+
+
+def test_kafkas_spelling_of_operations_and_resource_types_is_accepted() -> None:
+    kafka = "allow User:a DescribeConfigs,ClusterAction on Cluster\nallow User:a Write on TransactionalId t"
+    ours = "allow User:a describe-configs,cluster-action on cluster\nallow User:a write on transactional-id t"
+    assert parse(kafka) == parse(ours)
