@@ -30,6 +30,10 @@ CONNECT_TIMEOUT_S = 10
 NONCE_BYTES = 24
 IDLE_MS = 600_000  # an unused connection is closed after once to twice this time
 RENEW_AT = 0.85  # fraction of a SASL session's lifetime after which the connection is replaced
+SCRAM_HINT = (
+    ". If that node was down when the user was created or changed, restart this one with its earlier login until that "
+    "node has caught up"
+)
 
 
 class NodeLogin(NamedTuple):
@@ -241,7 +245,8 @@ class _ManagedConnection:
             answer = await self._exchange(channel, SaslAuthenticateRequest(token), 1)
             if answer.error_code:
                 text = answer.error_message or ErrorCode(answer.error_code).name
-                raise _ConnectFailed(RequestFailure.LOGIN, f"the login of {login.user} failed: {text}")
+                hint = SCRAM_HINT if login.mechanism.startswith("SCRAM") else ""
+                raise _ConnectFailed(RequestFailure.LOGIN, f"the login of {login.user} failed: {text}{hint}")
             try:
                 token = said.send(answer.auth_bytes)
             except StopIteration:
