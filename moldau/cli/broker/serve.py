@@ -91,9 +91,9 @@ def serve(
     its prefix, as with "max.connections.per.ip" beside max.connections.
 
     --join takes a free node id, the cluster id, the controllers and the security settings from a running cluster. Your
-    own settings win. They are stored in the data directory, so the same command restarts it while others are down.
-    Give each listener of the other brokers; a --listener without a name is the one between brokers. With the
-    controllers' listener at its first start, the node becomes a voter.
+    own settings win; give them at each start. What it takes is stored in the data directory, so the same command
+    restarts the node while others are down. Give each listener of the other brokers; a --listener without a name is the
+    one between brokers. With the controllers' listener at its first start, the node becomes a voter.
 
     Brokers do not reveal secrets, and --join stores none. Give them as settings at each start. Without a JAAS setting,
     the node logs in to the others with the login of --profile or --command-config. Key and trust stores are expected

@@ -27,7 +27,7 @@ from moldau.client.config import DEFAULT_HOST, Connection, from_java, properties
 from moldau.client.errors import LoginFailed, Unreachable, error_text
 from moldau.client.net.broker_connection import try_login
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.core.base.errors import ConfigError, KafkaError, MoldauError
+from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, MoldauError
 from moldau.core.base.files import OsFiles
 from moldau.core.base.properties import parse_properties
 from moldau.core.metadata.formatter import JOINED_FILE
@@ -36,7 +36,15 @@ from moldau.core.server.cluster.join_settings import ExistingCluster, next_node_
 from moldau.core.server.cluster.join_state import JoinState
 from moldau.core.server.config.broker_config import BROKER, CONTROLLER, WILDCARDS
 from moldau.core.server.config.cluster_config import VOTERS, parse_address
-from moldau.core.server.config.shared_settings import agreed, broker_listeners, compare, differences, is_set, is_shared
+from moldau.core.server.config.shared_settings import (
+    agreed,
+    broker_listeners,
+    compare,
+    differences,
+    in_any_unit,
+    is_set,
+    is_shared,
+)
 
 Address = tuple[str, int]
 
@@ -69,7 +77,8 @@ def joined_settings(state: JoinState, own: Mapping[str, str], connection: Connec
     if missing := [name for name in state.secrets if name not in merged and name not in logins]:
         raise CliError(
             f"this node needs {', '.join(missing)}, and brokers do not reveal secrets",
-            hint="copy them from another node into a file for -c, or give the nodes' login with --command-config",
+            hint="copy them from another node into a file for -c, or give the nodes' login with --command-config; if "
+            f'the cluster has dropped one since this node joined, delete it from "secrets" in its {JOINED_FILE}',
         )
     kept = {name: value for name, value in state.settings.items() if not (is_shared(name) and is_set(name, own))}
     return {**kept, **{name: logins[name] for name in state.secrets if name not in merged}}
@@ -129,7 +138,7 @@ class JoiningNode:
         earlier = join_state.read_proposal(self._files, self._directory)
         self._check_format_markers()
         self._connection.check()
-        found = nodes(self._connection)
+        found = self._cluster_nodes()
         cluster = existing_cluster(found)._replace(former_max_id=former_max_id(self._connection))
         if self._own.get("moldau.cluster.id", cluster.id) != cluster.id:
             raise CliError(f"{self._connection.bootstrap} is in cluster {cluster.id}, but moldau.cluster.id differs")
@@ -158,6 +167,19 @@ class JoiningNode:
         state = JoinState(settings, security.secrets, tuple(sorted(repeated)))
         self._check_login(found, state)
         return state
+
+    def _cluster_nodes(self) -> ClusterNodes:
+        try:
+            return nodes(self._connection)
+        except KafkaError as error:
+            if error.code != ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+                raise
+            raise CliError(
+                "a node's first start needs the rights describe and describe-configs on the cluster",
+                code=Exit.DENIED,
+                hint="an administrator grants them with `moldau acl create allow User:NAME describe,describe-configs "
+                "on cluster`",
+            ) from None
 
     def _check_cluster(self, state: JoinState) -> None:
         """The stored settings lead to the cluster of the first start, whichever one --join names now."""
@@ -192,8 +214,8 @@ class JoiningNode:
         removed = [name for name in state.repeated if name in state.settings and not is_set(name, self._own)]
         if removed:
             raise CliError(
-                f"this node joined with {', '.join(f'{name}={state.settings[name]}' for name in removed)}, like the "
-                "cluster, but its settings no longer have that",
+                f"this node joined with {', '.join(f'{name}={state.settings[name]}' for name in removed)}, but its "
+                "settings no longer have that",
                 hint=f'set it again; for the default, delete it from "settings" in {self._directory}/{JOINED_FILE}',
             )
 
@@ -232,14 +254,17 @@ class JoiningNode:
         )
 
     def _shared_settings(self, found: ClusterNodes) -> dict[str, str]:
-        """The settings on which the running brokers agree. Where they differ, the user must choose."""
+        """The settings on which the running brokers agree. Where they differ, the user's choice."""
         compared = shared_settings_of_cluster(self._connection, found)
         if undecided := [text for name, text in differences(compared).items() if not is_set(name, self._own)]:
             raise CliError(
                 f"the cluster's nodes have different settings: {'; '.join(undecided)}",
                 hint="make them equal, or choose this node's value with -X NAME=VALUE",
             )
-        return agreed(compared)
+        settings = agreed(compared)
+        for name in differences(compared):
+            settings |= in_any_unit(name, self._own)
+        return settings
 
     def _report(self, of_cluster: Mapping[str, str], used: Mapping[str, str]) -> None:
         """Print the shared settings that this node takes over, and warn about those that it sets differently."""

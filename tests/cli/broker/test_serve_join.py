@@ -20,9 +20,10 @@ from moldau.client.admin.quorum import ClusterNodes, nodes
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
 from moldau.client.model import ConfigDescription
-from moldau.core.base.errors import ConfigError, StorageError
+from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, StorageError
 from moldau.core.log.recovery.checkpoint_files import MetaProperties, decode_meta_properties, encode_meta_properties
 from moldau.core.server.cluster.join_security import JoinSecurity
+from moldau.core.server.cluster.join_state import JoinState
 from moldau.core.server.config.shared_settings import agreed, compare
 from moldau.core.server.process import runner
 from tests.support.brokers.in_process import InProcessBroker
@@ -287,3 +288,28 @@ def test_listeners_that_contradict_the_stored_role_are_explained(tmp_path: Path,
     restart(listeners=listeners[was_voter])
     with pytest.raises(CliError, match="joined as a controller" if was_voter else "joined as a broker only"):
         restart(listeners=listeners[not was_voter])
+
+
+@pytest.mark.parametrize("chosen", [{"log.retention.ms": "-1"}, {"log.retention.hours": "9000"}])
+def test_a_value_chosen_between_the_brokers_does_not_fall_back_to_the_default(tmp_path: Path, restart, chosen) -> None:
+    static = {1: {"log.retention.ms": "-1"}, 2: {"log.retention.ms": "315360000000"}}
+    assert join(tmp_path, static=static, own=chosen) == restart(own=chosen)
+    with pytest.raises(CliError, match=r"joined with log\.retention"):
+        restart()
+
+
+def test_a_missing_secret_says_how_to_drop_it() -> None:
+    state = JoinState({}, ["delegation.token.secret.key"])
+    with pytest.raises(CliError) as raised:
+        serve_join.joined_settings(state, {}, Connection.build("a:9092", ""))
+    assert 'delete it from "secrets"' in str(raised.value.hint)
+
+
+def test_the_rights_for_a_first_start_are_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys) -> None:
+    def denied(_: Connection) -> ClusterNodes:
+        raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
+
+    monkeypatch.setattr(Connection, "check", lambda _: None)
+    monkeypatch.setattr(serve_join, "nodes", denied)
+    assert run(["serve", "--join", "a:9092", "--data-dir", str(tmp_path)]) != Exit.OK
+    assert "describe,describe-configs on cluster" in capsys.readouterr().err

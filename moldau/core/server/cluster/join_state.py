@@ -27,7 +27,7 @@ class NodeIdTaken(ConfigError):
 class JoinState(NamedTuple):
     """`settings`: those derived from the cluster. `secrets`: the names of those that brokers do not reveal.
 
-    `repeated`: the names of the shared settings that the user gave too, with the cluster's value.
+    `repeated`: the names of the shared settings that the user gave too, with the stored value.
     """
 
     settings: dict[str, str]

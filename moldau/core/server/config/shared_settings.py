@@ -46,7 +46,12 @@ def is_shared(name: str) -> bool:
 
 def is_set(name: str, settings: Mapping[str, str]) -> bool:
     """Whether `settings` have this setting in any unit, such as log.retention.hours for log.retention.ms."""
-    return any(synonym in settings for synonym in SYNONYM_KEYS.get(name, (name,)))
+    return bool(in_any_unit(name, settings))
+
+
+def in_any_unit(name: str, settings: Mapping[str, str]) -> dict[str, str]:
+    """The entries of `settings` that set `name`."""
+    return {synonym: settings[synonym] for synonym in SYNONYM_KEYS.get(name, (name,)) if synonym in settings}
 
 
 def compare(static: Mapping[int, Mapping[str, str]], hiding: Collection[int] = ()) -> dict[str, NodesByValue]:
