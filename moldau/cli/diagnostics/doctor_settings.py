@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from moldau.cli.diagnostics.doctor_findings import CheckResult, CheckStatus
 from moldau.client.admin.configs import broker_config_sources, comparable_configs, hiding_nodes
-from moldau.client.admin.quorum import quorum
+from moldau.client.admin.quorum import QuorumInfo, quorum
 from moldau.client.config import Connection
 from moldau.client.diagnostics.connectivity import PROBE_TIMEOUT_S
 from moldau.client.net.broker_pool import BrokerPool
@@ -34,7 +34,13 @@ def static_settings(connection: Connection, node_ids: Collection[int]) -> Iterat
     static = comparable_configs(sources)
     yield from settings_results(static, hiding_nodes(sources))
     with suppress(MoldauError, OSError):  # the check of the quorum reports that
-        yield from controllers_without_vote(static, {voter.id for voter in quorum(quick).voters})
+        yield from controllers_without_vote(static, voting_nodes(quorum(quick)))
+
+
+def voting_nodes(state: QuorumInfo) -> set[int]:
+    """The voters' ids, except where the node has a new disk: its voter is silent, and it fetches as an observer."""
+    observers = {replica.id for replica in state.replicas if replica.role == "observer"}
+    return {voter.id for voter in state.voters} - observers.intersection(state.silent_voters)
 
 
 def controllers_without_vote(static: Mapping[int, Mapping[str, str]], voters: Collection[int]) -> Iterator[CheckResult]:

@@ -63,6 +63,7 @@ class QuorumFetcher:
         self._introduced = False  # a static voter sends UpdateRaftVoter to each leader, for a later upgrade
         self._join_warning_due_ms: int | None = None  # None unless this controller is asking to become a voter
         self._join_problem = ""  # the leader's last reason for rejecting that
+        self._new_directory_logged = False
         self._verified = False  # the leader's log has this replica's committed records
         self._anchor: CommittedBatch | None = None  # the batch that the current request fetches, to compare it
         self._sent_ms = LONG_AGO_MS  # of the last request
@@ -168,6 +169,8 @@ class QuorumFetcher:
             is_known = known == mine if is_logged else self._introduced
             return None if is_known else raft_messages.update_voter_request(name, quorum.epoch, mine)
         if not is_logged or not quorum.config.auto_join:
+            if is_logged and known is not None:
+                self._warn_about_new_directory()
             return None
         if not quorum.may_join():
             self._update_due_ms = 0  # check again before the next fetch
@@ -177,6 +180,14 @@ class QuorumFetcher:
             return RemoveRaftVoterRequest(name, *known.key)
         listeners = [Listener(*endpoint) for endpoint in mine.endpoints]
         return AddRaftVoterRequest(name, quorum.config.request_timeout_ms, *mine.key, listeners, False)
+
+    def _warn_about_new_directory(self) -> None:
+        if not self._new_directory_logged:
+            self._new_directory_logged = True
+            log.warning(
+                "this controller does not vote, because the voter with its id had another disk: restart it with "
+                "controller.quorum.auto.join.enable=true to take that voter's place"
+            )
 
     def _warn_if_join_is_late(self) -> None:
         """The first rejections are normal: the node is catching up, or the leader is adding another voter."""

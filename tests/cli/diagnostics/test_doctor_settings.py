@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from moldau.cli.diagnostics.doctor_findings import CheckStatus
-from moldau.cli.diagnostics.doctor_settings import controllers_without_vote, settings_results
+from moldau.cli.diagnostics.doctor_settings import controllers_without_vote, settings_results, voting_nodes
 from moldau.client.admin.configs import BrokerConfigSources, comparable_configs
+from moldau.client.admin.quorum import QuorumInfo, QuorumNodeInfo
 
 
 def test_only_settings_that_are_not_about_one_machine_must_agree() -> None:
@@ -44,3 +45,9 @@ def test_a_broker_that_lacks_a_client_listener_is_reported() -> None:
     voter = {"listeners": "PLAINTEXT://:1, ext://:2,CTL://:3", "controller.listener.names": "CTL"}
     (found,) = settings_results({1: voter, 2: {}})
     assert "node 2 lacks the listener EXT" in found.row().values()
+
+
+def test_a_voter_with_a_new_disk_counts_as_not_voting() -> None:
+    replicas = [(1, "leader", 0), (2, "voter", 60_000), (3, "voter", 60_000), (3, "observer", 0)]
+    state = QuorumInfo(1, 1, 9, tuple(QuorumNodeInfo(id, role, role, 9, 0, silent) for id, role, silent in replicas))
+    assert voting_nodes(state) == {1, 2}
