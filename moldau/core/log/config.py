@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -22,9 +23,16 @@ from moldau.core.base.sync_method import SETTING as SYNC_METHOD
 SYNCED = "synced"
 PAGE_CACHE = "page-cache"
 
+AS_TOTAL_RETENTION = -2  # the value of local.retention.* that defers to retention.*
+RESTORE_ID = "moldau.remote.restore.topic.id"
+RESTORE_EPOCH = "moldau.remote.restore.leader.epoch"
 KEY_VERSION = "key-version"
 
 _COMPRESSIONS = ("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer")
+
+
+def _topic_id(text: str) -> str | None:
+    return None if re.fullmatch(r"([\w-]{22})?", text, re.ASCII) else "must be a topic id"
 
 
 def _gzip_level(level: int) -> str | None:
@@ -204,30 +212,42 @@ class LogConfig:
         doc="Replicas whose replication is throttled at the follower.",
     )
     remote_storage_enable: bool = option(
-        "remote.storage.enable", False, acted_on=False, doc="Whether segments are moved to remote storage."
+        "remote.storage.enable", False, doc="Whether closed segments are uploaded to remote storage."
     )
     local_retention_ms: int = option(
         "local.retention.ms",
-        -2,
+        AS_TOTAL_RETENTION,
         at_least=-2,
-        acted_on=False,
         doc="The age at which local copies of remote segments are deleted; -2: retention.ms.",
     )
     local_retention_bytes: int = option(
         "local.retention.bytes",
-        -2,
+        AS_TOTAL_RETENTION,
         at_least=-2,
-        acted_on=False,
         doc="The size at which local copies of remote segments are deleted; -2: retention.bytes.",
     )
     remote_log_copy_disable: bool = option(
-        "remote.log.copy.disable", False, acted_on=False, doc="Whether copying to remote storage is disabled."
+        "remote.log.copy.disable", False, doc="Whether uploads are stopped. Remote records stay readable."
     )
     remote_log_delete_on_disable: bool = option(
         "remote.log.delete.on.disable",
         False,
-        acted_on=False,
-        doc="Whether remote segments are deleted when remote storage is disabled.",
+        doc="Must be true to turn remote.storage.enable off, which deletes the remote records.",
+    )
+    remote_restore_id: str = option(
+        RESTORE_ID,
+        "",
+        check=_topic_id,
+        internal=True,
+        doc="The id of the topic whose remote segments this one continues. Set by `moldau remote restore`.",
+    )
+    remote_restore_epoch: int = int32_option(
+        RESTORE_EPOCH,
+        0,
+        at_least=0,
+        at_most=1 << 30,
+        internal=True,
+        doc="The first leader epoch of a restored topic, above those of its remote segments.",
     )
     durability: str = option(
         "moldau.durability",
@@ -267,7 +287,8 @@ class LogConfig:
 
     @property
     def compacted(self) -> bool:
-        return "compact" in self.cleanup_policy
+        """A tiered topic is not, even if that becomes the brokers' default."""
+        return "compact" in self.cleanup_policy and not self.remote_storage_enable
 
     @property
     def conditional(self) -> bool:

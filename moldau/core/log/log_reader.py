@@ -38,13 +38,18 @@ OUT_OF_RANGE = Refusal(ErrorCode.OFFSET_OUT_OF_RANGE)
 
 
 class LogReader:
-    """The segments in order, and three end offsets: assigned, written and synced. All are batch boundaries."""
+    """The segments in order, and three end offsets: assigned, written and synced. All are batch boundaries.
+
+    `start_offset` is where the local records begin. Clients see `earliest_offset`, which is lower if older records are
+    in remote storage.
+    """
 
     __slots__ = (
         "_opened",
         "_positions",
         "damage",
         "directory",
+        "earliest_offset",
         "end_offset",
         "files",
         "gaps",
@@ -63,7 +68,7 @@ class LogReader:
         self.segments = segments
         self.leader_epochs = epochs
         last = segments[-1]
-        self.start_offset = segments[0].base_offset
+        self.earliest_offset = self.start_offset = segments[0].base_offset
         self.end_offset = self.written_offset = self.synced_offset = last.base_offset
         self.written_at: LogPosition = (last, last.size)
         self.synced_at: LogPosition = self.written_at
@@ -285,11 +290,15 @@ class LogReader:
         self.directory = directory
         self.mark_synced(self.written_offset, self.written_at)
 
-    def _begin_at(self, offset: int) -> list[LogSegment]:
-        """Advance the log start offset. Removes and returns the segments entirely below it."""
-        if offset > self.start_offset:
-            self.start_offset = offset
+    def _forget_below(self, offset: int) -> None:
+        """Advance the earliest offset."""
+        if offset > self.earliest_offset:
+            self.earliest_offset = offset
             self.leader_epochs.advance_start(offset)
+
+    def _begin_at(self, offset: int) -> list[LogSegment]:
+        """Advance the local start offset. Removes and returns the segments entirely below it."""
+        self.start_offset = max(self.start_offset, offset)
         gone: list[LogSegment] = []
         while len(self.segments) > 1 and self.segments[1].base_offset <= min(offset, self.written_offset):
             gone.append(self.segments.pop(0))

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol, TypeVar
 
 import google_crc32c
 
@@ -35,6 +35,9 @@ from moldau.core.log.timestamp_lookup import TimestampAndOffset
 from moldau.core.log.validation import batch_validator, timestamp_validator
 from moldau.core.log.write_path.pending_write import PendingWrite, SegmentWrite, WriteTarget, coalesce
 from moldau.core.protocol.batch import APPEND_TIME, CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC, NO_TIMESTAMP
+
+if TYPE_CHECKING:
+    from moldau.core.log.remote.remote_log import RemoteLog
 
 T = TypeVar("T")
 
@@ -130,6 +133,9 @@ class DirectoryWriter(Protocol):
     def start_moved(self, log: PartitionLog, gone: list[LogSegment]) -> None:
         """The log start offset advanced; delete the files of `gone`."""
 
+    def refusal(self, log: PartitionLog) -> Refusal | None:
+        """The rejection for appends while the disk is full or too slow."""
+
     def mark_offline(self, problem: str) -> None:
         """Take the log directory offline."""
 
@@ -144,6 +150,7 @@ class PartitionLog(LogReader):
         "_clock",
         "_closed_cleanly",
         "_epoch",
+        "_hold",
         "_index_at",
         "_last_allowed",
         "_mark",
@@ -161,10 +168,12 @@ class PartitionLog(LogReader):
         "durable",
         "fencing",
         "file_pending",
+        "has_remote_start",
         "listener",
         "offline",
         "partition",
         "producers",
+        "remote",
         "replica",
         "stream_index",
         "topic",
@@ -196,6 +205,9 @@ class PartitionLog(LogReader):
         self.producers = ProducerStateManager()
         self.listener: LogListener | None = None
         self.stream_index: StreamIndex | None = None
+        self.remote: RemoteLog | None = None  # set by the task of a tiered replica
+        self.has_remote_start = False  # its file stores `earliest_offset`
+        self._hold: Refusal | None = None
         self.offline = False
         self.deleted = False
         self.writes = WriteState()
@@ -240,6 +252,8 @@ class PartitionLog(LogReader):
         self.writer.remember(None)  # its offsets may be reused
         self.segments = segments
         self.leader_epochs = epochs
+        has_remote_part = self.earliest_offset < self.start_offset
+        self.earliest_offset = min(self.earliest_offset, start) if has_remote_part else start
         self.start_offset = start
         self.end_offset = self.written_offset = self.synced_offset = end
         self.replica.mark_truncated(end)
@@ -308,6 +322,10 @@ class PartitionLog(LogReader):
         self._roll_at = config.segment_size
         if self.durable and self.synced_offset < self.written_offset:
             self.writer.request_sync(self)
+        if not config.remote_storage_enable and (self.has_remote_start or self.remote is not None):
+            self.remote = None
+            self._forget_below(self.start_offset)
+            self._drop([])
 
     def append(
         self, batch: Buffer, leader_epoch: int, *, internal: bool = False, transactional: bool = False
@@ -469,23 +487,35 @@ class PartitionLog(LogReader):
 
     def advance_start_offset(self, offset: int) -> None:
         """Advance the log start offset. Segments entirely below it are deleted in the background."""
-        if offset <= self.start_offset:
+        if offset <= self.earliest_offset:
             return
         if offset > self.end_offset:
             raise InvariantBroken(f"{self.directory} cannot begin at {offset}, it ends at {self.end_offset}")
+        self._forget_below(offset)
         self._drop(self._begin_at(offset))
 
     def drop_segments(self, count: int) -> None:
         """Delete the `count` oldest segments, which must be fully written. Rolls first if that is all of them."""
         if count == len(self.segments):
             self._roll(self.end_offset)
+        self._forget_below(self.segments[count].base_offset)
+        self.drop_local_copies(count)
+
+    def drop_local_copies(self, count: int) -> None:
+        """Delete the `count` oldest segments, which are closed. Their records stay part of the log, as remote ones."""
         self._drop(self._begin_at(self.segments[count].base_offset))
+
+    def extend_to_remote(self, earliest_offset: int, *, is_stored: bool) -> None:
+        """The records from this offset to the local ones are in remote storage. `is_stored`: its file says so."""
+        self.earliest_offset = min(earliest_offset, self.start_offset)
+        self.has_remote_start = is_stored
 
     def _drop(self, gone: list[LogSegment]) -> None:
         for segment in gone:
             self.unsynced.pop(segment, None)
         self.checkpoint.drop_segments(gone)
         self.checkpoint.drop_snapshot_files(segment.base_offset for segment in gone)
+        self.has_remote_start = self.config.remote_storage_enable
         self.writer.start_moved(self, gone)
 
     @property
@@ -769,7 +799,12 @@ class PartitionLog(LogReader):
     def reject_appends(self, refusal: Refusal | None) -> None:
         """Reject all appends with `refusal`, or accept them again for None. An offline log is unaffected."""
         if not self.offline:
-            self._refusal = refusal
+            self._refusal = refusal or self._hold
+
+    def hold_appends(self, refusal: Refusal | None) -> None:
+        """Like `reject_appends`, but only this method ends it."""
+        self._hold = refusal
+        self.reject_appends(self.writer.refusal(self))
 
     def go_offline(self) -> None:
         """After a disk failure: reject all appends permanently and drop the buffer."""

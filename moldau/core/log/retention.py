@@ -4,6 +4,8 @@ As in Kafka, only committed segments of topics with `delete` in their cleanup po
 by age. A segment is deleted if the rest of the log still has `retention.bytes`, or if its largest timestamp is older
 than `retention.ms`. A non-empty active segment is replaced by an empty one.
 
+A tiered log deletes local segments only after their upload, by `local.retention.*`. Its task calls for that.
+
 Producers choose the timestamps. A record dated far in the future blocks the deletion of its segment and all later ones,
 which is logged once per segment.
 """
@@ -16,6 +18,7 @@ from datetime import UTC, datetime
 from functools import partial
 
 from moldau.core.base.options import MS_PER_HOUR
+from moldau.core.log.config import AS_TOTAL_RETENTION, LogConfig
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.segments.log_segment import LogSegment
 from moldau.core.protocol.batch import NO_TIMESTAMP
@@ -35,7 +38,7 @@ NAMED = 10
 def delete_old_segments(log: PartitionLog, now_ms: int) -> int:
     """Drop the segments of `log` that are beyond its retention; returns how many. Raises OSError."""
     config = log.config
-    if "delete" not in config.cleanup_policy or log.offline:
+    if "delete" not in config.cleanup_policy or log.offline or _awaits_upload(log):
         return 0
     by_size = _beyond_size(log, config.retention_bytes)
     by_age = _beyond_age(log, config.retention_ms, now_ms, by_size)
@@ -60,6 +63,48 @@ def delete_old_segments(log: PartitionLog, now_ms: int) -> int:
         log.start_offset - 1,
     )
     return count
+
+
+def _awaits_upload(log: PartitionLog) -> bool:
+    """Whether segments may be deleted only as local copies. Without uploads, the remote ones expire first."""
+    config = log.config
+    is_tiered = config.remote_storage_enable and not config.remote_log_copy_disable
+    return is_tiered or log.earliest_offset < log.start_offset
+
+
+def _local_limits(config: LogConfig) -> tuple[int, int]:
+    """The bytes and milliseconds of local retention."""
+    size, age_ms = config.local_retention_bytes, config.local_retention_ms
+    deletes = "delete" in config.cleanup_policy
+    if size == AS_TOTAL_RETENTION:
+        size = config.retention_bytes if deletes else -1
+    if age_ms == AS_TOTAL_RETENTION:
+        age_ms = config.retention_ms if deletes else -1
+    return size, age_ms
+
+
+def expired_local_copies(log: PartitionLog, now_ms: int) -> int:
+    """The number of segments of a tiered log that are beyond its local retention, uploaded or not. Raises OSError."""
+    if log.config.remote_log_copy_disable:
+        return 0
+    size, age_ms = _local_limits(log.config)
+    by_size = _beyond_size(log, size)
+    return by_size + _beyond_age(log, age_ms, now_ms, by_size)
+
+
+def roll_expired_segment(log: PartitionLog, now_ms: int) -> None:
+    """Close a tiered log's only segment if it is beyond the local retention, so that it is uploaded. Raises OSError."""
+    if len(log.segments) == 1 and expired_local_copies(log, now_ms):
+        log.roll_soon()
+
+
+def delete_local_copies(log: PartitionLog, uploaded_offset: int, now_ms: int, retry: Callable[[], None]) -> None:
+    """Apply the local retention to the segments below `uploaded_offset`. `retry`: see `can_trim`. Raises OSError."""
+    uploaded = sum(segment.base_offset <= uploaded_offset for segment in log.segments[1:])
+    count = min(uploaded, expired_local_copies(log, now_ms))
+    if count and log.can_trim(log.segments[count].base_offset, retry):
+        log.drop_local_copies(count)
+        logger.info("%s: the records below offset %d are now only in remote storage", log.directory, log.start_offset)
 
 
 def _check_log(log: PartitionLog, now_ms: int) -> None:

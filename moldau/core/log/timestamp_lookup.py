@@ -34,15 +34,16 @@ class TimestampAndOffset(NamedTuple):
     leader_epoch: int
 
 
-def find_by_timestamp(log: LogReader, timestamp: int, upto: int) -> TimestampAndOffset | None:
-    """The first record below `upto` that is not older than `timestamp`. Raises OSError, CorruptData."""
+def find_by_timestamp(log: LogReader, timestamp: int, upto: int, since: int = 0) -> TimestampAndOffset | None:
+    """The first record in [since, upto) that is not older than `timestamp`. Raises OSError, CorruptData."""
+    since = max(since, log.start_offset)
     for segment in log.segments:
         if segment.base_offset >= upto:
             return None
         if segment.max_timestamp < timestamp:
             continue
-        start = max(_start(log, segment, timestamp), log.start_offset)
-        found = _search(log, segment, start, timestamp, upto, log.start_offset)
+        start = max(_start(log, segment, timestamp), since)
+        found = _search(log, segment, start, timestamp, upto, since)
         if found is not None:
             return found
     return None

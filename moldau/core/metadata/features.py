@@ -24,6 +24,7 @@ SHARE_VERSION = "share.version"  # 1: share groups of KIP-932
 TRANSACTION_VERSION = "transaction.version"
 ELIGIBLE_REPLICAS_VERSION = "eligible.leader.replicas.version"  # 1: KIP-966
 LOG_ENDS_VERSION = "moldau.log.ends.version"  # never finalized: a broker that supports it reports its log ends
+REMOTE_STORAGE_VERSION = "moldau.remote.storage.version"  # never finalized: the broker has tiered storage enabled
 
 # 4.3-IV0, the format every record is written in.
 METADATA_LEVEL = 30
@@ -42,6 +43,7 @@ SUPPORTED = {
 # What this release supports. A node registers with `node_features`.
 NODE_FEATURES = {**SUPPORTED, TENANT_VERSION: FeatureRange(0, 1)}
 LOG_ENDS = {LOG_ENDS_VERSION: FeatureRange(0, 1)}  # brokers register with this too
+REMOTE_STORAGE = {REMOTE_STORAGE_VERSION: FeatureRange(0, 1)}
 
 UNSUPPORTED_FEATURES = ("streams.version",)  # Apache Kafka's other features
 

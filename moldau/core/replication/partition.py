@@ -247,7 +247,7 @@ class Partition(LocalReplica):
     @property
     def low_watermark(self) -> int:
         """The lowest log start offset of all live replicas."""
-        start_offset = self.log.start_offset
+        start_offset = self.log.earliest_offset
         return start_offset if self.in_sync is None else self.in_sync.low_watermark(start_offset)
 
     def wait_deleted(self, offset: int, who: OffsetWaiter) -> None:
@@ -304,7 +304,7 @@ class Partition(LocalReplica):
         if not 0 <= offset <= self.high_watermark:
             return ErrorCode.OFFSET_OUT_OF_RANGE
         log.advance_start_offset(offset)
-        return log.start_offset
+        return log.earliest_offset
 
     # -- ShardLog, for coordinators
 

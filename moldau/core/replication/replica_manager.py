@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.base.executors import DoneCallback, Work
+from moldau.core.base.executors import DoneCallback, Work, do_nothing
 from moldau.core.base.options import LONG_MAX
 from moldau.core.log.conditional_append.index_memory import IndexMemory
 from moldau.core.log.config import LogConfig
@@ -83,6 +83,7 @@ class ReplicaManager:
         "now_ms",
         "on_became_leader",
         "on_directories_assigned",
+        "on_log_replaced",
         "on_lost_leadership",
         "peers",
         "refused",
@@ -122,6 +123,7 @@ class ReplicaManager:
         self.now_ms = 0  # as of the last tick: coarse, and free on the hot path
         self.on_became_leader: Callable[[Partition], None] | None = None
         self.on_lost_leadership: Callable[[Partition], None] | None = None
+        self.on_log_replaced: Callable[[bytes, int], None] = do_nothing  # by `restart_log`
         # Called with the directories of replicas, by (topic id, partition), that the metadata does not have yet.
         self.on_directories_assigned: Callable[[dict[tuple[bytes, int], bytes]], None] | None = None
         self._unassigned: dict[tuple[bytes, int], bytes] = {}
@@ -273,7 +275,7 @@ class ReplicaManager:
             is_added = self.node_id in state.adding
             if is_added or (first_copies and (topic.id, index) in first_copies):
                 old = earlier[index] if index < len(earlier) else None
-                if old is None or old.leader != state.leader or (is_added and self.node_id not in old.adding):
+                if old is None or old.leader != state.leader or (is_added and not self._is_same_move(old, state)):
                     stored = self.directories.get(topic.name, index)
                     if (
                         stored is not None
@@ -283,6 +285,11 @@ class ReplicaManager:
                         )
                     ):
                         self._outdated.add((topic.id, index))
+
+    def _is_same_move(self, old: PartitionImage, state: PartitionImage) -> bool:
+        """One image may include the cancellation of a move and the start of another."""
+        starts = {move and move.started_ms for move in (old.last_move, state.last_move)}
+        return self.node_id in old.adding and len(starts) == 1
 
     def _delete_log_of(self, key: tuple[bytes, int], name: str) -> None:
         """Delete a partition's log, unless it belongs to a newer topic of the same name."""
@@ -457,17 +464,44 @@ class ReplicaManager:
 
     def _renew(self, follower: Follower, offset: int) -> PartitionLog:
         """Replace the log of a follower by an empty one that begins at `offset`."""
-        old, directories = follower.log, self.directories
-        home = directories.directory_of(follower.topic, follower.index)
-        directories.delete_log(follower.topic, follower.index)
-        wanted = bytes(16) if home is None else home.id
-        fresh = directories.create_log(follower.topic, follower.index, follower.topic_id, old.config, wanted)
-        fresh.replica.set_under_replicated(old.replica.under_replicated)
-        fresh.begin_at(offset)
+        fresh = self._replace_log(follower.log, offset)
         fresh.make_file()
         self._first_copies.keys.discard((fresh.topic_id, fresh.partition))  # its file is gone with the old log
         self._first_copies.begin((fresh.topic_id, fresh.partition), fresh)
         return fresh
+
+    def _replace_log(self, old: PartitionLog, offset: int) -> PartitionLog:
+        directories = self.directories
+        home = directories.directory_of(old.topic, old.partition)
+        directories.delete_log(old.topic, old.partition)
+        wanted = bytes(16) if home is None else home.id
+        fresh = directories.create_log(old.topic, old.partition, old.topic_id, old.config, wanted)
+        fresh.replica.set_under_replicated(old.replica.under_replicated)
+        fresh.begin_at(offset)
+        return fresh
+
+    def restart_log(self, replica: LocalReplica, offset: int, prepare: Callable[[PartitionLog], None]) -> None:
+        """Give a leader or follower an empty log at `offset`. If `prepare` raises, it gets one at 0 instead."""
+        image, key = self._image, (replica.topic_id, replica.index)
+        if image is None:
+            return
+        if isinstance(replica, Partition):
+            self.by_id[key[0]][key[1]] = self._stop_leading(replica)
+        else:
+            self._stop_following(self.followed.pop(key))
+        try:
+            fresh = self._replace_log(replica.log, offset)
+            try:
+                prepare(fresh)
+            except Exception:
+                self._replace_log(fresh, 0)
+                raise
+            fresh.replica.keep_watermark(offset)
+        finally:
+            self._update(image, image.topics_by_id[key[0]])
+            if self.peers is not None:
+                self.peers.flush()
+            self.on_log_replaced(*key)
 
     def _replace_damaged(self, key: tuple[bytes, int]) -> None:
         """Set a follower's files aside, and copy the partition from the beginning."""

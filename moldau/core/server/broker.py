@@ -11,11 +11,13 @@ import contextlib
 import logging
 from collections.abc import Callable
 from functools import partial
+from typing import TYPE_CHECKING
 
 from moldau.core.base.errors import ConfigError, ErrorCode, Refusal, StorageError
 from moldau.core.base.files import unlink_all
 from moldau.core.base.ids import random_uuid
 from moldau.core.log.file_names import RESTORED_FILE
+from moldau.core.metadata.configs import remote_topics
 from moldau.core.metadata.configs.config_view import ConfigView
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.partitions.eligible_leader_replicas import MIN_ISR_CONFIG, overriding_min_isr
@@ -45,6 +47,9 @@ from moldau.core.server.node.storage import NodeStorage
 from moldau.core.server.tenants.authorizer_check import missing_authorizer
 from moldau.core.server.ticker import Ticker
 
+if TYPE_CHECKING:
+    from moldau.core.server.remote.manager import RemoteLogManager
+
 log = logging.getLogger("moldau.server")
 
 DRAIN_STEP_S = 0.01
@@ -63,6 +68,7 @@ class BrokerServer:
         self.joining = False  # startup is waiting for other nodes
         self._catching_up = False  # catching up with the metadata: images may be stale and are not applied
         self._ticker: Ticker | None = None
+        self.remote: RemoteLogManager | None = None  # with tiered storage
         self._is_assembled = False  # `handling` and `listeners` exist
 
     @property
@@ -104,16 +110,32 @@ class BrokerServer:
         self.replicas = self._make_replica_manager()
         self.coordinators = Coordinators(env, self.controller, self.replicas, view)
         self.replicas.on_became_leader = self.coordinators.on_partition_led
+        self._make_remote_log_manager()
         self.controller.on_image.append(self._image_changed)
 
         self.controller.load()
+        if self.remote is not None and env.files.exists(self._restored_file):
+            self.remote.ownership.note_restored(self.controller.writer.stored())
         has_both_roles = set(config.process_roles) == {BROKER, CONTROLLER}
         if has_both_roles and self.controller.quorum.voters.ids == (config.node_id,):
             await self._start_single_node()
         else:
             await self._join()
+        if self.remote is not None:
+            self.remote.start()
         unlink_all(env.files, [self._restored_file])
         self.directories.resume_moves()
+
+    def _make_remote_log_manager(self) -> None:
+        """Raises ConfigError, StorageError."""
+        if not self.configs.remote.enabled:
+            return
+        from moldau.core.server.remote.manager import RemoteLogManager  # most brokers never need it
+
+        try:
+            self.remote = RemoteLogManager(self.env, self.controller, self.replicas)
+        except OSError as error:
+            raise StorageError(f"tiered storage cannot start: {error}") from error
 
     def _make_replica_manager(self) -> ReplicaManager:
         env, config, lifecycle = self.env, self.configs.broker, self.member.lifecycle
@@ -145,6 +167,8 @@ class BrokerServer:
             path = self.directories.metadata.path
             raise StorageError(f"{path}: the metadata cannot be written: {outcome.message or outcome.code.name}")
         self._require_authorizer(self.controller.image)
+        if problem := remote_topics.broker_problem(self.controller.image, registration.features):
+            raise ConfigError(problem.message)
         self._check_partitions()
         self._assemble(None)
         await self.listeners.open_for_controllers(self.member)
@@ -239,6 +263,8 @@ class BrokerServer:
         ticks += [self.replicas.tick, *self.coordinators.ticks, self.env.links.tick, handling.tenant_limits.tick]
         ticks += [self._tick, listeners.tls.tick, handling.logins.tick, status_log.tick, listeners.monitoring.tick]
         ticks += [self.storage.cleaner.tick, handling.services.load.tick, handling.services.balancer.tick]
+        if self.remote is not None:
+            ticks.append(self.remote.tick)
         if handling.auditor is not None:
             ticks.append(handling.auditor.tick)
         self._ticker = Ticker(self.env.loop, self.env.clock, ticks, self.coordinators.groups.next_deadline_ms)
@@ -273,6 +299,8 @@ class BrokerServer:
         self.coordinators.groups.reconfigure(configs.groups)
         self.coordinators.groups.configure_share_groups(configs.share)
         self.storage.reconfigure(configs)
+        if self.remote is not None:
+            self.remote.reconfigure(configs.remote)
         self.controller.disk_limit = configs.balancer.tolerances().disk
         if self.replicas.peers is not None:
             self.replicas.peers.move_throttle.set_rate(configs.balancer.throttle_bytes_per_second)
@@ -294,6 +322,8 @@ class BrokerServer:
             self.listeners.clients.apply_quotas(image.quotas)
         self.coordinators.image_changed(image, before)
         self.replicas.apply(image, before)
+        if self.remote is not None:
+            self.remote.image_changed(image)
 
     def _on_partition_lost(self, partition: Partition) -> None:
         self.listeners.monitoring.lost(partition)
@@ -321,6 +351,8 @@ class BrokerServer:
         await self.member.leave(allowed_ms // 2)
         if self._ticker is not None:
             self._ticker.stop()
+        if self.remote is not None:
+            self.remote.close()
         await self.storage.stop_background_work()
         self.listeners.stop_listening()
         clients.quiesce()

@@ -16,12 +16,10 @@ from moldau.core.log.conditional_append.index_memory import IndexMemory
 from moldau.core.log.conditional_append.run_file import DamagedIndex, Run, RunScope
 from moldau.core.log.file_names import STREAM_RUN_PREFIX, VERSIONS_FILE, parse_stream_run_file
 from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.segments.batch_scan import anchor_of
 from moldau.core.protocol.batch import HEADER_SIZE
 
 logger = logging.getLogger(__name__)
-
-# What the cleaner preserves: base offset; leader epoch; last offset delta and base timestamp; producer and sequence.
-_ANCHOR_FIELDS = (slice(0, 8), slice(12, 16), slice(23, 35), slice(43, 57))
 
 
 def index_files(log: PartitionLog) -> list[str]:
@@ -44,8 +42,7 @@ def anchor_at(log: PartitionLog, end: int) -> int:
     """A checksum of the header of the written batch before `end`; 0 if it is deleted. Raises OSError, CorruptData."""
     if end <= log.start_offset:
         return 0
-    header = _header_before(log, end)
-    return int(crc32c(b"".join(header[field] for field in _ANCHOR_FIELDS)))
+    return anchor_of(_header_before(log, end))
 
 
 def _header_before(log: PartitionLog, end: int) -> bytes:

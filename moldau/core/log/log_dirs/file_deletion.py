@@ -14,9 +14,16 @@ from moldau.core.base.clock import Clock
 from moldau.core.base.executors import Executor
 from moldau.core.base.files import Files, remove_tree, unlink_all
 from moldau.core.log.file_fencing import FencedFiles, ignore_files_gone
-from moldau.core.log.file_names import DELETED_SUFFIX, START_OFFSETS_FILE, segment_paths, snapshot_path
+from moldau.core.log.file_names import (
+    DELETED_SUFFIX,
+    REMOTE_START_FILE,
+    START_OFFSETS_FILE,
+    segment_paths,
+    snapshot_path,
+)
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.recovery.recovery_checkpoints import NEVER
+from moldau.core.log.remote.start_file import encode_remote_start
 from moldau.core.log.segments.log_segment import LogSegment
 
 logger = logging.getLogger(__name__)
@@ -71,16 +78,21 @@ class LogStartChange(NamedTuple):
     delay_ms: int
     fresh: str | None  # the file of the new, empty segment
     snapshot: tuple[str, bytes] | None  # the producer snapshot at its base offset
+    remote_start: tuple[str, bytes] | None = None
 
     @classmethod
     def of(cls, log: PartitionLog, gone: Sequence[LogSegment]) -> LogStartChange:
         paths = [path for segment in gone for path in segment_paths(log.directory, segment.base_offset)]
-        first = log.segments[0]
+        first, start = log.segments[0], None
+        if log.has_remote_start:
+            start = encode_remote_start(log.directory, log.earliest_offset, log.start_offset)
+        elif not gone:  # tiering may have ended
+            paths.append(f"{log.directory}/{REMOTE_START_FILE}")
         if not gone or first.size or len(log.segments) > 1:
-            return cls(log.fencing.files, paths, log.config.file_delete_delay_ms, None, None)
+            return cls(log.fencing.files, paths, log.config.file_delete_delay_ms, None, None, start)
         snapshot = next((content for offset, content in log.checkpoint.snapshots if offset == first.base_offset), None)
         producers = None if snapshot is None else (snapshot_path(log.directory, first.base_offset), snapshot)
-        return cls(log.fencing.files, paths, log.config.file_delete_delay_ms, first.path(), producers)
+        return cls(log.fencing.files, paths, log.config.file_delete_delay_ms, first.path(), producers, start)
 
 
 def persist_start_offsets(
@@ -95,6 +107,9 @@ def persist_start_offsets(
         if each.fresh is not None:
             with ignore_files_gone:
                 _create_empty_segment(each.files, each.fresh, each.snapshot)
+        if each.remote_start is not None:
+            with ignore_files_gone:
+                each.files.write_file(*each.remote_start)
     files.write_file(f"{root}/{START_OFFSETS_FILE}", start_offsets)
     aside: list[tuple[int, list[str]]] = []
     for each in logs:

@@ -31,6 +31,7 @@ from moldau.core.log.log_dirs.replica_copy import (
 )
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.recovery.checkpoint_files import encode_epochs, encode_partition_metadata
+from moldau.core.log.remote.start_file import encode_remote_start
 from moldau.core.log.segments.log_segment import LogSegment
 from moldau.core.log.write_path.log_writer import LogWriter
 
@@ -260,6 +261,8 @@ class ReplicaMove:
         ]
         if files.exists(f"{log.directory}/{file_names.FIRST_COPY_FILE}"):
             contents.append((f"{self._path}/{file_names.FIRST_COPY_FILE}", b""))
+        if log.has_remote_start:
+            contents.append(encode_remote_start(self._path, log.earliest_offset, log.start_offset))
         contents += [  # empty segments: their names record the end of an emptied log or the start of a compacted one
             (f"{self._path}/{file_names.segment_file(segment.base_offset, file_names.LOG_SUFFIX)}", b"")
             for segment in log.segments

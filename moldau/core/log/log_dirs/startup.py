@@ -121,7 +121,7 @@ def partition_directories(files: Files, root: str, siblings: Sequence[str] = ())
             found.damaged[damaged] = path
         elif name.endswith(file_names.STRAY_SUFFIX):
             logger.warning("ignoring %s: no topic has this partition; delete it if its data is not needed", path)
-        elif name != "lost+found":
+        elif name not in ("lost+found", file_names.REMOTE_CACHE_DIRECTORY):
             logger.warning("ignoring %s: it is not a partition directory", path)
     return found
 

@@ -25,6 +25,7 @@ from moldau.core.log.file_names import (
     METADATA_TOPIC,
     NEW_SUFFIX,
     PARTITION_FILE,
+    REMOTE_START_FILE,
     SNAPSHOT_SUFFIX,
     SWAP_SUFFIX,
     TEMPORARY_SUFFIX,
@@ -40,6 +41,7 @@ from moldau.core.log.producer_state import transactions
 from moldau.core.log.recovery.checkpoint_files import decode_epochs, decode_partition_metadata
 from moldau.core.log.recovery.header_check import HeaderCheck
 from moldau.core.log.recovery.segment_list import SegmentSizes, lost_segments
+from moldau.core.log.remote.start_file import read_remote_start
 from moldau.core.log.segments.batch_scan import (
     BASE_OFFSET,
     LAST_OFFSET_DELTA,
@@ -99,6 +101,7 @@ class LogLoader:
         self._clean = hints.clean
         self._own = hints.own
         self._start_offset = hints.start_offset
+        self._remote_start: tuple[int, int] | None = None  # the earliest offset and the local start offset
         self._epochs = LeaderEpochCache()
         self._replayed_to = 0
         self._snapshot = -1  # the one that the producers were loaded from
@@ -158,7 +161,7 @@ class LogLoader:
         end, segments = self._scan(segments, first)
         self._finish(segments, end)
         if self._checks_losses:
-            self._find_losses(max(first_written, self._start_offset or 0))
+            self._find_losses(max(first_written, self._start_offset or 0, *self._remote_start or ()))
         for segment in log.segments:
             segment.verification = SegmentVerification(segment.size, log.mark_damaged) if segment.size else None
         last = log.segments[-1]
@@ -204,6 +207,8 @@ class LogLoader:
                 unlink_all(self._files, [f"{log.directory}/{name}"])  # a background job may delete it too
             elif name == PARTITION_FILE:
                 self._load_topic_id(f"{log.directory}/{name}")
+            elif name == REMOTE_START_FILE:
+                self._remote_start = read_remote_start(self._files, log.directory)
         for name in found:  # a crash came between the removal of a segment's log and that of its indexes
             parsed = parse_segment_file(name)
             if parsed is not None and parsed[1] in INDEX_SUFFIXES and parsed[0] not in self._found[LOG_SUFFIX]:
@@ -478,8 +483,11 @@ class LogLoader:
             else:
                 log.checkpoint.add_snapshot_file(offset, valid=offset == self._snapshot)
         self._epochs.truncate_to(end)
-        self._epochs.advance_start(start)
+        earliest = start if self._remote_start is None else min(self._remote_start[0], start)
+        self._epochs.advance_start(earliest)
         log.adopt(segments, start, end, self._epochs, clean=self._clean)
+        if self._remote_start is not None and not self._own:
+            log.extend_to_remote(earliest, is_stored=True)
         if not self._clean:
             self._mark_unsynced(segments, end)
         for segment in segments[:-1]:

@@ -27,6 +27,14 @@ BASE_TIMESTAMP, MAX_TIMESTAMP, PRODUCER_ID, PRODUCER_EPOCH, BASE_SEQUENCE, RECOR
 SCAN_CHUNK = MIB
 HOP_CHUNK = 16 * KIB
 
+# What the cleaner preserves: base offset; leader epoch; last offset delta and base timestamp; producer and sequence.
+_ANCHOR_FIELDS = (slice(0, 8), slice(12, 16), slice(23, 35), slice(43, 57))
+
+
+def anchor_of(header: bytes) -> int:
+    """A checksum that tells a batch from another one at its offset."""
+    return int(google_crc32c.value(b"".join(header[field] for field in _ANCHOR_FIELDS)))
+
 
 class BatchScan:
     """Iterates over (position, size, header) of the complete batches between two file positions.

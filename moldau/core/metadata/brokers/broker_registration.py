@@ -18,6 +18,7 @@ from typing import NamedTuple
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata.brokers.departed_brokers import return_problem
 from moldau.core.metadata.brokers.log_directories import directory_of
+from moldau.core.metadata.configs import remote_topics
 from moldau.core.metadata.configs.dead_letters import kafka_node_problem
 from moldau.core.metadata.decision import Decision, MetadataRecord
 from moldau.core.metadata.features import (
@@ -126,6 +127,8 @@ def _features_problem(image: MetadataImage, request: BrokerRegistrationRequest) 
         return Refusal(ErrorCode.INVALID_REGISTRATION, f"Request features do not contain '{METADATA_VERSION}'")
     if image.tenants and TENANT_VERSION not in ranges:
         return Refusal(ErrorCode.UNSUPPORTED_VERSION, NEEDS_TENANTS)
+    if problem := remote_topics.broker_problem(image, ranges):
+        return problem
     for name in {**ranges, **image.features}:
         level = image.features.get(name, 0)
         low, high = ranges.get(name, (0, 0))

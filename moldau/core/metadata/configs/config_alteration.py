@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal, invalid_request
 from moldau.core.base.options import INT_MAX, MIB, Option
+from moldau.core.metadata.configs import remote_topics
 from moldau.core.metadata.configs.config_records import (
     CONDITION,
     TOO_LONG,
@@ -169,6 +170,9 @@ def _alter(
     problem = problem or _problem(image, kind, name, after) or dead_letters.change_problem(kind, name, after)
     if problem is None and kind == ResourceType.TOPIC and is_conditional(before) != is_conditional(after):
         problem = Refusal(ErrorCode.INVALID_CONFIG, CONDITION_FIXED)
+    if problem is None and kind == ResourceType.TOPIC:
+        text = remote_topics.change_problem(image, name, after, policy.defaults)
+        problem = None if text is None else Refusal(ErrorCode.INVALID_CONFIG, text)
     if problem is None and kind == ResourceType.TOPIC:
         problem = _placement_problem(image, name, {key: value for key, value in after.items() if key not in before})
     if problem is not None:

@@ -8,9 +8,9 @@ from typing import Any
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import SHORT_MAX, Option, parse, table
 from moldau.core.log.config import KEY_VERSION, LogConfig
-from moldau.core.metadata.configs import shadow_topic_configs
+from moldau.core.metadata.configs import remote_topics, shadow_topic_configs
 from moldau.core.metadata.image.metadata_delta import MetadataDelta
-from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
 from moldau.core.protocol.stored.metadata import ConfigRecord
 from moldau.security.tenants.settings import TENANT_RESOURCE, tenant_from
 
@@ -44,13 +44,8 @@ def topic_config_problem(settings: Mapping[str, str]) -> str | None:
             f"conflict topic config setting min.compaction.lag.ms ({config.min_compaction_lag_ms}) > "
             f"max.compaction.lag.ms ({config.max_compaction_lag_ms})"
         )
-    if config.conditional and config.compacted:
+    if config.conditional and "compact" in config.cleanup_policy:
         return "moldau.append.condition=key-version needs all records of a key: cleanup.policy cannot have compact"
-    if config.remote_storage_enable:
-        return (
-            "Tiered Storage functionality is disabled in the broker. "
-            "Topic cannot be configured with remote log storage."
-        )
     return None
 
 
@@ -70,7 +65,8 @@ def _replay(draft: MetadataDelta, record: ConfigRecord) -> None:
         shadow_topic_configs.replay(draft, record)
         return
     resource = (record.resource_type, record.resource_name)
-    settings = dict(draft.configs.get(resource) or {})
+    before = draft.configs.get(resource) or {}
+    settings = dict(before)
     if record.value is None:
         settings.pop(record.name, None)
     else:
@@ -79,6 +75,10 @@ def _replay(draft: MetadataDelta, record: ConfigRecord) -> None:
         draft.configs[resource] = settings
     else:
         draft.configs.discard(resource)
+    if record.resource_type == ResourceType.TOPIC and remote_topics.is_tiered(before) > remote_topics.is_tiered(
+        settings
+    ):
+        remote_topics.note_deletion(draft, record.resource_name, draft.topic_id(record.resource_name), before)
     if record.resource_type == TENANT_RESOURCE:
         if settings:
             draft.tenants[record.resource_name] = tenant_from(record.resource_name, settings)

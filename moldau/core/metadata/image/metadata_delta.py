@@ -125,6 +125,13 @@ class MetadataDelta:
             topic = self._open[id] = TopicDelta(closed.name, id, list(closed.partitions))
         return topic
 
+    def topic_id(self, name: str) -> bytes:
+        """Raises CorruptData if the topic does not exist."""
+        topic = next((topic for topic in self._open.values() if topic.name == name), None) or self._names.get(name)
+        if topic is None:
+            raise CorruptData(f"metadata changes a topic that is not there: {name}")
+        return topic.id
+
     def topic_ids(self) -> list[bytes]:
         return [*self._topics.keys(), *(id for id in self._open if self._topics.get(id) is None)]
 

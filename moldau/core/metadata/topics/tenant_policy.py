@@ -20,7 +20,7 @@ from collections.abc import Callable, Mapping
 from typing import cast
 
 from moldau.core.base.errors import ConfigError, Refusal
-from moldau.core.log.config import LogConfig
+from moldau.core.log.config import AS_TOTAL_RETENTION, LogConfig
 from moldau.core.metadata.configs.config_records import topic_options
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.security.tenants.limit_reached import LimitReached
@@ -29,7 +29,6 @@ from moldau.security.tenants.tenant import Tenant, owner_of
 
 MAX_PARTITIONS = "max.partitions"
 REPLICATION_FACTOR = "replication.factor"  # can be bounded like a topic setting
-AS_TOTAL_RETENTION = -2  # the value of local.retention.* that defers to retention.*
 
 
 def ignore_rejection(_reached: LimitReached) -> None:
@@ -46,7 +45,7 @@ class TenantTopicPolicy:
         report: Callable[[LimitReached], None] = ignore_rejection,
     ) -> None:
         self._image = image
-        self._defaults = defaults
+        self.defaults = defaults
         self._report = report
         self._partitions: dict[str, int] = {}  # by tenant, including those that this request has added
 
@@ -98,7 +97,7 @@ class TenantTopicPolicy:
             if option is None or option.type is not int or (before is not None and before.get(key) == result.get(key)):
                 continue
             if key not in result:
-                default = option.default if self._defaults is None else getattr(self._defaults, option.field)
+                default = option.default if self.defaults is None else getattr(self.defaults, option.field)
                 bound = _broken_bound(tenant, key, cast("int", default))
                 if bound is not None:
                     result[key] = str(bound[1])

@@ -12,7 +12,9 @@ from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.ids import random_uuid
+from moldau.core.log.config import RESTORE_EPOCH
 from moldau.core.metadata.brokers.log_directories import default_directory
+from moldau.core.metadata.configs import remote_topics
 from moldau.core.metadata.configs.config_records import topic_config_problem
 from moldau.core.metadata.configs.dead_letters import mixed_cluster_problem
 from moldau.core.metadata.decision import Decision, MetadataRecord, MutationQuotaCheck, unlimited
@@ -159,6 +161,7 @@ def _create(
     configs = bounded
     defaults = defaults._replace(replication_factor=policy.default_factor(topic.name, defaults.replication_factor))
     problem = topic_config_problem(configs) or mixed_cluster_problem(image, configs)
+    problem = problem or remote_topics.creation_problem(image, topic.name, configs, policy.defaults)
     if problem is not None:
         return Refusal(ErrorCode.INVALID_CONFIG, problem)
     placed = (
@@ -181,7 +184,8 @@ def _create(
         for key, value in configs.items()
     ]
     live = {broker.id for broker in image.live_brokers()}
-    records += [new_partition(image, id, index, replicas, live) for index, replicas in enumerate(placed)]
+    epoch = int(configs.get(RESTORE_EPOCH, 0))
+    records += [new_partition(image, id, index, replicas, live, epoch) for index, replicas in enumerate(placed)]
     return CreatedTopic(id, len(placed), len(placed[0]), configs), records
 
 
@@ -235,7 +239,7 @@ def _manual_assignment(image: MetadataImage, topic: NewTopic) -> list[list[int]]
 
 
 def new_partition(
-    image: MetadataImage, topic_id: bytes, index: int, replicas: list[int], live: set[int]
+    image: MetadataImage, topic_id: bytes, index: int, replicas: list[int], live: set[int], leader_epoch: int = 0
 ) -> PartitionRecord:
     """The record of a partition whose first live replica leads."""
     isr = [broker_id for broker_id in replicas if broker_id in live]
@@ -245,7 +249,7 @@ def new_partition(
         replicas=replicas,
         isr=isr,
         leader=isr[0],
-        leader_epoch=0,
+        leader_epoch=leader_epoch,
         partition_epoch=0,
         directories=[default_directory(image, broker_id) for broker_id in replicas],
     )

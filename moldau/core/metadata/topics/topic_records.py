@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
 from moldau.core.base.ids import ZERO_UUID
+from moldau.core.metadata.configs import remote_topics
 from moldau.core.metadata.decision import Decision, MetadataRecord, MutationQuotaCheck, unlimited
 from moldau.core.metadata.image.metadata_delta import MetadataDelta, TopicDelta
 from moldau.core.metadata.image.metadata_image import (
@@ -220,7 +221,8 @@ def _replay_change(draft: MetadataDelta, record: PartitionChangeRecord) -> None:
 
 def _replay_removal(draft: MetadataDelta, record: RemoveTopicRecord) -> None:
     name = draft.remove_topic(record.topic_id)
-    draft.configs.discard((ResourceType.TOPIC, name))
+    settings = draft.configs.discard((ResourceType.TOPIC, name))
+    remote_topics.note_deletion(draft, name, record.topic_id, settings or {})
     form = collision_key(name)
     if form is None:
         return

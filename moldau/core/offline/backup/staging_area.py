@@ -26,6 +26,7 @@ from moldau.core.log.file_names import (
     LOG_SUFFIX,
     META_FILE,
     PARTITION_FILE,
+    REMOTE_START_FILE,
     SNAPSHOT_SUFFIX,
     TIME_INDEX_SUFFIX,
     TRANSACTION_INDEX_SUFFIX,
@@ -44,7 +45,7 @@ _OURS = re.compile(rf"{_NAME}-0\.[0-9a-f]{{32}}-delete")
 _METADATA_SNAPSHOT = ".checkpoint"  # follows the 20-digit offset and the epoch
 _INDEXES = {INDEX_SUFFIX: (OffsetIndex, 0), TIME_INDEX_SUFFIX: (TimeIndex, 1)}  # with the field that holds the offset
 _BESIDE_PARTITIONS = (META_FILE, BOOTSTRAP_FILE, JOINED_FILE, CLEANER_OFFSETS_FILE)
-_BESIDE_SEGMENTS = (EPOCHS_FILE, PARTITION_FILE, VOTES_FILE, FIRST_COPY_FILE)
+_BESIDE_SEGMENTS = (EPOCHS_FILE, PARTITION_FILE, VOTES_FILE, FIRST_COPY_FILE, REMOTE_START_FILE)
 
 
 class BackupFile(NamedTuple):

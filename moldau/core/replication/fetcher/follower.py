@@ -96,7 +96,7 @@ class Follower(LocalReplica):
             current_leader_epoch=self.leader_epoch,
             fetch_offset=partition_log.end_offset,
             last_fetched_epoch=partition_log.leader_epochs.latest,
-            log_start_offset=partition_log.start_offset,
+            log_start_offset=partition_log.earliest_offset,
             partition_max_bytes=bytes_max,
             replica_directory_id=self.directory_id,
         )
@@ -185,7 +185,7 @@ class Follower(LocalReplica):
     def _follow_start(self) -> None:
         """Adopt the leader's log start offset, up to the local high watermark."""
         start_offset = min(self._leader_start, self.high_watermark)
-        if start_offset > self.log.start_offset and self.log.can_trim(start_offset, self._retry_start):
+        if start_offset > self.log.earliest_offset and self.log.can_trim(start_offset, self._retry_start):
             self.log.advance_start_offset(start_offset)
 
     def _retry_start(self) -> None:

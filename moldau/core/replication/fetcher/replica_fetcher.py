@@ -38,7 +38,7 @@ from moldau.core.replication.throttle import ReplicationThrottle
 
 log = logging.getLogger("moldau.replication")
 
-LATEST, EARLIEST_LOCAL = -1, -4
+LATEST, EARLIEST, EARLIEST_LOCAL = -1, -2, -4
 
 Send = Callable[[Any, Callable[[Any], None], int], None]
 ThrottleOf = Callable[[Follower], ReplicationThrottle | None]
@@ -230,10 +230,13 @@ class ReplicaFetcher:
 
     def _take(self, key: Key, follower: Follower, answer: PartitionData) -> None:
         code = ErrorCode(answer.error_code) if answer.error_code else ErrorCode.NONE
-        if code is ErrorCode.OFFSET_OUT_OF_RANGE:
+        if code in (ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE):
             self._asked.forget(key)
             self._positions.pop(key, None)
-            self._find_range(key, follower)
+            if code is ErrorCode.OFFSET_OUT_OF_RANGE:
+                self._find_range(key, follower)
+            else:
+                self._list_offset(key, follower, EARLIEST_LOCAL, partial(self._continue_remote, key, follower))
             return
         why = code.name
         if code is ErrorCode.NONE:
@@ -257,17 +260,10 @@ class ReplicaFetcher:
         follower.delay(self._reader.now_ms(), self._config.fetch_backoff_ms)
         self._delayed[key] = follower
 
-    # -- OFFSET_OUT_OF_RANGE
+    # -- offsets that the leader does not have locally
 
-    def _find_range(self, key: Key, follower: Follower) -> None:
-        """Get the leader's log start and end offsets, then truncate or restart the log to match."""
-
-        def ask(timestamp: int, then: Callable[[int], None]) -> None:
-            part = ListOffsetsPartition(follower.index, follower.leader_epoch, timestamp)
-            request = ListOffsetsRequest(self._reader.node_id, topics=[ListOffsetsTopic(follower.topic, [part])])
-            self._send(request, lambda outcome: answered(outcome, then), self._config.socket_timeout_ms)
-
-        def answered(outcome: ListOffsetsResponse | RequestFailure, then: Callable[[int], None]) -> None:
+    def _list_offset(self, key: Key, follower: Follower, timestamp: int, then: Callable[[int], None]) -> None:
+        def responded(outcome: ListOffsetsResponse | RequestFailure) -> None:
             if self._followers.get(key) is not follower:
                 return
             found = None if isinstance(outcome, RequestFailure) else outcome.topics[0].partitions[0]
@@ -275,6 +271,20 @@ class ReplicaFetcher:
                 self._delay(key, follower)
             else:
                 then(found.offset)
+
+        part = ListOffsetsPartition(follower.index, follower.leader_epoch, timestamp)
+        request = ListOffsetsRequest(self._reader.node_id, topics=[ListOffsetsTopic(follower.topic, [part])])
+        self._send(request, responded, self._config.socket_timeout_ms)
+
+    def _continue_remote(self, key: Key, follower: Follower, leader_local_start: int) -> None:
+        """Have the log replaced by one that begins where the leader's local records do, or later."""
+        self._delay(key, follower)
+        if follower.log.remote is not None:
+            follower.log.remote.on_offset_moved(leader_local_start)
+
+    def _find_range(self, key: Key, follower: Follower) -> None:
+        """Get the leader's log start and end offsets, then truncate or restart the log to match."""
+        ask = partial(self._list_offset, key, follower)
 
         def go_on(leader_end: int, leader_start: int) -> None:
             step = after_out_of_range(follower.log.end_offset, leader_start, leader_end)
@@ -290,7 +300,7 @@ class ReplicaFetcher:
             self._schedule_fetch(key, follower)
             self.maybe_fetch()
 
-        ask(LATEST, lambda leader_end: ask(EARLIEST_LOCAL, lambda leader_start: go_on(leader_end, leader_start)))
+        ask(LATEST, lambda leader_end: ask(EARLIEST, lambda leader_start: go_on(leader_end, leader_start)))
 
 
 def _key(follower: Follower) -> Key:
@@ -299,4 +309,4 @@ def _key(follower: Follower) -> Key:
 
 def _position_of(follower: Follower) -> tuple[int, int, int]:
     """A partition is resent in an incremental fetch when one of these changes."""
-    return follower.log.end_offset, follower.log.start_offset, follower.leader_epoch
+    return follower.log.end_offset, follower.log.earliest_offset, follower.leader_epoch

@@ -16,6 +16,7 @@ from moldau.core.metadata.controller.quorum_controller import QuorumController
 from moldau.core.metadata.features import (
     LOG_ENDS,
     METADATA_VERSION,
+    REMOTE_STORAGE,
     downgrade_hint,
     node_features,
     unsupported_features,
@@ -256,11 +257,12 @@ class ClusterMembership:
             host = default_advertised_host(config) if address.host in WILDCARDS else address.host
             protocol = security_protocol_id(config.protocol(listener.name))
             endpoints.append(EndpointImage(listener.name, host, address.port, protocol))
+        remote = REMOTE_STORAGE if self._configs.remote.enabled else {}
         return LocalRegistration(
             config.node_id,
             self._env.random(16),
             tuple(endpoints),
-            {**node_features(has_authorizer=bool(config.authorizer_class_name)), **LOG_ENDS},
+            {**node_features(has_authorizer=bool(config.authorizer_class_name)), **LOG_ENDS, **remote},
             directories.online_ids,
             config.broker_rack or None,
             directories.cordon(config.cordoned_log_dirs),

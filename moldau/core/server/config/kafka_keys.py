@@ -252,7 +252,7 @@ _REASONS: tuple[tuple[str, tuple[str, ...]], ...] = (
         "both consumer group protocols are always enabled, and subscriptions follow every topic change",
         ("group.consumer.", "group.coordinator.rebalance."),
     ),
-    ("tiered storage is not supported", ("remote.", "rlmm.", "rsm.", "follower.fetch.last.tiered.")),
+    ("tiered storage is built in, and does not use it", ("remote.", "rlmm.", "rsm.", "follower.fetch.last.tiered.")),
     (
         "replication between nodes does not use it",
         (

@@ -13,6 +13,7 @@ from moldau.core.coordinators.share.config import ShareConfig
 from moldau.core.coordinators.transaction.config import TransactionConfig
 from moldau.core.log.broker_config import TOPIC_CONFIG_SYNONYMS, CleanerConfig, topic_default_options, topic_defaults
 from moldau.core.log.config import DirectoryConfig, LogConfig
+from moldau.core.log.remote.config import RemoteConfig
 from moldau.core.metadata.configs.config_records import topic_options
 from moldau.core.metadata.configs.dead_letters import DeadLetterConfig
 from moldau.core.metadata.configs.resource_configs import client_metrics_options, group_options
@@ -54,6 +55,7 @@ _TABLES: tuple[type[Any], ...] = (
     ControllerConfig,
     TenantLimitsConfig,
     BalancerConfig,
+    RemoteConfig,
 )
 
 
@@ -82,6 +84,7 @@ class NodeConfig:
     tenant_limits: TenantLimitsConfig = TenantLimitsConfig()  # noqa: RUF009 - frozen
     share: ShareConfig = ShareConfig()  # noqa: RUF009 - frozen
     balancer: BalancerConfig = BalancerConfig()  # noqa: RUF009 - frozen
+    remote: RemoteConfig = RemoteConfig()  # noqa: RUF009 - frozen
 
 
 def options() -> dict[str, Option]:
@@ -110,6 +113,8 @@ def parse_node_config(settings: Mapping[str, str]) -> NodeConfig:
     groups.check()
     share = _pick(ShareConfig, settings)
     share.check()
+    remote = _pick(RemoteConfig, settings)
+    remote.check()
     return NodeConfig(
         broker,
         _pick(DirectoryConfig, settings),
@@ -140,6 +145,7 @@ def parse_node_config(settings: Mapping[str, str]) -> NodeConfig:
         _pick(TenantLimitsConfig, settings),
         share,
         _pick(BalancerConfig, settings),
+        remote,
     )
 
 

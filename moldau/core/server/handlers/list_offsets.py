@@ -14,8 +14,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple
 
-from moldau.core.base.errors import CorruptData, ErrorCode
+from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError
+from moldau.core.base.executors import do_nothing
 from moldau.core.base.pending import Pending
+from moldau.core.log.remote.download_cache import NotCached
 from moldau.core.protocol.messages.list_offsets import (
     ListOffsetsPartition,
     ListOffsetsPartitionResponse,
@@ -158,28 +160,68 @@ class ListOffsetsQuery(NamedTuple):
             epoch = _epoch(partition.leader_epoch, self.version)
             self.pending.wait(partition, answer, partial(self._fill_in_latest, partition, epoch, answer))
         elif timestamp in (EARLIEST, EARLIEST_LOCAL):
-            answer.offset = partition.log.start_offset
-            answer.leader_epoch = _epoch(_first_epoch(partition), self.version)
-        elif timestamp == MAX_TIMESTAMP or timestamp >= 0:
-            search = partial(_search, partition, (timestamp, self.version, self.isolation_level), answer)
-            all_committed = partition.high_watermark >= partition.log.end_offset
-            # The first match of a timestamp is final, but the maximum timestamp may be in uncommitted records.
-            found = search() if all_committed or timestamp != MAX_TIMESTAMP else False
-            if not found and not all_committed:
-                self.pending.wait(partition, answer, search)
+            offset = partition.log.earliest_offset if timestamp == EARLIEST else partition.log.start_offset
+            self._fill_in(partition, offset, answer)
+        elif timestamp in (LATEST_TIERED, EARLIEST_PENDING_UPLOAD):
+            self._fill_in_uploaded(partition, timestamp, answer)
+        elif partition.log.earliest_offset < partition.log.start_offset:
+            self.pending.remaining += 1
+            self._search_remote(partition, timestamp, answer)
+        else:
+            self._search_local(partition, timestamp, answer)
+
+    def _fill_in(self, partition: Partition, offset: int, answer: ListOffsetsPartitionResponse) -> None:
+        """With the leader epoch of that record, or the current one at the end of the log."""
+        partition_log = partition.log
+        is_end = offset == partition_log.end_offset
+        epoch = partition.leader_epoch if is_end else partition_log.leader_epochs.epoch_at(offset)
+        answer.offset, answer.leader_epoch = offset, _epoch(epoch, self.version)
+
+    def _fill_in_uploaded(self, partition: Partition, timestamp: int, answer: ListOffsetsPartitionResponse) -> None:
+        remote, earliest = partition.log.remote, partition.log.earliest_offset
+        if remote is None:
+            return
+        end = max(remote.uploaded_offset, partition.log.start_offset)
+        if timestamp == EARLIEST_PENDING_UPLOAD and remote.manifest is not None:
+            self._fill_in(partition, end, answer)
+        elif timestamp == LATEST_TIERED and end > earliest:
+            self._fill_in(partition, end - 1, answer)
+
+    def _search_local(self, partition: Partition, timestamp: int, answer: ListOffsetsPartitionResponse) -> None:
+        search = partial(_search, partition, (timestamp, self.version, self.isolation_level), answer)
+        all_committed = partition.high_watermark >= partition.log.end_offset
+        # The first match of a timestamp is final, but the maximum timestamp may be in uncommitted records.
+        found = search() if all_committed or timestamp != MAX_TIMESTAMP else False
+        if not found and not all_committed:
+            self.pending.wait(partition, answer, search)
+
+    def _search_remote(self, partition: Partition, timestamp: int, answer: ListOffsetsPartitionResponse) -> None:
+        """Search the remote records and then the local ones. It is repeated until the downloads have arrived."""
+        remote, code = partition.log.remote, ErrorCode.NONE
+        try:
+            if remote is None or partition.closed:
+                raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+            wanted = remote.max_timestamp() if timestamp == MAX_TIMESTAMP else timestamp
+            local_max = max(segment.max_timestamp for segment in partition.log.segments)
+            is_local = timestamp == MAX_TIMESTAMP and (wanted < local_max or wanted < 0)
+            if is_local or (found := remote.offset_for_timestamp(wanted)) is None:
+                self._search_local(partition, timestamp, answer)
+            else:
+                answer.offset, answer.timestamp = found.offset, found.timestamp
+                answer.leader_epoch = _epoch(found.leader_epoch, self.version)
+        except NotCached:
+            if remote is not None and self.ctx.replicas.now_ms < self.pending.deadline_ms and not self.pending.done:
+                remote.waiters[partial(self._search_remote, partition, timestamp, answer)] = None
+                return
+            code = ErrorCode.REQUEST_TIMED_OUT
+        except KafkaError as error:
+            code = error.code
+        self.pending.settled((answer, do_nothing), code)
 
     def _fill_in_latest(self, partition: Partition, epoch: int, answer: ListOffsetsPartitionResponse) -> None:
         answer.leader_epoch = epoch
         committed = self.isolation_level == READ_COMMITTED
         answer.offset = partition.last_stable_offset if committed else partition.high_watermark
-
-
-def _first_epoch(partition: Partition) -> int:
-    """The leader epoch of the first record, or the current epoch if the log is empty."""
-    log = partition.log
-    if log.start_offset == log.end_offset:
-        return partition.leader_epoch
-    return log.leader_epochs.epoch_at(log.start_offset)
 
 
 def _epoch(epoch: int, version: int) -> int:

@@ -107,10 +107,10 @@ def _produce_single(ctx: RequestContext, single: SingleBatchProduce, version: in
             return _produce(ctx, single.whole(), version)
     if type(result) is int:
         end_offset = log.end_offset
-        answer = encode_response(single, result, log.append_time, log.start_offset)
+        answer = encode_response(single, result, log.append_time, log.earliest_offset)
     elif isinstance(result, DuplicateBatch):
         end_offset = result.end_offset
-        answer = encode_response(single, result.base_offset, result.timestamp, log.start_offset)
+        answer = encode_response(single, result.base_offset, result.timestamp, log.earliest_offset)
     else:
         assert isinstance(result, Refusal)
         result = _original_error(partition, result, single.records)
@@ -285,7 +285,7 @@ def _append(
         return
     if acks < 0 and partition.guarded and partition.under_min_isr:
         _refuse(answer, ErrorCode.NOT_ENOUGH_REPLICAS)
-        answer.log_start_offset = partition.log.start_offset
+        answer.log_start_offset = partition.log.earliest_offset
         partition.count_failure(ErrorCode.NOT_ENOUGH_REPLICAS)
         return
     if partition.gate is not None and not passed:
@@ -321,7 +321,7 @@ def _append(
             pending.remaining += 1
             partition.wait_committed(log.end_offset, pending, answer)
         return
-    answer.log_start_offset = log.start_offset
+    answer.log_start_offset = log.earliest_offset
     if acks < 0:
         if end_offset > partition.high_watermark:
             pending.remaining += 1
@@ -399,7 +399,7 @@ def _refuse_batch(partition: Partition, refusal: Refusal, answer: PartitionProdu
         answer.record_errors = [BatchIndexAndErrorMessage(number, why) for number, why in refusal.records]
     decided_here = refusal.code in _WITH_LOG_START and type(refusal) is not VerificationFailure
     if decided_here and (records is None or not isinstance(single_batch_size(records), Refusal)):
-        answer.log_start_offset = partition.log.start_offset
+        answer.log_start_offset = partition.log.earliest_offset
 
 
 def _refuse(answer: PartitionProduceResponse, code: ErrorCode, message: str | None = None) -> None:

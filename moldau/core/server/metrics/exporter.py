@@ -360,7 +360,7 @@ def at_min_isr(each: PartitionWithImage) -> bool:
 
 PER_PARTITION: tuple[tuple[Metric, Callable[[PartitionWithImage], int]], ...] = (
     (names.CURRENT_OFFSET, lambda each: each[0].high_watermark),
-    (names.OLDEST_OFFSET, lambda each: each[0].log.start_offset),
+    (names.OLDEST_OFFSET, lambda each: each[0].log.earliest_offset),
     (names.LEADER, lambda each: each[1].leader),
     (names.REPLICAS, lambda each: len(each[1].replicas)),
     (names.IN_SYNC, lambda each: len(each[1].isr)),
@@ -370,7 +370,7 @@ PER_PARTITION: tuple[tuple[Metric, Callable[[PartitionWithImage], int]], ...] = 
     (names.PARTITION_AT_MIN_ISR, lambda each: int(at_min_isr(each))),
     (names.PARTITION_REPLICAS, lambda each: len(each[1].replicas)),
     (names.LOG_SIZE, lambda each: each[0].log.size),
-    (names.LOG_START, lambda each: each[0].log.start_offset),
+    (names.LOG_START, lambda each: each[0].log.earliest_offset),
     (names.LOG_END, lambda each: each[0].log.end_offset),
     (names.LOG_SEGMENTS, lambda each: len(each[0].log.segments)),
 )

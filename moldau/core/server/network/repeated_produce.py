@@ -140,7 +140,7 @@ class RepeatedProduce(DelayedSingleProduce):
         self.request_number = self._counter.requests = self._counter.requests + 1
         self._writer = log.writer
         self._frame = pack_response(
-            response_size, correlation, response_head, index, offset, log.append_time, log.start_offset, 1
+            response_size, correlation, response_head, index, offset, log.append_time, log.earliest_offset, 1
         )
         self.deadline_ms = replicas.now_ms + self._timeout_ms
         if account is not None:

@@ -22,9 +22,11 @@ from moldau.core.server.subprocesses.planner_process import PlannerProcess
 from moldau.core.server.subprocesses.recompression_pool import RecompressionPool
 
 if TYPE_CHECKING:
+    from moldau.core.log.remote.config import RemoteConfig
     from moldau.core.server.config.broker_config import ListenerAddress
     from moldau.core.server.config.node_config import NodeConfig
     from moldau.core.server.network.connections import ConnectionManager, SessionFactory
+    from moldau.core.server.subprocesses.remote_processes import RemoteProcesses
 
 T = TypeVar("T")
 
@@ -46,6 +48,7 @@ class NodeEnvironment:
         self.links = NetworkClient(self.loop, f"node-{configs.broker.node_id}", logins)
         self.recoder = RecompressionPool(self.loop, configs.broker.recoder_processes_max)
         self._planner = PlannerProcess(lambda: self.worker("planner"))
+        self._remote_jobs: RemoteProcesses | None = None
         self._workers: list[ThreadExecutor] = []
         self._directories: list[LogDirectory] = []
 
@@ -70,6 +73,13 @@ class NodeEnvironment:
     def run_planner(self, job: bytes, done: DoneCallback) -> None:
         """Run a job of the balancer in a child process."""
         self._planner.run(job, done)
+
+    def remote_jobs(self, config: RemoteConfig) -> RemoteProcesses:
+        """Create what runs the jobs of tiered storage."""
+        from moldau.core.server.subprocesses.remote_processes import RemoteProcesses  # most brokers never need it
+
+        self._remote_jobs = RemoteProcesses(self.loop, config)
+        return self._remote_jobs
 
     def log_directory(self, path: str) -> LogDirectory:
         """Create the object of a log directory, with its threads, without opening it."""
@@ -96,6 +106,8 @@ class NodeEnvironment:
         self.links.close()
         self.recoder.close()
         self._planner.close()
+        if self._remote_jobs is not None:
+            self._remote_jobs.close()
         for worker in self._workers:
             worker.close()
         for directory in self._directories:

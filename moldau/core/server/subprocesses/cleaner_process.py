@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import subprocess
 import sys
 from collections.abc import Callable
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.log.cleaner.job import CleanerJob, CleanerReport, RoundDone, RoundFailed, decode_report, encode_job
-from moldau.core.server.subprocesses.recompression_pool import child_environment
+from moldau.core.server.subprocesses.child_pipes import ChildPipes
 
 IDLE_S = 30.0  # a process without a job is ended after this time, which frees its memory
 EXIT_POLL_S = 0.005
@@ -26,11 +24,11 @@ class CleanerProcess:
     def __init__(self, loop: asyncio.AbstractEventLoop, command: tuple[str, ...] = COMMAND) -> None:
         self._loop = loop
         self._command = command
-        self._process: _CleanerPipes | None = None
+        self._process: ChildPipes | None = None
         self._on_report: OnReport | None = None
         self._first_job: bytes | None = None  # for a process that is being started
         self._starting: asyncio.Task[None] | None = None
-        self._ending: set[_CleanerPipes] = set()
+        self._ending: set[ChildPipes] = set()
         self._idle: asyncio.TimerHandle | None = None
         self.started = 0  # processes so far
 
@@ -63,7 +61,7 @@ class CleanerProcess:
 
     async def _start(self) -> None:
         try:
-            process = _CleanerPipes(self._command, self._received, self._ended)
+            process = ChildPipes(self._command, self._received, self._ended)
             await process.connect(self._loop)
         except OSError as error:
             self._report(RoundFailed(f"the cleaner process cannot be started: {error}", corrupt=False))
@@ -78,7 +76,7 @@ class CleanerProcess:
         else:
             process.send(job)
 
-    def _received(self, process: _CleanerPipes, line: bytes) -> None:
+    def _received(self, process: ChildPipes, line: bytes) -> None:
         if process is not self._process:
             return
         try:
@@ -87,7 +85,7 @@ class CleanerProcess:
             report = RoundFailed(f"the cleaner process sent a report that cannot be read: {error}", corrupt=False)
         self._report(report)
 
-    def _ended(self, process: _CleanerPipes) -> None:
+    def _ended(self, process: ChildPipes) -> None:
         """The process closed its stdout: poll until it has exited."""
         self._ending.add(process)
         code = process.popen.poll()
@@ -116,56 +114,3 @@ class CleanerProcess:
         if process is not None:
             self._ending.add(process)
             process.popen.kill()
-
-
-class _CleanerPipes(asyncio.Protocol):
-    """The child process and its two pipes; delivers complete lines.
-
-    Uses `subprocess`, not the loop: uvloop forks the whole broker (45 ms or more at 800 MB), while this takes 3 ms at
-    any size.
-    """
-
-    def __init__(
-        self,
-        command: tuple[str, ...],
-        on_line: Callable[[_CleanerPipes, bytes], None],
-        on_end: Callable[[_CleanerPipes], None],
-    ) -> None:
-        """Raises OSError when it cannot be started."""
-        self._on_line = on_line
-        self._on_end = on_end
-        self._rest = b""
-        self._stdin: asyncio.WriteTransport | None = None
-        self._stdout: asyncio.ReadTransport | None = None
-        environment = {**child_environment(), "PYTHONHASHSEED": "random"}  # record keys are told apart by hashes
-        self.popen = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment)
-
-    async def connect(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Attach the pipes to the loop. Raises OSError."""
-        try:
-            self._stdin, _ = await loop.connect_write_pipe(asyncio.BaseProtocol, self.popen.stdin)
-            self._stdout, _ = await loop.connect_read_pipe(lambda: self, self.popen.stdout)
-        except BaseException:
-            self.popen.kill()
-            raise
-
-    def data_received(self, data: bytes) -> None:
-        *lines, self._rest = (self._rest + data).split(b"\n")
-        for line in lines:
-            self._on_line(self, line)
-
-    def connection_lost(self, _: Exception | None) -> None:
-        self._on_end(self)
-
-    def send(self, line: bytes) -> None:
-        if self._stdin is not None:
-            self._stdin.write(line)
-
-    def close(self) -> None:
-        for transport in (self._stdin, self._stdout):
-            if transport is not None:
-                transport.close()
-        for pipe in (self.popen.stdin, self.popen.stdout):
-            if pipe is not None:
-                with contextlib.suppress(OSError):
-                    pipe.close()

@@ -9,9 +9,10 @@ import struct
 from collections.abc import Callable
 from typing import Any
 
-from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
+from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError, Refusal
 from moldau.core.base.pending import Pending
 from moldau.core.log.read_committed import collect_aborted_transactions
+from moldau.core.log.remote.download_cache import NotCached
 from moldau.core.log.segments.damage import Damage, DamageKind
 from moldau.core.log.segments.log_segment import FileSlice
 from moldau.core.protocol.messages.fetch import (
@@ -100,7 +101,7 @@ class FetchReader:
         self.response = FetchResponse()
         self.partitions: dict[LocalReplica, FetchPartition] = {}  # those that may yield records
         self.size = 0
-        self.syncing = False  # some partition has written records that cannot be read before they are synced
+        self.syncing = False  # some partition has records that can be read once they are synced or downloaded
         self.enough = False
         self._max_wait_ms = request.max_wait_ms
 
@@ -246,7 +247,7 @@ class FetchReader:
             partition.index,
             high_watermark=high_watermark,
             last_stable_offset=stable,
-            log_start_offset=log.start_offset,
+            log_start_offset=log.earliest_offset,
             aborted_transactions=[] if isolated else None,
             records=b"",
         )
@@ -266,17 +267,22 @@ class FetchReader:
             offset = part.fetch_offset
             if part.partition_max_bytes < 0 or self._bytes_max < 0:
                 self._bytes_max = max(self._bytes_max, 0)
-                if log.start_offset <= offset < upto:  # else there is nothing that it would limit
+                if log.earliest_offset <= offset < upto:  # else there is nothing that it would limit
                     return partition_error(partition.index, ErrorCode.UNKNOWN_SERVER_ERROR)
-            elif self.size and log.start_offset <= offset <= log.end_offset:
+            elif self.size and log.earliest_offset <= offset <= log.end_offset:
                 return answer
             bytes_max = 0
+        offset = part.fetch_offset
+        if log.earliest_offset <= offset < log.start_offset:
+            if (remote := self._read_remote(partition, offset, bytes_max, answer)) is not None:
+                return remote
+            offset = log.start_offset
         try:
-            found = log.read(part.fetch_offset, bytes_max, upto=upto, at_least_one=not self.size)
+            found = log.read(offset, bytes_max, upto=upto, at_least_one=not self.size)
             if isolated and isinstance(found, FileSlice):
                 answer.aborted_transactions = [
                     AbortedTransaction(entry.producer_id, entry.first_offset)
-                    for entry in collect_aborted_transactions(log, part.fetch_offset, found, upto)
+                    for entry in collect_aborted_transactions(log, offset, found, upto)
                 ]
         except CorruptData as error:
             logger.error("%s-%d cannot be read: %s", partition.topic, partition.index, error)
@@ -296,6 +302,32 @@ class FetchReader:
         answer.records = found
         self.size += len(found)
         return answer
+
+    def _read_remote(
+        self, partition: LocalReplica, offset: int, bytes_max: int, answer: PartitionData
+    ) -> PartitionData | None:
+        """The result for an offset that is only in remote storage; None if the next record is local all the same."""
+        if self.follower >= 0:
+            return partition_error(partition.index, ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE)
+        remote = partition.log.remote
+        if remote is None:  # the replica's task is about to start
+            return answer
+        try:
+            found = remote.read(offset, bytes_max, at_least_one=not self.size)
+        except NotCached:
+            remote.waiters[partition.notify_fetchers] = None
+            self.syncing = True
+            return answer
+        except KafkaError as error:
+            return partition_error(partition.index, error.code)
+        if found is not None and found.piece is not None:
+            answer.records = found.piece
+            self.size += len(found.piece)
+            if answer.aborted_transactions is not None:
+                answer.aborted_transactions = [
+                    AbortedTransaction(entry.producer_id, entry.first_offset) for entry in found.aborted
+                ]
+        return None if found is None else answer
 
     def _would_spread_damage(self, partition: LocalReplica, damage: Damage, offset: int) -> bool:
         """Whether the reader would skip, or truncate, records that are missing here and that another replica has."""
@@ -340,7 +372,7 @@ class FetchReader:
             partition.index,
             high_watermark=partition.high_watermark,
             last_stable_offset=partition.last_stable_offset,
-            log_start_offset=partition.log.start_offset,
+            log_start_offset=partition.log.earliest_offset,
             preferred_read_replica=replica,
             aborted_transactions=None,
             records=b"",

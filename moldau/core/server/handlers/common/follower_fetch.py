@@ -163,7 +163,7 @@ class DelayedFollowerFetch(DelayedIncrementalFetch):
         records = _records_from(log, asked.fetch_offset, bytes_max)
         if records is None:
             return None
-        high_watermark, start_offset = partition.high_watermark, log.start_offset
+        high_watermark, start_offset = partition.high_watermark, log.earliest_offset
         session.mark_records_sent(part, high_watermark, start_offset)
         watermarks = (high_watermark, partition.last_stable_offset, start_offset)
         return encode_response(session.id, part.topic_id, partition.index, watermarks, records)

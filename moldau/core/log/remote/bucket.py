@@ -1,0 +1,187 @@
+"""Reads and changes the prefix of a cluster: its claim, manifests and objects. Every method blocks.
+
+Three rules keep writers apart. Only the cluster in the claim writes. A manifest is replaced only if it is unchanged
+since it was read. And unlisted folders are deleted only by a leader that has just written the manifest, and only those
+of its own or an earlier epoch: nobody can list them afterwards.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+import msgspec
+from google_crc32c import value as crc32c
+from msgspec.structs import replace
+
+from moldau.core.base.clock import Clock
+from moldau.core.log.remote.config import KEY_FILE, KEYS, TAKEOVER
+from moldau.core.log.remote.manifest import (
+    CLAIM,
+    INDEX,
+    MANIFEST,
+    TOPICS,
+    Claim,
+    Manifest,
+    RemoteSegment,
+    SegmentIndex,
+    decode,
+    encode,
+    writer_of,
+)
+from moldau.core.log.remote.object_store import (
+    Cipher,
+    Conflict,
+    DamagedObject,
+    KeyRing,
+    NotOwner,
+    ObjectStore,
+    RemoteError,
+)
+
+
+class Writer(NamedTuple):
+    """A cluster that wants to write. `is_restored`: from a backup, and it has not taken the prefix over since."""
+
+    cluster_id: str
+    takeover: str
+    is_restored: bool
+
+
+class StoredManifest(NamedTuple):
+    manifest: Manifest
+    version: str
+
+
+def takeover_hint(token: str) -> str:
+    return f"`moldau cluster alter --default --set {TAKEOVER}={token}`"
+
+
+class Bucket:
+    """Methods raise RemoteError. `transferred` is called with the size of each object, and may sleep."""
+
+    def __init__(
+        self, store: ObjectStore, keys: KeyRing | None, clock: Clock, transferred: Callable[[int], None]
+    ) -> None:
+        self.store = store
+        self.clock = clock
+        self._keys = keys
+        self._transferred = transferred
+        self._has_conditional_writes = False
+
+    # -- the claim
+
+    def claim(self, writer: Writer) -> Claim:
+        """The cluster's claim, which is written if the prefix is new or is being taken over. Raises NotOwner."""
+        try:
+            return self._claim(writer)
+        except Conflict:  # another node of the cluster was faster
+            return self._claim(writer)
+
+    def _claim(self, writer: Writer) -> Claim:
+        stored = self.store.get(CLAIM)
+        known = None if stored is None else decode(stored.content, Claim, CLAIM)
+        is_encrypted = self._keys is not None
+        if known is None or (known.token == writer.takeover and not writer.is_restored):
+            # The time, so that the generation rises even if the file was lost.
+            generation = max(self.clock.wall_ms() // 1000, 0 if known is None else known.generation + 1)
+            claim = Claim(writer.cluster_id, generation, writer.takeover, is_encrypted)
+        else:
+            _require_owner(known, writer, is_encrypted=is_encrypted)
+            claim = replace(known, encrypted=is_encrypted)
+        if claim != known:
+            self.store.replace(CLAIM, encode(claim), None if stored is None else stored.version)
+        self._require_conditional_writes(claim)
+        return claim
+
+    def _require_conditional_writes(self, claim: Claim) -> None:
+        if not self._has_conditional_writes:
+            try:
+                self.store.replace(CLAIM, encode(claim), None)
+            except Conflict:
+                self._has_conditional_writes = True
+            else:
+                raise RemoteError("the store ignores conditional writes, which tiered storage needs: upgrade it")
+
+    # -- manifests
+
+    def manifest(self, path: str) -> StoredManifest | None:
+        stored = self.store.get(key := f"{path}/{MANIFEST}")
+        return None if stored is None else StoredManifest(decode(stored.content, Manifest, key), stored.version)
+
+    def commit(self, path: str, manifest: Manifest, version: str | None) -> StoredManifest:
+        """Replace the manifest of this version, and then delete the folders that it does not list. Raises Conflict."""
+        if version is None:  # a manifest is written before any segment, so it was lost if there are some
+            manifest = replace(manifest, kept=tuple(sorted(self.store.folders(path))))
+        if self._keys is not None:
+            keys = self._keys.rewrap([segment.key for segment in manifest.segments])
+            segments = (replace(segment, key=key) for segment, key in zip(manifest.segments, keys, strict=True))
+            manifest = replace(manifest, segments=tuple(segments))
+        version = self.store.replace(f"{path}/{MANIFEST}", encode(manifest), version)
+        listed = {*manifest.kept, *(segment.name for segment in manifest.segments)}
+        for name in self.store.folders(path):
+            writer = writer_of(name)
+            if name not in listed and writer is not None and writer <= (manifest.generation, manifest.leader_epoch):
+                self.store.delete_folder(f"{path}/{name}")
+        return StoredManifest(manifest, version)
+
+    def set_aside(self, path: str, manifest: Manifest) -> None:
+        """Keep a copy of a manifest whose segments are about to leave the log."""
+        self.store.put(f"{path}/abandoned-{manifest.generation}-{manifest.revision}.json", encode(manifest))
+
+    def delete_topic(self, topic_folder: str) -> None:
+        self.store.delete_folder(f"{TOPICS}/{topic_folder}")
+
+    # -- the objects of a segment
+
+    def new_key(self) -> str:
+        """The wrapped data key for a new segment; empty without encryption."""
+        return "" if self._keys is None else self._keys.new_key()
+
+    def put(self, folder: str, name: str, content: bytes, key: str) -> None:
+        """Upload and verify the object `name` of a segment's folder."""
+        self._transferred(len(content))
+        if key:
+            content = self._cipher(folder, key).encrypt(name, content)
+        self.store.put(f"{folder}/{name}", content)
+
+    def get(self, folder: str, name: str, key: str, checksum: int | None) -> bytes:
+        """Download an object. `checksum` is None if its format has one. Raises DamagedObject."""
+        stored = self.store.get(path := f"{folder}/{name}")
+        if stored is None:
+            raise DamagedObject(f"the object {path} is missing")
+        self._transferred(len(stored.content))
+        try:
+            content = self._cipher(folder, key).decrypt(name, stored.content) if key else stored.content
+        except ValueError:
+            raise DamagedObject(f"the object {path} was changed, and cannot be decrypted") from None
+        if checksum is not None and crc32c(content) != checksum:
+            raise DamagedObject(f"the object {path} does not match its checksum")
+        return content
+
+    def index(self, path: str, segment: RemoteSegment) -> SegmentIndex:
+        """Raises DamagedObject."""
+        content = self.get(f"{path}/{segment.name}", INDEX, segment.key, segment.index_crc32c)
+        return msgspec.json.decode(content, type=SegmentIndex)
+
+    def _cipher(self, folder: str, key: str) -> Cipher:
+        try:
+            if self._keys is None:
+                raise ValueError(f"this node has no key {key.partition(':')[0]}")
+            return self._keys.cipher(key)
+        except ValueError as error:
+            raise DamagedObject(f"{folder} is encrypted, but {error}: check {KEYS} or {KEY_FILE}") from None
+
+
+def _require_owner(claim: Claim, writer: Writer, *, is_encrypted: bool) -> None:
+    if claim.cluster_id != writer.cluster_id:
+        why = f"the prefix belongs to cluster {claim.cluster_id}. Choose another one or, if that cluster is gone,"
+    elif writer.is_restored:
+        why = "this cluster was restored from a backup, so it only reads its objects. If the original is gone,"
+    elif claim.replaces != writer.takeover:
+        why = "another copy of this cluster has taken the prefix over. If that one is gone,"
+    elif claim.encrypted and not is_encrypted:
+        why = f"the objects are encrypted, but this node has no keys. Set {KEYS} or {KEY_FILE}. To end encryption,"
+    else:
+        return
+    raise NotOwner(f"{why} take the prefix over with {takeover_hint(claim.token)}")

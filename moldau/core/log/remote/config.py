@@ -1,0 +1,152 @@
+"""The broker settings of tiered storage. Those of topics are in `LogConfig`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from urllib.parse import urlsplit
+
+from moldau.core.base.errors import ConfigError
+from moldau.core.base.options import CLUSTER_WIDE, GIB, KIB, LONG_MAX, MIB, MS_PER_HOUR, int32_option, option
+
+ENABLE = "remote.log.storage.system.enable"
+URL = "moldau.remote.storage.url"
+TAKEOVER = "moldau.remote.storage.takeover"
+KEYS = "moldau.remote.storage.keys"
+KEY_FILE = "moldau.remote.storage.key.file"
+
+
+def url_problem(url: str) -> str | None:
+    """Why this does not name a bucket or a folder, or None."""
+    try:
+        parts = urlsplit(url)
+    except ValueError as error:
+        return str(error)
+    is_bucket = parts.scheme == "s3" and parts.netloc and not set("@:") & set(parts.netloc)
+    is_folder = parts.scheme == "file" and not parts.netloc and parts.path.startswith("/") and parts.path.strip("/")
+    if url and (parts.query or parts.fragment or not (is_bucket or is_folder)):
+        return "must be s3://BUCKET/PREFIX or file:///PATH"
+    return None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RemoteConfig:
+    enabled: bool = option(ENABLE, False, doc="Whether topics may keep their older records in object storage.")
+    url: str = option(
+        URL,
+        "",
+        check=url_problem,
+        doc="Where tiered topics are stored: s3://BUCKET/PREFIX, or file:///PATH for a folder that all nodes share.",
+    )
+    endpoint: str = option("moldau.remote.storage.s3.endpoint", "", doc="The URL of an S3 server that is not Amazon's.")
+    region: str = option("moldau.remote.storage.s3.region", "", doc="The bucket's region. Default: AWS_REGION.")
+    access_key: str = option(
+        "moldau.remote.storage.s3.access.key.id",
+        "",
+        doc="The access key for S3. Without it, the credentials come from AWS_* variables or the machine's role.",
+    )
+    secret_key: str = option(
+        "moldau.remote.storage.s3.secret.access.key", "", secret=True, doc="The secret of the access key for S3."
+    )
+    keys: str = option(
+        KEYS,
+        "",
+        secret=True,
+        doc="Keys that encrypt remote objects: NAME:BASE64 of 32 bytes, separated by commas. The first is used for new "
+        "objects.",
+    )
+    key_file: str = option(
+        KEY_FILE, "", doc=f"A file with the keys, one per line, instead of {KEYS}. It is read again when it is needed."
+    )
+    takeover: str = option(
+        TAKEOVER,
+        "",
+        update=CLUSTER_WIDE,
+        doc="Makes this cluster the only one that writes to the prefix. The value is in the message that asks for it.",
+    )
+    task_interval_ms: int = option(
+        "remote.log.manager.task.interval.ms",
+        30_000,
+        at_least=1,
+        doc="How often each tiered partition checks for segments to upload or delete.",
+    )
+    copier_threads: int = int32_option(
+        "remote.log.manager.copier.thread.pool.size",
+        10,
+        at_least=1,
+        update=CLUSTER_WIDE,
+        doc="The number of segments that are uploaded at once.",
+    )
+    reader_threads: int = int32_option(
+        "remote.log.reader.threads",
+        10,
+        at_least=1,
+        update=CLUSTER_WIDE,
+        doc="The number of objects that are downloaded at once.",
+    )
+    copy_bytes_per_second: int = option(
+        "remote.log.manager.copy.max.bytes.per.second",
+        LONG_MAX,
+        at_least=1,
+        update=CLUSTER_WIDE,
+        doc="The limit for each broker's uploads.",
+    )
+    fetch_bytes_per_second: int = option(
+        "remote.log.manager.fetch.max.bytes.per.second",
+        LONG_MAX,
+        at_least=1,
+        update=CLUSTER_WIDE,
+        doc="The limit for each broker's downloads.",
+    )
+    timeout_ms: int = int32_option(
+        "moldau.remote.storage.timeout.ms", 30_000, at_least=100, doc="The time that one request to the store may take."
+    )
+    chunk_bytes: int = int32_option(
+        "moldau.remote.storage.chunk.bytes",
+        4 * MIB,
+        at_least=KIB,
+        at_most=GIB,
+        update=CLUSTER_WIDE,
+        doc="Segments are stored as objects of about this size. A reader downloads whole objects.",
+    )
+    sweep_interval_ms: int = option(
+        "moldau.remote.storage.sweep.interval.ms",
+        6 * MS_PER_HOUR,
+        at_least=1,
+        update=CLUSTER_WIDE,
+        doc="How often an idle partition checks its manifest, and deletes the objects of interrupted uploads.",
+    )
+    purge_ms: int = option(
+        "moldau.remote.storage.purge.ms",
+        600_000,
+        at_least=0,
+        update=CLUSTER_WIDE,
+        doc="How long the objects of a deleted topic are looked for again, in case an upload was still running.",
+    )
+    cache_directory: str = option(
+        "moldau.remote.cache.dir",
+        "",
+        doc="Where downloaded objects are kept, in a folder for each node. Default: the first log directory.",
+    )
+    cache_bytes: int = option(
+        "moldau.remote.cache.bytes", 256 * MIB, at_least=KIB, doc="The disk space for downloaded objects."
+    )
+    index_memory_bytes: int = option(
+        "moldau.remote.index.memory.bytes", 16 * MIB, at_least=KIB, doc="The memory for the indexes of remote segments."
+    )
+    read_ahead_chunks: int = int32_option(
+        "moldau.remote.read.ahead.chunks",
+        8,
+        at_least=0,
+        at_most=1000,
+        update=CLUSTER_WIDE,
+        doc="How many objects are downloaded ahead of a consumer.",
+    )
+
+    def check(self) -> None:
+        """Raise ConfigError if the settings do not fit together."""
+        if self.enabled and not self.url:
+            raise ConfigError(f"{ENABLE}=true needs {URL}: s3://BUCKET/PREFIX or file:///PATH")
+        if self.keys and self.key_file:
+            raise ConfigError(f"set only one of {KEYS} and {KEY_FILE}")
+        if bool(self.access_key) != bool(self.secret_key):
+            raise ConfigError("moldau.remote.storage.s3.access.key.id and .secret.access.key must be set together")

@@ -1,0 +1,43 @@
+"""Writes a downloaded chunk to the cache, and indexes it like a local segment."""
+
+from __future__ import annotations
+
+import os
+from typing import NamedTuple
+
+from moldau.core.base.files import Files, write_all, writing
+from moldau.core.base.options import KIB
+from moldau.core.log.segments.batch_scan import BASE_OFFSET, LAST_OFFSET_DELTA, LENGTH, MAX_TIMESTAMP
+from moldau.core.protocol.batch import HEADER, LENGTH_FROM, NO_TIMESTAMP
+
+INDEX_INTERVAL_BYTES = 16 * KIB
+
+
+class ChunkFile(NamedTuple):
+    """`first_offset` is that of its first batch. The lists are the entries of an offset index and a time index."""
+
+    first_offset: int
+    offsets: list[tuple[int, int]]
+    times: list[tuple[int, int]]
+
+
+def store_chunk(files: Files, content: bytes, target: str) -> ChunkFile:
+    """`content` is verified. The file is not synced, because a start empties the cache. Blocks. Raises OSError."""
+    files.make_directory(os.path.dirname(target))
+    with writing(files, target) as handle:
+        write_all(files, handle, content, 0)
+    stored = ChunkFile(HEADER.unpack_from(content)[BASE_OFFSET], [], [])
+    position = indexed = 0
+    newest = (NO_TIMESTAMP, stored.first_offset)
+    while position < len(content):
+        header = HEADER.unpack_from(content, position)
+        last_offset = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
+        if header[MAX_TIMESTAMP] > newest[0]:
+            newest = (header[MAX_TIMESTAMP], last_offset)
+        if position - indexed > INDEX_INTERVAL_BYTES:
+            stored.offsets.append((last_offset, position))
+            stored.times.append(newest)
+            indexed = position
+        position += header[LENGTH] + LENGTH_FROM
+    stored.times.append(newest)
+    return stored

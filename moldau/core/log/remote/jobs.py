@@ -1,0 +1,131 @@
+"""The work that a broker hands to its child processes. Each job is a message, and `run` blocks."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, ClassVar, NamedTuple, Protocol
+
+import msgspec
+
+from moldau.core.base.files import Files
+from moldau.core.log.remote import download, upload
+from moldau.core.log.remote.bucket import Bucket, StoredManifest, Writer
+from moldau.core.log.remote.download import ChunkFile
+from moldau.core.log.remote.manifest import PRODUCERS, Chunk, Claim, Manifest, RemoteSegment, SegmentIndex
+from moldau.core.log.remote.object_store import Conflict, NotOwner
+
+
+class Job(msgspec.Struct, frozen=True, tag=True):
+    """`result` is the type that `run` returns. Jobs that write run in another process than those that readers await."""
+
+    result: ClassVar[Any] = None
+    writes: ClassVar[bool] = False
+
+    def run(self, bucket: Bucket, files: Files) -> Any:
+        """Raises RemoteError, ConfigError, and for local files DamagedSegment and OSError."""
+        raise NotImplementedError
+
+
+class JobRunner(Protocol):
+    def __call__(self, job: Job, done: Callable[[Any, BaseException | None], None]) -> None:
+        """Call `done` on the loop, later, with the job's result or its exception."""
+
+
+class LoadedManifest(NamedTuple):
+    """For a leader, `claim` is its cluster's, or `refusal` says why it may not write."""
+
+    stored: StoredManifest | None
+    claim: Claim | None = None
+    refusal: str = ""
+
+
+class LoadManifest(Job, frozen=True):
+    result = LoadedManifest
+    path: str
+    writer: Writer | None
+
+    def run(self, bucket: Bucket, files: Files) -> LoadedManifest:  # noqa: ARG002
+        try:
+            claim = None if self.writer is None else bucket.claim(self.writer)
+        except NotOwner as error:
+            return LoadedManifest(bucket.manifest(self.path), refusal=str(error))
+        return LoadedManifest(bucket.manifest(self.path), claim)
+
+
+class CommitManifest(Job, frozen=True):
+    """`abandoned` is the previous manifest, if the new one leaves out records that have not expired."""
+
+    result = StoredManifest
+    writes = True
+    path: str
+    writer: Writer
+    manifest: Manifest
+    version: str | None
+    abandoned: Manifest | None = None
+
+    def run(self, bucket: Bucket, files: Files) -> StoredManifest:  # noqa: ARG002
+        bucket.claim(self.writer)
+        if self.abandoned is not None:
+            bucket.set_aside(self.path, self.abandoned)
+        return bucket.commit(self.path, self.manifest, self.version)
+
+
+class UploadSegment(Job, frozen=True):
+    """`version` is that of the manifest which the segment is to continue."""
+
+    result = RemoteSegment
+    writes = True
+    path: str
+    version: str
+    source: upload.SegmentSource
+
+    def run(self, bucket: Bucket, files: Files) -> RemoteSegment:
+        stored = bucket.manifest(self.path)
+        if stored is None or stored.version != self.version:  # the job may have waited for long
+            raise Conflict("the manifest was changed by another leader")
+        return upload.upload_segment(bucket, files, self.path, self.source)
+
+
+class DeleteTopic(Job, frozen=True):
+    writes = True
+    topic_folder: str
+    writer: Writer
+
+    def run(self, bucket: Bucket, files: Files) -> None:  # noqa: ARG002
+        bucket.claim(self.writer)
+        bucket.delete_topic(self.topic_folder)
+
+
+class LoadIndex(Job, frozen=True):
+    result = SegmentIndex
+    path: str
+    segment: RemoteSegment
+
+    def run(self, bucket: Bucket, files: Files) -> SegmentIndex:  # noqa: ARG002
+        return bucket.index(self.path, self.segment)
+
+
+class LoadProducers(Job, frozen=True):
+    result = bytes
+    path: str
+    segment: RemoteSegment
+
+    def run(self, bucket: Bucket, files: Files) -> bytes:  # noqa: ARG002
+        return bucket.get(f"{self.path}/{self.segment.name}", PRODUCERS, self.segment.key, None)
+
+
+class DownloadChunk(Job, frozen=True):
+    """`target` is the local file to write."""
+
+    result = ChunkFile
+    path: str
+    segment: RemoteSegment
+    chunk: Chunk
+    target: str
+
+    def run(self, bucket: Bucket, files: Files) -> ChunkFile:
+        content = bucket.get(f"{self.path}/{self.segment.name}", self.chunk.name, self.segment.key, self.chunk.crc32c)
+        return download.store_chunk(files, content, self.target)
+
+
+AnyJob = LoadManifest | CommitManifest | UploadSegment | DeleteTopic | LoadIndex | LoadProducers | DownloadChunk

@@ -1,0 +1,111 @@
+"""Decides what a tiered partition uploads and deletes, from its local log and its manifest. Reads batch headers."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from moldau.core.base.ids import uuid_text
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.remote.manifest import Manifest, RemoteSegment
+from moldau.core.log.remote.upload import LocalFile, SegmentSource
+from moldau.core.log.segments.batch_scan import BASE_OFFSET, LAST_OFFSET_DELTA, anchor_of
+from moldau.core.protocol.batch import HEADER, HEADER_SIZE, NO_TIMESTAMP
+
+
+def anchor_before(log: PartitionLog, end: int) -> int:
+    """Identifies the local batch that ends at `end`; 0 if there is none. Raises OSError, CorruptData."""
+    segment, position = log.position_of(end - 1)
+    if position >= segment.size:
+        return 0
+    content = log.files.pread(log.opened(segment).handle, HEADER_SIZE, position)
+    header = HEADER.unpack(content)
+    return anchor_of(content) if header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] + 1 == end else 0
+
+
+def epochs_agree(log: PartitionLog, manifest: Manifest, end: int) -> bool:
+    """Whether the record before `end` has the same leader epoch in both, as far as they know it."""
+    own, remote = log.leader_epochs.epoch_at(end - 1), manifest.epoch_at(end - 1)
+    return own == remote or min(own, remote) < 0
+
+
+def shared_offset(log: PartitionLog, manifest: Manifest) -> int | None:
+    """The end of the last remote segment that the log has reached; None if their records differ there.
+
+    Raises OSError, CorruptData.
+    """
+    reached = manifest.position_of(log.written_offset)
+    if not reached:
+        return min(manifest.start_offset, log.earliest_offset)
+    segment = manifest.segments[reached - 1]
+    if not epochs_agree(log, manifest, segment.end_offset):
+        return None
+    if segment.anchor and segment.end_offset > log.start_offset:
+        anchor = anchor_before(log, segment.end_offset)
+        if anchor != segment.anchor and (anchor or not log.config.conditional):  # deleted streams leave gaps
+            return None
+    return segment.end_offset
+
+
+def expired_offset(log: PartitionLog, manifest: Manifest, now_ms: int) -> int:
+    """The log start offset that `retention.ms` and `retention.bytes` ask for. Only uploaded segments expire."""
+    config, offset = log.config, log.earliest_offset
+    if "delete" not in config.cleanup_policy:
+        return offset
+    segments = manifest.segments[manifest.position_of(offset) :]
+    size = sum(segment.size for segment in segments)
+    size += sum(local.size for local in log.segments if local.base_offset >= manifest.end_offset)
+    for segment in segments:
+        size -= segment.size
+        newest = segment.uploaded_ms if segment.max_timestamp == NO_TIMESTAMP else segment.max_timestamp
+        is_expired = 0 <= config.retention_bytes <= size or 0 <= config.retention_ms < now_ms - newest
+        if not is_expired or segment.end_offset > log.committed_offset:
+            break
+        offset = segment.end_offset
+    return offset
+
+
+def next_upload(log: PartitionLog, manifest: Manifest, stable_offset: int) -> tuple[int, int] | None:
+    """The offsets to upload next: the rest of the first closed segment below the last stable offset."""
+    base = max(manifest.end_offset, log.earliest_offset)
+    end = next((segment.base_offset for segment in log.segments if segment.base_offset > base), None)
+    return None if end is None or end > stable_offset or log.config.remote_log_copy_disable else (base, end)
+
+
+def source_of(log: PartitionLog, name: str, offsets: tuple[int, int], chunk_bytes: int) -> SegmentSource:
+    first = log.segments[0].base_offset
+    snapshots = sorted(offset for offset in log.checkpoint.snapshot_offsets if first <= offset <= offsets[1])
+    files = [LocalFile(segment.base_offset, segment.size) for segment in log.segments]
+    return SegmentSource(name, uuid_text(log.topic_id), log.directory, *offsets, files, snapshots[::-1], chunk_bytes)
+
+
+def starting_at(manifest: Manifest, offset: int) -> Manifest:
+    """Without the segments and epochs that end at or before `offset`."""
+    if offset <= manifest.start_offset:
+        return manifest
+    current = manifest.epoch_at(offset)
+    epochs = tuple(entry for entry in manifest.epochs if entry[0] >= current)
+    segments = manifest.segments[manifest.position_of(offset) :]
+    return replace(manifest, start_offset=offset, segments=segments, epochs=epochs if segments else ())
+
+
+def with_segment(manifest: Manifest, segment: RemoteSegment, log: PartitionLog) -> Manifest:
+    """Append an uploaded segment, with the leader epochs of its records."""
+    latest = manifest.epochs[-1][0] if manifest.epochs else -1
+    epochs = [entry for entry in log.leader_epochs.entries if entry[0] > latest and entry[1] < segment.end_offset]
+    return replace(manifest, segments=(*manifest.segments, segment), epochs=(*manifest.epochs, *epochs))
+
+
+def forked(manifest: Manifest, log: PartitionLog) -> Manifest:
+    """Only the records that the log has deleted locally, after verifying them. The other objects are kept."""
+    end, is_shared = log.start_offset, epochs_agree(log, manifest, log.start_offset)
+    count = manifest.position_of(end) if is_shared else 0
+    segments, others = manifest.segments[:count], manifest.segments[count:]
+    if is_shared and others and max(others[0].base_offset, log.earliest_offset) < end:
+        segments += (replace(others[0], end_offset=end, anchor=0, producers_of=""),)
+    return replace(
+        manifest,
+        start_offset=manifest.start_offset if segments else log.earliest_offset,
+        epochs=tuple(entry for entry in manifest.epochs if entry[1] < end) if segments else (),
+        segments=segments,
+        kept=(*manifest.kept, *(segment.name for segment in others)),
+    )

@@ -1,0 +1,191 @@
+"""The remote part of a partition's log: the offsets from `earliest_offset` to before the local `start_offset`.
+
+Nothing here waits. A method raises NotCached while it lacks a download, and the callbacks in `waiters` say when to ask
+again. A failed download raises KafkaError. No failure lets a reader skip records.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from itertools import islice
+from typing import NamedTuple
+
+from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError
+from moldau.core.base.executors import do_nothing
+from moldau.core.log import timestamp_lookup
+from moldau.core.log.log_reader import LogReader
+from moldau.core.log.producer_state.transaction_index import AbortedTransaction
+from moldau.core.log.remote.chunk_cache import CachedChunk, ChunkCache
+from moldau.core.log.remote.download_cache import NotCached, read_error
+from moldau.core.log.remote.manifest import Chunk, Manifest, RemoteSegment, SegmentIndex
+from moldau.core.log.remote.object_store import DamagedObject
+from moldau.core.log.segments.log_segment import FileSlice
+from moldau.core.log.timestamp_lookup import TimestampAndOffset
+from moldau.core.protocol.batch import NO_TIMESTAMP
+
+logger = logging.getLogger(__name__)
+
+
+class RemoteSlice(NamedTuple):
+    """The caller releases `piece`. It is None if the first batch is too large."""
+
+    piece: FileSlice | None
+    aborted: list[AbortedTransaction]
+
+
+class _Place(NamedTuple):
+    segment: RemoteSegment
+    index_of_segment: SegmentIndex
+    chunk: Chunk
+
+    @property
+    def key(self) -> tuple[str, int]:
+        return self.segment.name, self.chunk.base_offset
+
+
+class RemoteLog:
+    """Its partition's task keeps `manifest`, `uploaded_offset` and the problems current."""
+
+    def __init__(self, log: LogReader, path: str, cache: ChunkCache) -> None:
+        self._log = log
+        self.path = path
+        self._cache = cache
+        self.manifest: Manifest | None = None  # until it is loaded
+        self.manifest_failure: BaseException | None = None  # why there is none to read with
+        self.size = 0  # of the remote segments, including those that are also local
+        self.uploaded_offset = 0  # the local records below it are known to be in the store
+        self.problem = ""  # why nothing is uploaded or deleted
+        self.read_problem = ""  # why the last download failed
+        self.waiters: dict[Callable[[], None], None] = {}  # each is called once
+        self.on_manifest_wanted: Callable[[], None] = do_nothing
+        self.on_offset_moved: Callable[[int], None] = do_nothing  # a follower needs the leader's local start offset
+        self._failed_below = 0
+
+    def set_manifest(self, manifest: Manifest) -> None:
+        self.manifest, self.manifest_failure = manifest, None
+        self.size = sum(segment.size for segment in manifest.segments)
+
+    def wake(self) -> None:
+        """Call the waiters. Also call it every second, because room in the cache notifies nobody."""
+        waiters, self.waiters = self.waiters, {}
+        for waiter in waiters:
+            waiter()
+        if self._failed_below <= self._log.earliest_offset:
+            self.read_problem = ""
+
+    # -- by offset
+
+    def read(self, offset: int, max_bytes: int, *, at_least_one: bool) -> RemoteSlice | None:
+        """As `LogReader.read`, within one chunk. None if the next record is local. Raises NotCached, KafkaError."""
+        for place in self._places(offset):
+            chunk, upto = self._cached(place), self._end_of(place)
+            offset = max(offset, chunk.start_offset)
+            try:
+                piece = chunk.read(offset, max_bytes, upto=upto, at_least_one=True)
+            except (OSError, CorruptData) as error:
+                raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, f"the cache cannot be read: {error}") from error
+            if isinstance(piece, FileSlice):
+                if piece.length > max_bytes and not at_least_one:
+                    piece.release()
+                    return RemoteSlice(None, [])
+                aborted = chunk.aborted_since(offset)
+                self._read_ahead(place, chunk, is_finished=piece.position + piece.length == chunk.size)
+                return RemoteSlice(piece, aborted)
+        return None
+
+    def chunk_at(self, offset: int) -> CachedChunk | None:
+        """The chunk with this offset, or the next one; None if that is local. Raises NotCached, KafkaError."""
+        return next((self._cached(place) for place in self._places(offset)), None)
+
+    def _read_ahead(self, place: _Place, chunk: CachedChunk, *, is_finished: bool) -> None:
+        """A single read of a chunk, as for a timestamp or a page of the console, downloads nothing more."""
+        cache = self._cache
+        chunk.reads += 1
+        if is_finished:
+            cache.chunks.unprotect(place.key)
+        if is_finished or chunk.reads > 1:
+            with suppress(NotCached, KafkaError):  # the reader gets a failure when it arrives there
+                for later in islice(self._places(self._end_of(place)), cache.read_ahead_chunks):
+                    if not cache.chunks.prefetch(later.key, later.chunk.size, self._download(later)):
+                        break
+
+    # -- by time
+
+    def offset_for_timestamp(self, timestamp: int) -> TimestampAndOffset | None:
+        """The first remote record that is not older than `timestamp`. Raises NotCached, KafkaError."""
+        earliest = self._log.earliest_offset
+        for place in self._places(earliest, timestamp):
+            chunk = self._cached(place)
+            try:
+                found = timestamp_lookup.find_by_timestamp(chunk, timestamp, self._end_of(place), earliest)
+            except (OSError, CorruptData) as error:
+                raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, f"the cache cannot be read: {error}") from error
+            if found is not None:
+                return found
+        return None
+
+    def max_timestamp(self) -> int:
+        """The largest timestamp of the segments with remote records. Raises NotCached, KafkaError."""
+        segments = self._segments(self._log.earliest_offset)
+        return max((segment.max_timestamp for segment in segments), default=NO_TIMESTAMP)
+
+    # -- finding and downloading
+
+    def _segments(self, offset: int) -> Iterator[RemoteSegment]:
+        """Those from `offset` to the local start offset. It raises where the manifest lacks one."""
+        manifest, local = self.manifest, self._log.start_offset
+        if offset >= local:
+            return
+        if manifest is None:
+            if isinstance(self.manifest_failure, DamagedObject):
+                raise read_error(self.manifest_failure)
+            self.on_manifest_wanted()
+            raise NotCached
+        for position in range(manifest.position_of(offset), len(manifest.segments)):
+            segment = manifest.segments[position]
+            if segment.base_offset > offset:
+                local = segment.base_offset
+                break
+            yield segment
+            offset = segment.end_offset
+            if offset >= local:
+                return
+        raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"{self.path}: no manifest lists offsets {offset} to {local - 1}")
+
+    def _places(self, offset: int, timestamp: int = NO_TIMESTAMP) -> Iterator[_Place]:
+        """The chunks from `offset` to the local start offset, except those with only older records."""
+        for segment in self._segments(offset):
+            if segment.max_timestamp < timestamp:
+                continue
+            index = self._cache.index(self.path, segment, self._notifier(segment))
+            for chunk in index.chunks[index.position_of(offset) :]:
+                if chunk.base_offset >= min(segment.end_offset, self._log.start_offset):
+                    break
+                if chunk.max_timestamp >= timestamp:
+                    yield _Place(segment, index, chunk)
+
+    def _end_of(self, place: _Place) -> int:
+        """After a takeover, a chunk may continue with records that are not this log's."""
+        return min(place.chunk.end_offset, place.segment.end_offset, self._log.start_offset)
+
+    def _cached(self, place: _Place) -> CachedChunk:
+        return self._cache.chunks.get(place.key, place.chunk.size, self._download(place))
+
+    def _download(self, place: _Place) -> Callable[..., None]:
+        return self._cache.chunk_download(self.path, *place, self._notifier(place.segment))
+
+    def _notifier(self, segment: RemoteSegment) -> Callable[[BaseException | None], None]:
+        def notify(failure: BaseException | None) -> None:
+            if failure is not None and segment.end_offset > self._log.earliest_offset:
+                problem = f"offsets {segment.base_offset} to {segment.end_offset - 1} cannot be read: {failure}"
+                if not self.read_problem:
+                    logger.error("%s: %s", self._log.directory, problem)
+                self.read_problem, self._failed_below = problem, segment.end_offset
+                self.on_manifest_wanted()  # the segment may have expired, or have another key
+            elif failure is None and segment.end_offset == self._failed_below:
+                self.read_problem = ""
+            self.wake()
+
+        return notify

@@ -1,0 +1,139 @@
+"""Which topics may be tiered, and which of their folders in the bucket are to be deleted. Pure.
+
+Objects are deleted only on the evidence of a deletion, never because the metadata lacks their topic: it may be a
+backup's. Replaying the deletion of a tiered topic, or the end of its tiering, adds its folder to DELETIONS.
+The active controller removes it when the objects are gone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.ids import uuid_text
+from moldau.core.base.options import parse
+from moldau.core.log.config import RESTORE_EPOCH, RESTORE_ID, LogConfig
+from moldau.core.log.remote.config import ENABLE as SYSTEM_ENABLE
+from moldau.core.metadata.features import REMOTE_STORAGE_VERSION
+from moldau.core.metadata.image.metadata_delta import MetadataDelta
+from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
+from moldau.core.metadata.topics.placement_constraints import is_moldau_broker
+from moldau.core.metadata.topics.topic_names import INTERNAL_TOPICS
+from moldau.core.protocol.stored.metadata import ConfigRecord
+
+ENABLE = "remote.storage.enable"
+REMOTE_RESOURCE = 125  # like `TENANT_RESOURCE`, a type that Apache Kafka does not use; no request can name it
+DELETIONS = (REMOTE_RESOURCE, "deletions")  # the keys are folders
+RESTORED = (REMOTE_RESOURCE, "restored")  # see `server/remote/ownership.py`
+NAMED = 5
+
+
+def is_tiered(settings: Mapping[str, str]) -> bool:
+    return settings.get(ENABLE, "").strip().lower() == "true"
+
+
+def tiered_topics(image: MetadataImage) -> list[str]:
+    return [name for (kind, name), own in image.configs.items() if kind == ResourceType.TOPIC and is_tiered(own)]
+
+
+def topic_folder(name: str, topic_id: bytes, settings: Mapping[str, str]) -> str:
+    """TOPIC/ID. A restored topic continues in the folder of the original."""
+    return f"{name}/{settings.get(RESTORE_ID, '').strip() or uuid_text(topic_id)}"
+
+
+def creation_problem(
+    image: MetadataImage, name: str, settings: Mapping[str, str], defaults: LogConfig | None
+) -> str | None:
+    """Why a topic cannot be created with these valid settings, or None."""
+    if not is_tiered(settings):
+        return f"{RESTORE_ID} needs {ENABLE}=true" if settings.keys() & {RESTORE_ID, RESTORE_EPOCH} else None
+    if RESTORE_ID in settings and topic_folder(name, b"", settings) in image.config(*DELETIONS):
+        return "That topic was deleted, and so are its remote segments."
+    return _cluster_problem(image) or _topic_problem(name, parse(LogConfig, settings, defaults))
+
+
+def change_problem(image: MetadataImage, name: str, after: Mapping[str, str], defaults: LogConfig | None) -> str | None:
+    """Why an existing topic cannot get these valid settings, or None."""
+    before = image.config(ResourceType.TOPIC, name)
+    if any(before.get(key) != after.get(key) for key in (RESTORE_ID, RESTORE_EPOCH)):
+        return f"{RESTORE_ID} and {RESTORE_EPOCH} are set when a topic is restored, and cannot be changed."
+    if not is_tiered(after):
+        if is_tiered(before) and not parse(LogConfig, after).remote_log_delete_on_disable:
+            return (
+                f"Without {ENABLE}, the topic loses its remote records. To delete them, also set "
+                "remote.log.delete.on.disable=true. To keep them and only stop uploading, set "
+                "remote.log.copy.disable=true instead."
+            )
+        return None
+    if not is_tiered(before):
+        if topic_folder(name, image.topics_by_name[name].id, after) in image.config(*DELETIONS):
+            return (
+                "Its earlier remote segments are still being deleted: try again after moldau.remote.storage.purge.ms."
+            )
+        if problem := _cluster_problem(image):
+            return problem
+    return _topic_problem(name, parse(LogConfig, after, defaults))
+
+
+def _cluster_problem(image: MetadataImage) -> str | None:
+    """Stopped brokers count, because they can return."""
+    lacking = [broker for _, broker in sorted(image.brokers.items()) if REMOTE_STORAGE_VERSION not in broker.features]
+    if foreign := [str(broker.id) for broker in lacking if not is_moldau_broker(broker)]:
+        return (
+            f"Tiered storage needs Moldau on every node, but broker {', '.join(foreign[:NAMED])} is Apache Kafka's, "
+            "which keeps remote segments in another format. Finish the migration first (docs/migration.md)."
+        )
+    if len(lacking) == len(image.brokers):  # Kafka's message
+        return (
+            "Tiered Storage functionality is disabled in the broker. "
+            "Topic cannot be configured with remote log storage."
+        )
+    if lacking:
+        ids = ", ".join(str(broker.id) for broker in lacking[:NAMED])
+        return f"Tiered storage needs {SYSTEM_ENABLE}=true on every node: restart broker {ids} with it."
+    return None
+
+
+def _topic_problem(name: str, config: LogConfig) -> str | None:
+    if name in INTERNAL_TOPICS:
+        return "An internal topic cannot be tiered, because its coordinator reads it at every start."
+    if "compact" in config.cleanup_policy:
+        return (
+            "A compacted topic cannot be tiered, because remote segments are never rewritten: "
+            "set cleanup.policy=delete, or leave out remote.storage.enable."
+        )
+    limits = {
+        "bytes": (config.local_retention_bytes, config.retention_bytes),
+        "ms": (config.local_retention_ms, config.retention_ms),
+    }
+    for unit, (local, total) in limits.items():
+        if total >= 0 and (local == -1 or local > total):
+            return f"local.retention.{unit}={local} must not exceed retention.{unit}={total}, which includes it."
+        if config.remote_log_copy_disable and local not in (-2, total):
+            return (
+                f"With remote.log.copy.disable=true, new records exist only locally: set local.retention.{unit} to -2 "
+                f"or to the value of retention.{unit}."
+            )
+    return None
+
+
+def broker_problem(image: MetadataImage, features: Collection[str]) -> Refusal | None:
+    """Why a node with these features cannot run in the cluster: it would take the local part for the whole log."""
+    topics = [] if REMOTE_STORAGE_VERSION in features else sorted(tiered_topics(image))
+    if not topics:
+        return None
+    text = (
+        f"The cluster has tiered topics ({', '.join(topics[:NAMED])}), so every broker needs {SYSTEM_ENABLE}=true and "
+        "a Moldau release with tiered storage."
+    )
+    return Refusal(ErrorCode.UNSUPPORTED_VERSION, text)
+
+
+def note_deletion(draft: MetadataDelta, name: str, topic_id: bytes, settings: Mapping[str, str]) -> None:
+    """Replay: the objects of a topic with these settings are no longer needed."""
+    if is_tiered(settings):
+        draft.configs[DELETIONS] = {**(draft.configs.get(DELETIONS) or {}), topic_folder(name, topic_id, settings): ""}
+
+
+def remote_record(resource: tuple[int, str], key: str, value: str | None) -> ConfigRecord:
+    return ConfigRecord(resource_type=resource[0], resource_name=resource[1], name=key, value=value)

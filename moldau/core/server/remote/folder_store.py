@@ -1,0 +1,87 @@
+"""An object store in a folder, which several machines may share. It needs working POSIX locks, as NFS 4 has."""
+
+from __future__ import annotations
+
+import fcntl
+import hashlib
+import os
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+from moldau.core.base.files import OsFiles, opened_directory, writing
+from moldau.core.log.remote.object_store import Conflict, RemoteError, StoredObject
+
+LOCK_SUFFIX = ".lock"
+
+
+class FolderStore:
+    """obstore's store for folders neither syncs nor writes conditionally."""
+
+    def __init__(self, root: str) -> None:
+        self._root = root.rstrip("/")
+        self._files = OsFiles()
+
+    def get(self, key: str) -> StoredObject | None:
+        with self._request("read", key) as path:
+            try:
+                content = self._files.read_file(path)
+            except FileNotFoundError:
+                return None
+        return StoredObject(content, _version(content) if key.endswith(".json") else "")
+
+    def put(self, key: str, content: bytes) -> None:
+        with self._request("write", key) as path:
+            self._make_folder(os.path.dirname(path))
+            self._files.write_file(path, content)
+            with writing(self._files, path) as handle:
+                self._files.drop_cached(handle)  # so that the comparison sees the disk
+                is_equal = self._files.pread(handle, len(content) + 1, 0) == content
+                self._files.drop_cached(handle)
+        if not is_equal:
+            raise RemoteError(f"{path} differs from what was written")
+
+    def replace(self, key: str, content: bytes, version: str | None) -> str:
+        with self._request("write", key) as path:
+            if version is None:
+                self._make_folder(os.path.dirname(path))
+            elif not os.path.exists(path):
+                raise Conflict(f"{path} was deleted")
+            with writing(self._files, path + LOCK_SUFFIX) as lock:
+                fcntl.flock(lock, fcntl.LOCK_EX)
+                stored = self.get(key)
+                if (None if stored is None else stored.version) != version:
+                    raise Conflict(f"{path} was changed at the same time")
+                self._files.write_file(path, content)
+        return _version(content)
+
+    def folders(self, path: str) -> list[str]:
+        with self._request("list", path) as folder, suppress(FileNotFoundError), os.scandir(folder) as entries:
+            return [entry.name for entry in entries if entry.is_dir()]
+        return []
+
+    def delete_folder(self, path: str) -> None:
+        with self._request("delete", path) as folder:
+            if os.path.exists(folder):
+                shutil.rmtree(folder)
+            with suppress(OSError):  # only the folder of a topic's name can be empty now
+                os.rmdir(os.path.dirname(folder))
+
+    def _make_folder(self, path: str) -> None:
+        if not os.path.isdir(path):
+            self._make_folder(parent := os.path.dirname(path))
+            os.makedirs(path, exist_ok=True)
+            with opened_directory(parent) as handle:
+                os.fsync(handle)
+
+    @contextmanager
+    def _request(self, verb: str, key: str) -> Iterator[str]:
+        path = f"{self._root}/{key}"
+        try:
+            yield path
+        except OSError as error:
+            raise RemoteError(f"cannot {verb} {path}: {error.strerror or error}") from None
+
+
+def _version(content: bytes) -> str:
+    return hashlib.sha256(content).hexdigest()

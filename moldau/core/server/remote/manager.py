@@ -1,0 +1,152 @@
+"""Runs a task for each tiered replica of this broker, and the deletion of topics on the active controller."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING
+
+from moldau.core.base.errors import ConfigError
+from moldau.core.log.config import RESTORE_EPOCH, RESTORE_ID
+from moldau.core.log.file_names import REMOTE_CACHE_DIRECTORY
+from moldau.core.log.remote.chunk_cache import ChunkCache
+from moldau.core.log.remote.config import TAKEOVER, RemoteConfig
+from moldau.core.log.remote.manifest import Manifest, partition_path
+from moldau.core.metadata.configs.remote_topics import tiered_topics, topic_folder
+from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType, TopicImage
+from moldau.core.server.remote.open_bucket import check_remote_storage
+from moldau.core.server.remote.ownership import Ownership
+from moldau.core.server.remote.partition_task import PartitionTask, TaskContext
+from moldau.core.server.remote.topic_purge import TopicPurge
+
+if TYPE_CHECKING:
+    from moldau.core.metadata.controller.quorum_controller import QuorumController
+    from moldau.core.replication.replica_manager import ReplicaManager
+    from moldau.core.server.node.environment import NodeEnvironment
+
+SCAN_MS = 1000
+SCAN_SLICE = 500  # tasks per tick
+LOADS_MAX = 4  # manifests at once, so that readers do not wait behind thousands of them after a start
+
+
+class RemoteLogManager:
+    def __init__(self, env: NodeEnvironment, controller: QuorumController, replicas: ReplicaManager) -> None:
+        """Raises ConfigError, OSError."""
+        config, directories = env.configs.remote, replicas.directories
+        if config.takeover:
+            raise ConfigError(f"{TAKEOVER} can only be set with `moldau cluster alter --default`")
+        check_remote_storage(config)
+        self._env = env
+        self._controller = controller
+        self._replicas = replicas
+        self._runner = env.remote_jobs(config)
+        self.ownership = Ownership(controller, env.files, directories.metadata.path)
+        self.purge = TopicPurge(controller, self._runner.run, self.ownership)
+        home = f"{(directories.online or [directories.metadata])[0].path}/{REMOTE_CACHE_DIRECTORY}"
+        if config.cache_directory:  # the folder is emptied, so it must be this node's own
+            home = f"{config.cache_directory}/{REMOTE_CACHE_DIRECTORY}-{replicas.node_id}"
+        self.cache = ChunkCache(env.files, env.clock, self._runner.run, env.worker("remote-cache"), home, config)
+        self.context = TaskContext(
+            config,
+            env.clock,
+            env.random,
+            self._runner.run,
+            self.cache,
+            replicas,
+            lambda: self.ownership.writer,
+            self._describe,
+            self._start_rounds,
+        )
+        self.tasks: dict[tuple[bytes, int], PartitionTask] = {}
+        self._image = MetadataImage()
+        self._topics: list[str] = []
+        self._unchecked: list[tuple[bytes, int]] = []
+        self._due: deque[PartitionTask] = deque()
+        self._queued: set[PartitionTask] = set()
+        self._loading: set[PartitionTask] = set()
+        self._scan_ms = 0
+        self._is_running = False
+        replicas.on_log_replaced = self._log_replaced
+
+    def start(self) -> None:
+        """Begin to use the store, once it is known whether the node was restored."""
+        self._is_running = True
+
+    def reconfigure(self, config: RemoteConfig) -> None:
+        self.context.config = config
+        self.cache.read_ahead_chunks = config.read_ahead_chunks
+        self._runner.reconfigure(config)
+
+    def close(self) -> None:
+        self._is_running = False
+        for task in self.tasks.values():
+            task.close()
+        self.tasks.clear()
+        self._runner.close()
+        self.cache.close()
+
+    def image_changed(self, image: MetadataImage) -> None:
+        """Call it after the replicas have been updated, and before a request is handled."""
+        before, self._image = self._image, image
+        known = set(self._topics)
+        if image.configs is not before.configs:
+            self._topics = tiered_topics(image)
+        for name in self._topics:
+            topic = image.topics_by_name.get(name)
+            if topic is not None and (name not in known or before.topics_by_id.get(topic.id) is not topic):
+                for index in range(len(topic.partitions)):
+                    self._update(topic, index)
+
+    def _log_replaced(self, topic_id: bytes, index: int) -> None:
+        if (topic := self._image.topics_by_id.get(topic_id)) is not None:
+            self._update(topic, index)
+
+    def _update(self, topic: TopicImage, index: int) -> None:
+        task = self.tasks.get((topic.id, index))
+        if task is not None and task.is_current:
+            return
+        if task is not None:
+            self.tasks.pop((topic.id, index)).close()
+        replica = self._replicas.replica_by_name_or_id(topic.id, index)
+        if replica is not None and replica.log.config.remote_storage_enable and not replica.log.offline:
+            folder = topic_folder(topic.name, topic.id, self._image.config(ResourceType.TOPIC, topic.name))
+            task = self.tasks[topic.id, index] = PartitionTask(self.context, replica, partition_path(folder, index))
+            if task.is_urgent:
+                self._queue(task)
+
+    def _describe(self, name: str) -> Manifest:
+        configs = self._image.config(ResourceType.TOPIC, name)
+        kept = {key: value for key, value in sorted(configs.items()) if key not in (RESTORE_ID, RESTORE_EPOCH)}
+        return Manifest(name, len(self._image.topics_by_name[name].partitions), kept)
+
+    def tick(self, now_ms: int) -> None:
+        if not self._is_running:
+            return
+        config = self.context.config
+        if not self._unchecked and now_ms >= self._scan_ms:
+            self._scan_ms = now_ms + min(SCAN_MS, config.task_interval_ms)
+            self._unchecked = list(self.tasks)
+            self.ownership.publish()
+            self.purge.tick(now_ms, config)
+        keys, self._unchecked = self._unchecked[:SCAN_SLICE], self._unchecked[SCAN_SLICE:]
+        for key in keys:
+            if (topic := self._image.topics_by_id.get(key[0])) is not None:
+                self._update(topic, key[1])
+            elif key in self.tasks:
+                self.tasks.pop(key).close()
+            if (task := self.tasks.get(key)) is not None and task.check(now_ms):
+                self._queue(task)
+        self._start_rounds()
+
+    def _queue(self, task: PartitionTask) -> None:
+        if task not in self._queued:
+            self._queued.add(task)
+            (self._due.appendleft if task.is_urgent else self._due.append)(task)
+
+    def _start_rounds(self) -> None:
+        self._loading = {task for task in self._loading if task.is_loading}
+        while self._is_running and self._due and len(self._loading) < LOADS_MAX:
+            task = self._due.popleft()
+            self._queued.remove(task)
+            task.start()
+            if task.is_loading:
+                self._loading.add(task)

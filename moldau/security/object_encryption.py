@@ -1,0 +1,71 @@
+"""Encrypts the objects of tiered storage with AES-256-GCM. Only the broker's child processes import this module.
+
+Each segment has a random data key, which is stored encrypted with a master key. So rotation rewrites no object.
+
+    object         nonce (12 bytes) | ciphertext | tag (16 bytes)        associated data: the object's name
+    wrapped key    NAME:base64(nonce | encrypted data key | tag)         associated data: NAME, of the master key
+"""
+
+from __future__ import annotations
+
+import os
+from base64 import b64decode, b64encode
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+KEY_BYTES = 32
+NONCE_BYTES = 12
+
+
+class ObjectCipher:
+    def __init__(self, key: bytes) -> None:
+        self._aes = AESGCM(key)
+
+    def encrypt(self, name: str, content: bytes) -> bytes:
+        nonce = os.urandom(NONCE_BYTES)
+        return nonce + self._aes.encrypt(nonce, content, name.encode())
+
+    def decrypt(self, name: str, content: bytes) -> bytes:
+        """Raises ValueError."""
+        try:
+            return self._aes.decrypt(content[:NONCE_BYTES], memoryview(content)[NONCE_BYTES:], name.encode())
+        except InvalidTag:
+            raise ValueError(f"the key {name} is not the one that was used") from None
+
+
+class MasterKeys:
+    """`load` returns the keys by name, the current one first."""
+
+    def __init__(self, load: Callable[[], Mapping[str, bytes]]) -> None:
+        self._load = load
+
+    def new_key(self) -> str:
+        return _wrap(self._load(), os.urandom(KEY_BYTES))
+
+    def cipher(self, wrapped: str) -> ObjectCipher:
+        """Raises ValueError if the master key is unknown or wrong."""
+        return ObjectCipher(_unwrap(self._load(), wrapped))
+
+    def rewrap(self, wrapped: list[str]) -> list[str]:
+        """Wrap data keys with the current master key. Empty ones and those that cannot be unwrapped stay."""
+        keys, result = self._load(), list(wrapped)
+        for position, key in enumerate(wrapped):
+            if key and key.partition(":")[0] != next(iter(keys)):
+                with suppress(ValueError):
+                    result[position] = _wrap(keys, _unwrap(keys, key))
+        return result
+
+
+def _wrap(keys: Mapping[str, bytes], data_key: bytes) -> str:
+    name = next(iter(keys))
+    return f"{name}:{b64encode(ObjectCipher(keys[name]).encrypt(name, data_key)).decode()}"
+
+
+def _unwrap(keys: Mapping[str, bytes], wrapped: str) -> bytes:
+    name, _, text = wrapped.partition(":")
+    if name not in keys:
+        raise ValueError(f"this node has no key {name}")
+    return ObjectCipher(keys[name]).decrypt(name, b64decode(text))

@@ -1,0 +1,236 @@
+"""Tiered storage in a folder, with one real broker and real clients."""
+
+import base64
+import shutil
+
+import pytest
+from confluent_kafka import KafkaException
+
+from moldau.cli.common.errors import Exit
+from moldau.cli.main import run
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.process import StartFailed
+from tests.support.cli.commands import Commands
+from tests.support.clients.group_members import wait_until
+from tests.support.wire.topic_admin import make_topic
+from tests.support.workloads.tiered_topic import (
+    EARLIEST,
+    FIRST_MS,
+    LATEST_TIERED,
+    MAX_TIMESTAMP,
+    PATIENCE_S,
+    TIERED,
+    TieredTopic,
+    objects,
+    tiered_settings,
+    value_of,
+)
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def folder(tmp_path):
+    return tmp_path / "archive"
+
+
+@pytest.fixture
+def broker(tmp_path, folder):
+    with MoldauBroker(tmp_path / "node", tiered_settings(folder)) as running:
+        yield running
+
+
+@pytest.fixture
+def topic(broker):
+    make_topic(broker.bootstrap, "logs", configs=TIERED)
+    return TieredTopic(broker.bootstrap)
+
+
+@pytest.fixture
+def moldau(broker, capsys):
+    return Commands(broker.bootstrap, capsys)
+
+
+def wait_for_log(broker, text):
+    wait_until(f"the log says {text}", lambda: text in broker.log_tail(200), PATIENCE_S)
+
+
+def takeover_setting(broker):
+    wait_for_log(broker, "moldau.remote.storage.takeover=")
+    return broker.log_tail(200).rpartition("--set ")[2].partition("`")[0]
+
+
+def test_records_are_read_by_offset_and_time_after_a_kill(broker, topic):
+    topic.write(range(500))
+    topic.wait_remote(500)
+    broker.kill()
+    broker.start()
+    topic.write(range(500, 510))
+    assert topic.read() == list(range(510))
+    assert topic.read(333, **{"fetch.message.max.bytes": 600, "fetch.wait.max.ms": 0}) == list(range(333, 510))
+    assert [topic.offset(FIRST_MS + number) for number in (0, 17, 499, 505, 510)] == [0, 17, 499, 505, -1]
+    topic.wait_remote(510)
+    assert [topic.offset(special) for special in (EARLIEST, LATEST_TIERED, MAX_TIMESTAMP)] == [0, 509, 509]
+
+
+def test_aborted_records_stay_hidden_and_open_transactions_stay_local(topic):
+    long, short = (topic.producer(**{"transactional.id": name}) for name in ("long", "short"))
+    for producer in (long, short):
+        producer.init_transactions(PATIENCE_S)
+    topic.write(range(100))
+    long.begin_transaction()
+    committed = list(range(100))
+    for first in range(100, 700, 100):
+        topic.write(range(first, first + 10), long)
+        short.begin_transaction()
+        topic.write(numbers := range(first + 10, first + 100), short)
+        committed += numbers if first % 200 else ()
+        (short.commit_transaction if first % 200 else short.abort_transaction)(PATIENCE_S)
+    topic.wait_remote(1)
+    assert topic.offset(LATEST_TIERED) < 100
+    long.abort_transaction(PATIENCE_S)
+    topic.wait_remote(700)
+    assert topic.read() == committed
+    assert topic.read(250, **{"fetch.message.max.bytes": 600}) == [number for number in committed if number > 300]
+    assert topic.read(**{"isolation.level": "read_uncommitted"}) == list(range(700))
+
+
+def test_trimming_retention_and_deletion_remove_objects(broker, topic, folder, moldau):
+    topic.write(range(600))
+    topic.wait_remote(600)
+    count = len(objects(folder))
+    moldau("topic trim logs --before 301 --yes")
+    broker.kill()
+    broker.start()
+    assert topic.read() == list(range(301, 600))
+    wait_until("half of the objects are gone", lambda: len(objects(folder)) < 0.7 * count)
+    moldau("topic alter logs --set retention.bytes=10000")
+    wait_until("older records expire", lambda: topic.offset(EARLIEST) > 440)
+    assert 70 <= len(topic.read()) < 160
+    moldau("topic delete logs --yes")
+    wait_until("nothing is left", lambda: not objects(folder))
+
+
+def test_tiering_ends_only_with_the_deletion_of_its_records(topic, folder, moldau):
+    topic.write(range(100))
+    topic.wait_remote(100)
+    assert "delete.on.disable" in moldau("topic alter logs --set remote.storage.enable=false", Exit.ERROR)
+    moldau("topic alter logs --set remote.storage.enable=false --set remote.log.delete.on.disable=true")
+    topic.write(range(100, 200))
+    assert topic.read() == list(range(100, 200))
+    wait_until("nothing is left", lambda: not objects(folder))
+    enable = f"topic alter logs --set remote.storage.enable=true -b {topic.bootstrap}".split()
+    wait_until("it can be enabled again", lambda: run(enable) == Exit.OK)
+    topic.wait_remote(200)
+    assert topic.read() == list(range(100, 200))
+
+
+@pytest.mark.parametrize("victim", ["0000.log", "index.json", "manifest.json"])
+@pytest.mark.parametrize("damage", ["missing", "changed"])
+def test_a_damaged_object_is_an_error_for_its_reader(broker, topic, folder, victim, damage):
+    topic.write(range(200))
+    topic.wait_remote(200)
+    broker.stop()
+    path = min(path for path in objects(folder) if path.name.endswith(victim))
+    content = path.read_bytes()
+    path.unlink() if damage == "missing" else path.write_bytes(content.replace(b"1", b"2"))
+    broker.start()
+    with pytest.raises(KafkaException, match="INVALID_MSG"):
+        topic.read(0)
+    path.write_bytes(content)
+    broker.restart()
+    assert topic.read() == list(range(200))
+
+
+def test_nothing_is_deleted_while_the_store_is_down(broker, topic, folder):
+    topic.write(range(100))
+    topic.wait_remote(100)
+    away = folder.rename(folder.with_name("away"))
+    folder.write_text("not a folder")
+    broker.restart()
+    topic.write(range(100, 300))
+    wait_for_log(broker, "nothing is uploaded or deleted")
+    assert (topic.offset(EARLIEST), topic.read(100)) == (0, list(range(100, 300)))
+    folder.unlink()
+    away.rename(folder)
+    topic.wait_remote(300)
+    assert topic.read() == list(range(300))
+
+
+def test_a_broker_without_tiered_storage_does_not_serve_a_part_of_a_topic(broker, topic):
+    broker.stop()
+    broker.configs["remote.log.storage.system.enable"] = "false"
+    with pytest.raises(StartFailed, match=r"has tiered topics \(logs\)"):
+        broker.start()
+    broker.configs["remote.log.storage.system.enable"] = "true"
+    broker.start()
+
+
+def test_a_lost_partition_continues_after_its_remote_records(broker, topic):
+    topic.write(range(200))
+    topic.wait_remote(200)
+    broker.stop()
+    shutil.rmtree(broker.data_dir / "logs-0")
+    broker.start()
+    topic.write(range(200, 300))
+    topic.wait_remote(300)
+    assert topic.read() == list(range(300))
+
+
+def test_a_second_cluster_does_not_write_to_the_prefix(tmp_path, broker, topic, folder):
+    topic.write(range(100))
+    topic.wait_remote(100)
+    before = sorted(objects(folder))
+    with MoldauBroker(tmp_path / "other", tiered_settings(folder)) as other:
+        make_topic(other.bootstrap, "logs", configs=TIERED)
+        TieredTopic(other.bootstrap).write(range(100))
+        wait_for_log(other, "the prefix belongs to cluster")
+    assert sorted(objects(folder)) == before
+
+
+def test_a_restored_cluster_keeps_newer_objects_even_after_a_takeover(tmp_path, broker, topic, folder, moldau):
+    topic.write(range(100))
+    topic.wait_remote(100)
+    assert run(["backup", str(tmp_path / "backup"), "--data-dir", str(broker.data_dir)]) == Exit.OK
+    topic.write(range(100, 300))
+    topic.wait_remote(300)
+    broker.stop()
+    before = {path: path.read_bytes() for path in objects(folder)}
+    shutil.rmtree(broker.data_dir)
+    assert run(["restore", str(tmp_path / "backup"), "--data-dir", str(broker.data_dir)]) == Exit.OK
+    broker.start()
+    broker.restart()
+    topic.write(range(1000, 1300))
+    wait_for_log(broker, "restored from a backup")
+    assert topic.read() == [*range(100), *range(1000, 1300)]
+    assert {path: path.read_bytes() for path in objects(folder)} == before
+    moldau(f"cluster alter --default --set {takeover_setting(broker)}")
+    topic.wait_remote(400)
+    assert topic.read() == [*range(100), *range(1000, 1300)]
+    assert all(path.read_bytes() == content for path, content in before.items() if path.name != "manifest.json")
+
+
+def test_objects_are_encrypted_and_an_old_key_can_be_retired(tmp_path, folder):
+    old, new = (f"{name}:{base64.b64encode(name.encode() * 32).decode()}\n" for name in "ab")
+    (keys := tmp_path / "keys").write_text(old)
+    settings = {**tiered_settings(folder), "moldau.remote.storage.key.file": str(keys)}
+    with MoldauBroker(tmp_path / "node", settings) as broker:
+        make_topic(broker.bootstrap, "logs", configs=TIERED)
+        topic = TieredTopic(broker.bootstrap)
+        topic.write(range(100))
+        topic.wait_remote(100)
+        assert not any(value_of(7) in path.read_bytes() for path in objects(folder))
+        keys.write_text(new)
+        with pytest.raises(KafkaException, match="INVALID_MSG"):
+            topic.read()
+        wait_for_log(broker, "this node has no key a")
+        keys.write_text(new + old)
+        topic.write(range(100, 200))
+        topic.wait_remote(200)
+        keys.write_text(new)
+        broker.restart()
+        assert topic.read() == list(range(200))
+        broker.stop()
+        del broker.configs["moldau.remote.storage.key.file"]
+        broker.start()
+        wait_for_log(broker, "this node has no keys")
