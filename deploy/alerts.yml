@@ -157,6 +157,42 @@ groups:
           summary: "{{ $value }} moves of the balancer of {{ $labels.job }} make no progress"
           action: "`moldau cluster balancer` names them. Check their brokers, or raise moldau.balancer.throttle.bytes.per.second."
 
+  - name: moldau-tiered-storage
+    rules:
+      - alert: MoldauRemoteStorageBlocked
+        expr: moldau_remote_blocked_partitions > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uploads and deletes nothing for {{ $value }} tiered partitions, so its disk fills"
+          action: "`moldau cluster health` shows the reason and the next step."
+      - alert: MoldauRemoteUploadsLag
+        # A busy broker always has a segment waiting, so the backlog must also grow.
+        expr: >-
+          min_over_time(kafka_server_brokertopicmetrics_remotecopylagsegments{topic=""}[15m])
+          > max_over_time(kafka_server_brokertopicmetrics_remotecopylagsegments{topic=""}[15m] offset 30m)
+          unless on (job, instance) moldau_remote_blocked_partitions > 0
+        for: 45m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} segments of {{ $labels.instance }} wait for their upload, and their number has grown for an hour"
+          action: "Check remote.log.manager.copy.max.bytes.per.second, and look for an open transaction: `moldau txn list`."
+      - alert: MoldauRemoteRecordsUnreadable
+        expr: moldau_remote_unreadable_partitions > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot read remote records of {{ $value }} partitions"
+          action: "`moldau cluster health` shows the reason. `moldau remote verify` checks every object."
+      - alert: MoldauRemotePurgeBlocked
+        # `max_over_time` bridges an election.
+        expr: max by (job) (max_over_time(moldau_remote_purge_blocked[5m])) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} cannot delete the objects of a deleted topic"
+          action: "`moldau cluster health` and the active controller's log show the reason."
+
   - name: moldau-certificates
     rules:
       - alert: MoldauCertificateEndsSoon

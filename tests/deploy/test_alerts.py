@@ -24,6 +24,7 @@ RULES = {rule["alert"]: rule for rule in EVERY if "alert" in rule}
 OTHERS = {"up", "moldau:consumergroup_lag:sum", "moldau_connect_restarts", "moldau_streams_dropped_records"}
 OTHERS |= {"moldau_connect_task_gauge"}
 UNWATCHED = "MoldauNothingScraped"  # has a test of its own: it is about series that are not there
+UPLOAD_LAG = "kafka_server_brokertopicmetrics_remotecopylagsegments"
 DAY_S = 86400
 GB = 1_000_000_000
 
@@ -121,6 +122,25 @@ CASES: dict[str, Case] = {
     "MoldauUncleanElection": Case(
         *(70, {"kafka_controller_controllerstats_uncleanleaderelections_total": "_x65 1x10"}),
         {"long ago": {"kafka_controller_controllerstats_uncleanleaderelections_total": "1x80"}},
+    ),
+    "MoldauRemoteStorageBlocked": Case(
+        *(100, {"moldau_remote_blocked_partitions": "0 3x100", UPLOAD_LAG: "0+1x100"}),
+        {"a short outage": {"moldau_remote_blocked_partitions": "0x95 3x5"}},
+    ),
+    "MoldauRemoteUploadsLag": Case(
+        *(100, {UPLOAD_LAG: "0+1x100", "moldau_remote_blocked_partitions": "0x100"}),
+        {
+            "a steady backlog": {UPLOAD_LAG: "5x100"},
+            "a large topic was just tiered": {UPLOAD_LAG: "0x45 900-1x55"},
+        },
+    ),
+    "MoldauRemoteRecordsUnreadable": Case(
+        *(7, {"moldau_remote_unreadable_partitions": "0 1x9"}),
+        {"a retry succeeded": {"moldau_remote_unreadable_partitions": "0x5 1 1 0"}},
+    ),
+    "MoldauRemotePurgeBlocked": Case(
+        *(70, {"moldau_remote_purge_blocked": "1x30 0 1x40"}),
+        {"a short outage": {"moldau_remote_purge_blocked": "0x50 1x20"}},
     ),
     "MoldauBalancerPaused": Case(
         *(250, {'moldau_balancer_state{state="paused"}': "1x100 0 1x150"}),

@@ -248,6 +248,7 @@ class BrokerServer:
         self.handling = RequestHandling(
             self.env, self.live, self.controller, self.member, self.replicas, self.coordinators, stored
         )
+        self.handling.services.remote = self.remote
         self.listeners = Listeners(self.env, self.live.current, self.handling.services, self.handling.table)
         self.listeners.monitoring.watch_cleaner(self.storage.cleaner.stats)
         if CONTROLLER in self.configs.broker.process_roles:

@@ -340,6 +340,36 @@ BUFFER_USED = gauge(
 CLEAN_ROUNDS = counter("moldau_compaction_rounds_total", "Rounds of compaction that were finished.")
 CLEAN_FAILURES = counter("moldau_compaction_failures_total", "Rounds of compaction that failed.")
 
+# -- tiered storage
+
+REMOTE_BYTES = gauge(
+    "kafka_server_brokertopicmetrics_remotelogsizebytes",
+    "Bytes in remote storage of the partitions led by this broker, including segments that are also local.",
+    _T,
+)
+REMOTE_LAG_BYTES = gauge(
+    "kafka_server_brokertopicmetrics_remotecopylagbytes", "Bytes of closed segments that wait for their upload.", _T
+)
+REMOTE_LAG_SEGMENTS = gauge(
+    "kafka_server_brokertopicmetrics_remotecopylagsegments", "Closed segments that wait for their upload.", _T
+)
+REMOTE_UPLOADED = counter("kafka_server_brokertopicmetrics_remotecopybytes_total", "Bytes of records uploaded.")
+REMOTE_DOWNLOADED = counter("kafka_server_brokertopicmetrics_remotefetchbytes_total", "Bytes of records downloaded.")
+REMOTE_FAILURES = counter(
+    "moldau_remote_failures_total", "Failed attempts to read a manifest, or to upload or delete segments."
+)
+REMOTE_CACHE_BYTES = gauge("moldau_remote_cache_bytes", "Disk space of downloaded objects and running downloads.")
+REMOTE_CACHE_LIMIT = gauge("moldau_remote_cache_limit_bytes", "The value of moldau.remote.cache.bytes.")
+REMOTE_BLOCKED = gauge(
+    "moldau_remote_blocked_partitions", "Tiered partitions for which this broker cannot upload or delete segments."
+)
+REMOTE_UNREADABLE = gauge(
+    "moldau_remote_unreadable_partitions", "Tiered partitions with remote records that this broker could not read."
+)
+REMOTE_PURGE_BLOCKED = gauge(
+    "moldau_remote_purge_blocked", "1 while the active controller cannot delete the objects of a deleted topic."
+)
+
 # -- tenants
 
 _N = ("tenant",)

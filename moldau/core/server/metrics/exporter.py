@@ -25,6 +25,7 @@ from moldau.core.server.metrics import (
     group_metrics,
     process_metrics,
     quota_metrics,
+    remote_metrics,
     tenant_metrics,
 )
 from moldau.core.server.metrics import definitions as names
@@ -149,6 +150,7 @@ class MetricsExporter:
         yield names.SERIES_LEFT_OUT.alone(left_out + groups.left_out + clients.left_out + tenants.left_out)
         yield from self._transactions()
         yield from balancer_metrics.pieces(services.balancer)
+        yield from remote_metrics.pieces(services.remote, hidden)
         yield from self._sources.disk.pieces()
         yield from self._sources.process.pieces()
         yield from self.more()

@@ -1,0 +1,62 @@
+"""The metrics of tiered storage. A broker without it has no samples."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterator
+from typing import TYPE_CHECKING
+
+from moldau.core.base.batching import batched
+from moldau.core.base.prometheus import Metric
+from moldau.core.replication.partition import Partition
+from moldau.core.server.metrics import definitions as names
+from moldau.core.server.monitoring.remote_status import read_problem, waiting_for_upload
+
+if TYPE_CHECKING:
+    from moldau.core.server.remote.manager import RemoteLogManager
+
+PER_PIECE = 100  # replicas or lines
+BY_TOPIC = (names.REMOTE_BYTES, names.REMOTE_LAG_BYTES, names.REMOTE_LAG_SEGMENTS)
+BY_BROKER = (
+    names.REMOTE_UPLOADED,
+    names.REMOTE_DOWNLOADED,
+    names.REMOTE_FAILURES,
+    names.REMOTE_CACHE_BYTES,
+    names.REMOTE_CACHE_LIMIT,
+    names.REMOTE_BLOCKED,
+    names.REMOTE_UNREADABLE,
+    names.REMOTE_PURGE_BLOCKED,
+)
+
+
+def pieces(manager: RemoteLogManager | None, hidden: Collection[str]) -> Iterator[str]:
+    """`hidden` topics count only in the totals."""
+    if manager is None:
+        yield "".join(metric.head() for metric in BY_TOPIC + BY_BROKER)
+        return
+    by_topic: dict[Metric, Counter[str]] = {metric: Counter() for metric in BY_TOPIC}
+    blocked = unreadable = 0
+    for tasks in batched(list(manager.tasks.values()), PER_PIECE):
+        for task in (task for task in tasks if task.is_current):
+            log = task.replica.log
+            blocked += bool(task.remote.problem)
+            unreadable += bool(read_problem(log))
+            if isinstance(task.replica, Partition):  # so that a sum over the brokers counts each object once
+                waiting = waiting_for_upload(log)
+                by_topic[names.REMOTE_BYTES][log.topic] += task.remote.size
+                by_topic[names.REMOTE_LAG_BYTES][log.topic] += sum(waiting)
+                by_topic[names.REMOTE_LAG_SEGMENTS][log.topic] += len(waiting)
+        yield ""
+    for metric, values in by_topic.items():
+        yield metric.head()
+        for some in batched(values.items(), PER_PIECE):
+            yield "".join(metric.line(value, topic) for topic, value in some if topic not in hidden)
+        yield f"{metric.name} {values.total()}\n"
+    yield names.REMOTE_UPLOADED.alone(manager.context.uploaded_bytes)
+    yield names.REMOTE_DOWNLOADED.alone(manager.cache.downloaded_bytes)
+    yield names.REMOTE_FAILURES.alone(manager.context.failures)
+    yield names.REMOTE_CACHE_BYTES.alone(manager.cache.chunks.bytes_used)
+    yield names.REMOTE_CACHE_LIMIT.alone(manager.context.config.cache_bytes)
+    yield names.REMOTE_BLOCKED.alone(blocked)
+    yield names.REMOTE_UNREADABLE.alone(unreadable)
+    yield names.REMOTE_PURGE_BLOCKED.alone(int(bool(manager.purge.problem)))

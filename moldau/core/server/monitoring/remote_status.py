@@ -1,0 +1,28 @@
+"""The state of a tiered replica, as the metrics and DescribeLogDirs report it."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+
+from moldau.core.log.partition_log import PartitionLog
+
+
+def waiting_for_upload(log: PartitionLog) -> list[int]:
+    """The sizes of the closed segments that are not known to be in the store. Empty if uploads are turned off."""
+    if log.remote is None or log.config.remote_log_copy_disable:
+        return []
+    uploaded = max(log.remote.uploaded_offset, log.earliest_offset)
+    return [segment.size for segment, following in pairwise(log.segments) if following.base_offset > uploaded]
+
+
+def read_problem(log: PartitionLog) -> str:
+    """Why the records before the local start offset cannot be read; empty if no reason is known."""
+    remote = log.remote
+    if remote is None or log.earliest_offset >= log.start_offset:
+        return ""
+    if remote.manifest_failure is not None:
+        return str(remote.manifest_failure)
+    if remote.manifest is not None and remote.manifest.end_offset < log.start_offset:
+        first = max(remote.manifest.end_offset, log.earliest_offset)
+        return f"no manifest in {remote.path} lists offsets {first} to {log.start_offset - 1}: restore the manifest"
+    return remote.read_problem
