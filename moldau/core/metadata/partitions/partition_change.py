@@ -162,7 +162,10 @@ def build_partition_change(
         forced = choice is ElectionStrategy.FORCED and target.leader not in known_complete
         elected = _ElectedLeader(target.leader, unclean=forced or target.doubtful or not known_complete)
     elif elected.leader == NO_LEADER and choice in (ElectionStrategy.UNCLEAN, ElectionStrategy.FORCED):
-        anybody = next((replica for replica in replicas if candidates.may_lead(old, replica)), NO_LEADER)
+        # An unfinished copy may be nearly empty, so only an operator elects it.
+        allowed = [replica for replica in replicas if replica not in adding]
+        allowed += adding if choice is ElectionStrategy.FORCED else ()
+        anybody = next((replica for replica in allowed if candidates.may_lead(old, replica)), NO_LEADER)
         elected = _ElectedLeader(anybody, unclean=anybody != NO_LEADER)
     elif not immediate and awaits_comparison(candidates.image, old, elected.leader):
         elected = _ElectedLeader(NO_LEADER)

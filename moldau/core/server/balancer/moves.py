@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Literal, TypeAlias
+from typing import TYPE_CHECKING, Literal, NamedTuple, TypeAlias
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.executors import do_nothing
@@ -34,6 +34,14 @@ STALL_MS = 300_000
 KEPT_WHILE_HEALING = (Goal.FACTOR, Goal.DISK)
 
 
+class _Progress(NamedTuple):
+    """The fewest bytes that were left so far, those that were copied by then, and since when."""
+
+    least_left: int
+    copied: int
+    since_ms: int
+
+
 class Moves:
     """`planned` wait for their turn. `on_event` is called for each of the balancer's moves."""
 
@@ -44,7 +52,7 @@ class Moves:
         self.on_event: Callable[[MoveEvent, Place, LastMove], None] = do_nothing
         self._controller = controller
         self._clock = clock
-        self._least_left: dict[Place, tuple[int, int]] = {}  # the fewest bytes left so far, and since when
+        self._progress: dict[Place, _Progress] = {}
 
     def adopt(self, image: MetadataImage) -> None:
         """Take over the moves of an earlier controller."""
@@ -56,7 +64,7 @@ class Moves:
     def forget(self) -> None:
         self.planned.clear()
         self.running.clear()
-        self._least_left.clear()
+        self._progress.clear()
 
     def follow(self) -> None:
         """Notice the moves that have ended, or that an operator has taken over."""
@@ -64,7 +72,7 @@ class Moves:
             state = self._controller.latest.partition(*place)
             if state is None or state.last_move != move:
                 del self.running[place]
-                self._least_left.pop(place, None)
+                self._progress.pop(place, None)
                 is_done = state is not None and state.last_move == move._replace(state=MoveState.DONE)
                 self._note("done" if is_done else "cancelled", place, move)
                 self._controller.membership.rebalance_leaders_soon()
@@ -196,10 +204,15 @@ class Moves:
         """The running moves that have come no closer to their end for a while. Call it regularly."""
         now_ms, sizes, topics = self._clock.monotonic_ms(), self.sizes(), self._controller.latest.topics_by_name
         for place, state in self._partitions():
-            left = sum(bytes_left(state, sizes.get((topics[place[0]].id, place[1]), {})).values())
-            if place not in self._least_left or left < self._least_left[place][0]:
-                self._least_left[place] = (left, now_ms)
-        return [place for place, (_, since_ms) in self._least_left.items() if now_ms - since_ms >= STALL_MS]
+            replica_sizes = sizes.get((topics[place[0]].id, place[1]), {})
+            left = sum(bytes_left(state, replica_sizes).values())
+            copied = sum(replica_sizes.get(id, 0) for id in state.adding)
+            known = self._progress.get(place)
+            if known is None or left < known.least_left:
+                self._progress[place] = _Progress(left, copied, now_ms)
+            elif 2 * copied < known.copied:  # the copy has started again
+                self._progress[place] = _Progress(left, copied, known.since_ms)
+        return [place for place, progress in self._progress.items() if now_ms - progress.since_ms >= STALL_MS]
 
 
 def bytes_left(state: PartitionImage, sizes: Mapping[int, int]) -> dict[int, int]:

@@ -68,6 +68,16 @@ def test_an_out_of_sync_replica_leads_only_in_an_unclean_election() -> None:
     assert (new.leader, new.isr, new.recovery_state) == (2, (2,), LeaderRecoveryState.RECOVERING)
 
 
+@pytest.mark.parametrize(
+    ("live", "choice", "leader"),
+    [((2, 3), "unclean", 2), ((3,), "unclean", NO_LEADER), ((2, 3), "forced", 2), ((3,), "forced", 3)],
+)
+def test_only_an_operator_elects_an_unfinished_copy(live, choice, leader) -> None:
+    moving = partition(isr=(1,), replicas=(3, 1, 2), adding=(3,), removing=(2,))
+    new = after(moving, PartitionTarget(in_sync=[]), candidates(*live), choice=ElectionStrategy(choice))
+    assert new.leader == leader
+
+
 def test_a_follower_that_falls_behind_changes_no_leader_epoch() -> None:
     new = after(partition(), PartitionTarget(in_sync=[1, 2]), candidates(1, 2, 3))
     assert (new.leader, new.isr, new.leader_epoch) == (1, (1, 2), 5)
@@ -235,6 +245,8 @@ def test_partition_changes_equal_those_of_apache_kafka() -> None:
     theirs = json.loads(run_source("Electing.java", stdin=json.dumps(cases)))
     different = []
     for given, their in zip(cases, theirs, strict=True):
+        if given["election"] == ELECTIONS[ElectionStrategy.UNCLEAN] and given["target"].get("adding", given["adding"]):
+            continue  # a deviation: Kafka may elect an unfinished copy
         record = ours(given)
         our = None if record is None else {name: getattr(record, name) for name in ALL_FIELDS}
         if comparable(our, given) != comparable(their, given):

@@ -7,7 +7,7 @@ import pytest
 from moldau.core.placement.config import BalancerConfig
 from moldau.core.placement.model import BrokerState, Goal, PartitionMove
 from moldau.core.protocol.stored.metadata import MoveDetails, PartitionChangeRecord
-from moldau.core.server.balancer.moves import Moves
+from moldau.core.server.balancer.moves import STALL_MS, Moves
 from tests.support.metadata.images import replayed
 from tests.support.metadata.moves import cluster, moved
 
@@ -52,3 +52,16 @@ def test_only_healing_has_its_own_slots_beside_moves_for_disks_and_internal_topi
     moves.planned.extend(PartitionMove("other", index, (1, 3), (1, 2), planned, "why") for index in range(2))
     moves.start(limits)
     assert [(topic, index, list(replicas)) for topic, index, replicas, _ in requested] == started
+
+
+@pytest.mark.parametrize(("copied", "is_stalled"), [([900, 10, 20], False), ([900, 10, 10], True), ([900] * 3, True)])
+def test_a_copy_that_has_started_again_makes_progress(copied, is_stalled):
+    image = moved(cluster(t=[[1]]), [2], MoveDetails(Goal.BYTES, "why"))
+    clock = SimpleNamespace()
+    moves = Moves(SimpleNamespace(latest=image), clock)
+    moves.adopt(image)
+    for step, size in enumerate(copied):
+        clock.monotonic_ms = lambda step=step: step * STALL_MS
+        moves.sizes = lambda size=size: {(image.topics_by_name["t"].id, 0): {1: 1000, 2: size}}
+        stalled = moves.stalled()
+    assert stalled == [("t", 0)] * is_stalled
