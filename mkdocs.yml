@@ -138,6 +138,7 @@ nav:
       - operate/deployment.md
       - operate/cluster.md
       - operate/balancing.md
+      - operate/tiered-storage.md
       - operate/operations.md
       - operate/failures.md
       - operate/backup.md
@@ -212,6 +213,7 @@ nav:
       - internals/deviations.md
       - internals/benchmarks.md
       - internals/failover.md
+      - internals/tiered-storage.md
       - internals/threat-model.md
       - internals/eventstore.md
       - internals/stream-memory.md
