@@ -8,20 +8,15 @@ rule expires the noncurrent versions there. If the store rejects the deletion of
 continues, and tries again at its next start. The store must allow a new version of the commit record.
 
 Implementation:
-The requests that the sink sends to a bucket. Only this module knows obstore. It retries no failure of the store.
+The requests that the sink sends to a bucket. It retries no failure of the store.
 """
 
 from __future__ import annotations
 
-import base64
-import hashlib
 import logging
-import os
-import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from datetime import timedelta
-from enum import IntEnum
 from functools import cache
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlsplit
@@ -31,33 +26,25 @@ from obstore.store import ObjectStore, S3Store
 
 from moldau.connect.s3.errors import Conflict, DigestRequired, StoreRejected, StoreUnavailable
 from moldau.connect.s3.settings import S3Settings
+from moldau.core.base import s3
 from moldau.core.base.errors import MoldauError
+from moldau.core.base.s3 import NO_BODY, Digest, Failure, Kind
 
 logger = logging.getLogger("moldau.connect")
 
-_CODE = re.compile(r"<Code>(\w+)</Code>(?:\s*<Message>([^<]*))?")
-_CAUSE = re.compile(r'(?:message|error): "([^"]+)"')  # the system's, such as "Connection refused"
-_STATUS = re.compile(r"status code: (\d{3})")
-# Errors with a status of 400 to 499 that pass by themselves.
-_TRANSIENT_STATUSES = ("408", "409", "429", "499")
-_TRANSIENT_CODES = ("RequestTimeout", "ExpiredToken", "TokenRefreshRequired", "IncompleteBody", "BadDigest")
-_DIGEST = re.compile(r"content-?md5|checksum", re.IGNORECASE)
-_NO_BODY = {"content-length": "0"}  # obstore leaves it out, and strict stores then respond with 411
 _CONNECT_S = 10
 _LOOK_UP = "look up"
+_NEXT_STEPS = {
+    Kind.DENIED: "; check the credentials, and that they allow s3:GetObject, s3:PutObject, s3:DeleteObject "
+    "and s3:ListBucket for topics.dir and commits.dir",
+    Kind.NOT_IMPLEMENTED: "; if the store has no conditional writes, set s3.conditional.writes=false",
+    Kind.WRONG_REGION: "; check s3.region",
+}
 
 
 class Version(NamedTuple):
     content: bytes
     etag: str | None
-
-
-class Digest(IntEnum):
-    """The checksum of an upload, in the order in which they are tried. Object Lock requires one."""
-
-    NONE = 0
-    SHA256 = 1
-    MD5 = 2  # every store supports it, but it takes a new client for each upload
 
 
 class Clients(NamedTuple):
@@ -124,58 +111,38 @@ class Bucket:
                     self._clients.upload(digest, content).put(key, content, use_multipart=False, **options)
                 return
             except StoreRejected as error:
-                # A store that does not know the header of SHA-256 may reject it with any error.
-                if not (digest is Digest.SHA256 or (digest is Digest.NONE and isinstance(error, DigestRequired))):
+                following = digest.after_rejection(asks_for_digest=isinstance(error, DigestRequired))
+                if following is None:
                     raise
                 if self._digest is digest:  # another thread may have changed it
-                    self._digest = Digest(digest + 1)
+                    self._digest = following
                     logger.info("%s; uploads now have a checksum of the kind %s", error, self._digest.name)
 
     @contextmanager
     def _request(self, verb: str, key: str, *, may_be_missing: bool = False) -> Iterator[None]:
         try:
             yield
-        except (exceptions.BaseError, OSError) as error:
-            is_missing = isinstance(error, FileNotFoundError | exceptions.NotFoundError)
+        except s3.ERRORS as error:
+            failure = s3.failure_of(error)
             # A response to HEAD has no body that could tell the store's 404 from a proxy's.
-            is_foreign = verb != _LOOK_UP and _is_foreign_404(str(error))
-            if not (is_missing and may_be_missing) or is_foreign or "NoSuchBucket" in str(error):
-                raise _translated(error, f"cannot {verb} s3://{self._name}/{key}") from None
+            is_missing = failure.kind is Kind.NO_KEY or (verb == _LOOK_UP and failure.kind is Kind.FOREIGN_404)
+            if not (is_missing and may_be_missing):
+                raise _translated(failure, f"cannot {verb} s3://{self._name}/{key}") from None
 
 
-def _is_foreign_404(text: str) -> bool:
-    """Whether it lacks S3's error code, as from a proxy whose store is down. It says nothing about the object."""
-    return "status code: 404" in text and not _CODE.search(text)
-
-
-def _translated(error: Exception, what: str) -> MoldauError:
-    text, _, details = str(error).partition("\n\nDebug source")
-    if "error sending request" in text and (cause := _CAUSE.search(details)):
-        text += f": {cause[1]}"
-    found, status = _CODE.search(text), _STATUS.search(text)
-    code = found[1] if found else ""
-    why = f"{code}: {found[2]}" if found and found[2] else " ".join(text.split())
-    why = re.sub(r" in [\d.]+[µnm]?s\b", "", why)  # the same error has the same text
-    if code == "NoSuchBucket":
-        return StoreRejected(f"{what}: the bucket does not exist; create it, or correct s3.bucket.name")
-    if _is_foreign_404(text):
-        return StoreRejected(f"{what}: the status 404 is not from an S3 server; check store.url and any proxy")
-    if isinstance(error, exceptions.AlreadyExistsError | exceptions.PreconditionError):
-        return Conflict(f"{what}: it was changed at the same time")
-    if isinstance(error, exceptions.PermissionDeniedError | exceptions.UnauthenticatedError):
-        return StoreRejected(
-            f"{what}: {why}; check the credentials, and that they allow s3:GetObject, s3:PutObject, s3:DeleteObject "
-            "and s3:ListBucket for topics.dir and commits.dir"
-        )
-    if found and status and status[1] in ("400", "501") and code not in _TRANSIENT_CODES and _DIGEST.search(found[0]):
-        return DigestRequired(f"{what}: {why}")
-    if code == "NotImplemented":
-        return StoreRejected(f"{what}: {why}; if the store has no conditional writes, set s3.conditional.writes=false")
-    if "redirect" in text.lower() or code == "AuthorizationHeaderMalformed":
-        return StoreRejected(f"{what}: {why}; check s3.region")
-    if status and status[1][0] == "4" and status[1] not in _TRANSIENT_STATUSES and code not in _TRANSIENT_CODES:
-        return StoreRejected(f"{what}: {why}")
-    return StoreUnavailable(f"{what}: {why}")
+def _translated(failure: Failure, what: str) -> MoldauError:
+    match failure.kind:
+        case Kind.NO_BUCKET:
+            return StoreRejected(f"{what}: the bucket does not exist; create it, or correct s3.bucket.name")
+        case Kind.FOREIGN_404:
+            return StoreRejected(f"{what}: the status 404 is not from an S3 server; check store.url and any proxy")
+        case Kind.CONFLICT:
+            return Conflict(f"{what}: it was changed at the same time")
+        case Kind.NEEDS_DIGEST:
+            return DigestRequired(f"{what}: {failure.reason}")
+        case Kind.UNAVAILABLE:
+            return StoreUnavailable(f"{what}: {failure.reason}")
+    return StoreRejected(f"{what}: {failure.reason}{_NEXT_STEPS.get(failure.kind, '')}")
 
 
 def open_bucket(settings: S3Settings) -> Bucket:
@@ -185,13 +152,12 @@ def open_bucket(settings: S3Settings) -> Bucket:
 
     def uploader(digest: Digest, content: bytes) -> ObjectStore:
         if digest is Digest.MD5:
-            md5 = base64.b64encode(hashlib.md5(content, usedforsecurity=False).digest()).decode()
-            return _store(settings, {**acl, "content-md5": md5})
+            return _store(settings, acl | s3.md5_header(content))
         return with_sha256() if digest is Digest.SHA256 else plain
 
     try:
-        store, deletes = _store(settings, {}), _store(settings, _NO_BODY)
-        plain, copies = (_store(settings, acl), _store(settings, acl | _NO_BODY)) if acl else (store, deletes)
+        store, deletes = _store(settings, {}), _store(settings, NO_BODY)
+        plain, copies = (_store(settings, acl), _store(settings, acl | NO_BODY)) if acl else (store, deletes)
         digest = Digest.SHA256 if settings.sends_digest else Digest.NONE
         return Bucket(store, settings.bucket, Clients(copies, deletes, uploader), digest)
     except (exceptions.BaseError, ValueError) as error:
@@ -199,21 +165,14 @@ def open_bucket(settings: S3Settings) -> Bucket:
 
 
 def _store(settings: S3Settings, headers: dict[str, str], *, has_checksum: bool = False) -> S3Store:
-    config: Any = {"virtual_hosted_style_request": not settings.path_style, "disable_bulk_delete": True}
-    client: Any = {"timeout": timedelta(milliseconds=settings.timeout_ms)}
+    config, client = s3.address_settings(settings.bucket, settings.url, path_style=settings.path_style)
+    config["disable_bulk_delete"] = True
+    client["timeout"] = timedelta(milliseconds=settings.timeout_ms)
     client["connect_timeout"] = timedelta(seconds=_CONNECT_S)
     if has_checksum:
         config["checksum_algorithm"] = "SHA256"
     if settings.region:
         config["region"] = settings.region
-    if settings.url:
-        url = urlsplit(settings.url.rstrip("/"))
-        if not settings.path_style:
-            url = url._replace(netloc=f"{settings.bucket}.{url.netloc}")
-        config["endpoint"] = url.geturl()
-        if "AWS_ENDPOINT_URL_S3" in os.environ:  # it would take precedence
-            config["aws_endpoint_url_s3"] = url.geturl()
-        client["allow_http"] = url.scheme == "http"
     if settings.customer_key:
         config |= {"server_side_encryption": "sse-c", "sse_customer_key_base64": settings.customer_key.value}
     elif settings.kms_key:
@@ -234,16 +193,10 @@ def _store(settings: S3Settings, headers: dict[str, str], *, has_checksum: bool 
 
 
 def _static_credentials(settings: S3Settings) -> Any:
-    """A provider replaces the client's whole chain, so nothing comes from the environment or instance metadata."""
     if settings.secret_key is None:
         return None
-    credential = {
-        "access_key_id": settings.access_key,
-        "secret_access_key": settings.secret_key.value,
-        "token": settings.session_token and settings.session_token.value,
-        "expires_at": None,
-    }
-    return lambda: credential
+    token = settings.session_token.value if settings.session_token else None
+    return s3.static_credentials(settings.access_key, settings.secret_key.value, token)
 
 
 def _proxy(settings: S3Settings, address: str) -> str:

@@ -1,0 +1,121 @@
+"""What the S3 sink and tiered storage share: how obstore's errors are read, and how a store is addressed.
+
+This module needs obstore, so a broker's own process never imports it.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import os
+import re
+from enum import Enum, IntEnum, auto
+from typing import Any, NamedTuple
+from urllib.parse import urlsplit
+
+from obstore import exceptions
+
+ERRORS = (exceptions.BaseError, OSError)
+NO_BODY = {"content-length": "0"}  # obstore leaves it out, and strict stores then respond with 411
+
+_CODE = re.compile(r"<Code>(\w+)</Code>(?:\s*<Message>([^<]*))?")
+_KEY_CODE = re.compile(r"DeleteObjects request failed for key .*?: (.*) \(code: (\w+)\)")  # in a response with 200
+_CAUSE = re.compile(r'(?:message|error): "([^"]+)"')  # the system's, such as "Connection refused"
+_STATUS = re.compile(r"status code: (\d{3})")
+_DURATION = re.compile(r" in [\d.]+[µnm]?s\b")
+_LOGIN = re.compile(r"(?<=://)[^/\s]*@")
+_DIGEST = re.compile(r"content-?md5|checksum", re.IGNORECASE)
+# Errors with a status of 400 to 499 that pass by themselves.
+_TRANSIENT_STATUSES = (408, 409, 429, 499)
+_TRANSIENT_CODES = ("RequestTimeout", "ExpiredToken", "TokenRefreshRequired", "IncompleteBody", "BadDigest")
+_REASON_LENGTH_MAX = 500
+
+
+class Kind(Enum):
+    NO_BUCKET = auto()
+    NO_KEY = auto()
+    FOREIGN_404 = auto()  # without S3's error code, as from a proxy whose store is down; the object may exist
+    CONFLICT = auto()
+    DENIED = auto()
+    NEEDS_DIGEST = auto()
+    NOT_IMPLEMENTED = auto()
+    WRONG_REGION = auto()
+    REJECTED = auto()
+    UNAVAILABLE = auto()  # the request can be retried, and may have taken effect
+
+
+class Failure(NamedTuple):
+    """`status` is 0 without a response. `reason` has no secret, and is the same for each repetition of an error."""
+
+    kind: Kind
+    status: int
+    code: str
+    reason: str
+
+
+def failure_of(error: Exception) -> Failure:
+    """Classify one of ERRORS. obstore gives the status and the response only as text."""
+    text, _, details = str(error).partition("\n\nDebug source")
+    status = int(found[1]) if (found := _STATUS.search(text)) else 0
+    code = message = ""
+    if found := _CODE.search(text):  # the rest of such a response can repeat the session token
+        code, message = found[1], found[2] or ""
+    elif found := _KEY_CODE.search(text):
+        code, message = found[2], found[1]
+    elif "error sending request" in text and (cause := _CAUSE.search(details)):
+        text += f": {cause[1]}"
+    reason = f"{code}: {message}" if message else code or _LOGIN.sub("", _DURATION.sub("", " ".join(text.split())))
+    return Failure(_kind(error, status, code, reason), status, code, reason[:_REASON_LENGTH_MAX])
+
+
+def _kind(error: Exception, status: int, code: str, reason: str) -> Kind:
+    is_denied = isinstance(error, exceptions.PermissionDeniedError | exceptions.UnauthenticatedError)
+    is_transient = status in _TRANSIENT_STATUSES or code in _TRANSIENT_CODES
+    rules = {  # the first that applies
+        Kind.NO_BUCKET: code == "NoSuchBucket",
+        Kind.FOREIGN_404: status == 404 and not code,
+        Kind.CONFLICT: isinstance(error, exceptions.AlreadyExistsError | exceptions.PreconditionError),
+        Kind.NO_KEY: isinstance(error, FileNotFoundError | exceptions.NotFoundError),
+        Kind.DENIED: is_denied or status in (401, 403) or code == "AccessDenied",
+        Kind.NEEDS_DIGEST: status in (400, 501) and code and not is_transient and _DIGEST.search(reason),
+        Kind.NOT_IMPLEMENTED: code == "NotImplemented",
+        Kind.WRONG_REGION: "redirect" in reason.lower() or code == "AuthorizationHeaderMalformed",
+        Kind.REJECTED: status // 100 == 4 and not is_transient,
+    }
+    return next((kind for kind, applies in rules.items() if applies), Kind.UNAVAILABLE)
+
+
+class Digest(IntEnum):
+    """The checksum of an upload, in the order in which they are tried. Object Lock requires one."""
+
+    NONE = 0
+    SHA256 = 1
+    MD5 = 2  # every store supports it, but it takes a new client for each upload
+
+    def after_rejection(self, *, asks_for_digest: bool) -> Digest | None:
+        """The one to try next. A store that does not know the header of SHA-256 may reject it with any error."""
+        return Digest(self + 1) if self is Digest.SHA256 or (self is Digest.NONE and asks_for_digest) else None
+
+
+def md5_header(content: bytes) -> dict[str, str]:
+    return {"content-md5": base64.b64encode(hashlib.md5(content, usedforsecurity=False).digest()).decode()}
+
+
+def address_settings(bucket: str, endpoint: str | None, *, path_style: bool) -> tuple[Any, Any]:
+    """obstore's `config` and `client_options` for the server at `endpoint`, or else for Amazon's."""
+    config: dict[str, object] = {"virtual_hosted_style_request": not path_style}
+    if not endpoint:
+        return config, {}
+    url = urlsplit(endpoint.rstrip("/"))
+    if not path_style:
+        url = url._replace(netloc=f"{bucket}.{url.netloc}")
+    config["endpoint"] = url.geturl()
+    if "AWS_ENDPOINT_URL_S3" in os.environ:  # it would take precedence
+        config["aws_endpoint_url_s3"] = url.geturl()
+    return config, {"allow_http": url.scheme == "http"}
+
+
+def static_credentials(access_key: str | None, secret_key: str, token: str | None = None) -> Any:
+    """A provider replaces the client's whole chain, so nothing comes from the environment or instance metadata."""
+    credential = {"access_key_id": access_key, "secret_access_key": secret_key, "token": token, "expires_at": None}
+    return lambda: credential
