@@ -1,4 +1,4 @@
-"""The part of S3's HTTP API that the sink uses, for tests in which the sink runs in another process."""
+"""The part of S3's HTTP API that the sink and tiered storage use, for other processes and for scripted failures."""
 
 from __future__ import annotations
 
@@ -27,6 +27,7 @@ class FakeS3(WebServer):
     def __init__(self, port: int = 0) -> None:
         super().__init__(self._respond, port=port)
         self.objects: dict[str, bytes] = {}
+        self._metadata: dict[str, dict[str, str]] = {}
         self._lock = threading.Lock()
 
     def _respond(self, request: Request) -> Reply:
@@ -45,7 +46,7 @@ class FakeS3(WebServer):
             if key not in self.objects:
                 return _xml("Error", "<Code>NoSuchKey</Code>", 404)
             headers = {"ETag": _tag(self.objects[key]), "Last-Modified": "Fri, 01 Mar 2024 00:00:00 GMT"}
-            return Reply(200, self.objects[key], headers)
+            return Reply(200, self.objects[key], headers | self._metadata.get(key, {}))
 
     def _put(self, key: str, request: Request) -> Reply:
         tag = _tag(self.objects[key]) if key in self.objects else None
@@ -57,6 +58,7 @@ class FakeS3(WebServer):
         if content is None:
             return _xml("Error", "<Code>NoSuchKey</Code>", 404)
         self.objects[key] = content
+        self._metadata[key] = {name: value for name, value in request.headers.items() if name.startswith("x-amz-meta-")}
         return Reply(200, b"<CopyObjectResult/>" if source else b"", {"ETag": _tag(content)})
 
     def _list(self, prefix: str) -> Reply:

@@ -10,11 +10,12 @@ import subprocess
 import sys
 import time
 from pathlib import Path
-from typing import Self
+from typing import Any, Self
 
 from obstore.exceptions import BaseError
 from obstore.store import S3Store
 
+from moldau.core.log.remote.config import ENABLE, ENDPOINT, URL, RemoteConfig
 from tests.support import peer
 from tests.support.brokers.ports import free_port
 from tests.support.requirements import unavailable
@@ -50,6 +51,23 @@ def settings_for(url: str) -> dict[str, str]:
     return {"store.url": url, "s3.bucket.name": BUCKET, **login}
 
 
+def remote_config(endpoint: str, url: str = f"s3://{BUCKET}/moldau", **more: Any) -> RemoteConfig:
+    """For tiered storage. With an address and static credentials, it contacts nothing else."""
+    login = {"access_key": ACCESS_KEY, "secret_key": SECRET_KEY}
+    return RemoteConfig(enabled=True, url=url, endpoint=endpoint, **{**login, **more})
+
+
+def broker_settings(endpoint: str, prefix: str = "moldau") -> dict[str, str]:
+    """The same for a broker process."""
+    return {
+        ENABLE: "true",
+        URL: f"s3://{BUCKET}/{prefix}",
+        ENDPOINT: endpoint,
+        "moldau.remote.storage.s3.access.key.id": ACCESS_KEY,
+        "moldau.remote.storage.s3.secret.access.key": SECRET_KEY,
+    }
+
+
 def client_for(url: str) -> S3Store:
     return S3Store(
         BUCKET,
@@ -70,12 +88,16 @@ def download(client: S3Store, prefix: str, directory: Path) -> list[Path]:
 
 
 class S3Server:
-    """A server on 127.0.0.1 with the empty bucket `BUCKET`. It runs inside `with`."""
+    """A server on 127.0.0.1 with the empty bucket `BUCKET`. It runs inside `with`.
 
-    def __init__(self, directory: Path) -> None:
+    `wrapper` is a command that runs the server in its own process, such as `nice`.
+    """
+
+    def __init__(self, directory: Path, wrapper: tuple[str, ...] = ()) -> None:
         if not _server().exists():
             unavailable("MinIO (python -m tests.support.apps.s3_server fetch)")
         self._directory = directory
+        self._wrapper = wrapper
         self._address = f"127.0.0.1:{free_port()}"
         self._process: subprocess.Popen[bytes] | None = None
         self.url = f"http://{self._address}"
@@ -88,7 +110,7 @@ class S3Server:
         log = self._directory / "log"
         with log.open("ab") as output:
             environment = {**_ENVIRONMENT, "HOME": str(self._directory)}
-            self._process = subprocess.Popen(command, env=environment, stdout=output, stderr=output)
+            self._process = subprocess.Popen([*self._wrapper, *command], env=environment, stdout=output, stderr=output)
         for _ in range(1200):
             try:
                 self.client.list_with_delimiter()

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
-from urllib.parse import urlsplit
+from urllib.parse import unquote, urlsplit
 
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import CLUSTER_WIDE, GIB, KIB, LONG_MAX, MIB, MS_PER_HOUR, int32_option, option
@@ -13,6 +14,12 @@ URL = "moldau.remote.storage.url"
 TAKEOVER = "moldau.remote.storage.takeover"
 KEYS = "moldau.remote.storage.keys"
 KEY_FILE = "moldau.remote.storage.key.file"
+ENDPOINT = "moldau.remote.storage.s3.endpoint"
+REGION = "moldau.remote.storage.s3.region"
+TIMEOUT = "moldau.remote.storage.timeout.ms"
+
+_NAME = re.compile(r"[\w.-]+", re.ASCII)
+_ENDPOINT = re.compile(r"https?://([\w.-]+|\[[\da-fA-F:.]+\])(:(?P<port>\d{1,5}))?(/[\w.~/-]*)?", re.ASCII)
 
 
 def url_problem(url: str) -> str | None:
@@ -21,11 +28,30 @@ def url_problem(url: str) -> str | None:
         parts = urlsplit(url)
     except ValueError as error:
         return str(error)
-    is_bucket = parts.scheme == "s3" and parts.netloc and not set("@:") & set(parts.netloc)
+    is_bucket = parts.scheme == "s3" and _NAME.fullmatch(parts.netloc)
     is_folder = parts.scheme == "file" and not parts.netloc and parts.path.startswith("/") and parts.path.strip("/")
     if url and (parts.query or parts.fragment or not (is_bucket or is_folder)):
         return "must be s3://BUCKET/PREFIX or file:///PATH"
+    prefix = unquote(parts.path).strip("/")
+    if is_bucket and prefix and ({"", ".", ".."} & set(prefix.split("/")) or not prefix.isprintable()):
+        return "must have a prefix without `//`, `.`, `..` and control characters"
     return None
+
+
+def endpoint_problem(endpoint: str) -> str | None:
+    """Why this is not the address of a server, or None."""
+    match = _ENDPOINT.fullmatch(endpoint)
+    if endpoint and (match is None or int(match["port"] or 0) > 65535):
+        return "must be https://HOST[:PORT] or http://HOST[:PORT], without credentials"
+    return None
+
+
+def _region_problem(region: str) -> str | None:
+    return None if not region or _NAME.fullmatch(region) else "must be a name such as eu-west-1"
+
+
+def _access_key_problem(key: str) -> str | None:
+    return None if key.isprintable() and key.isascii() else "must have no line break or other special character"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,14 +60,25 @@ class RemoteConfig:
     url: str = option(
         URL,
         "",
-        check=url_problem,
         doc="Where tiered topics are stored: s3://BUCKET/PREFIX, or file:///PATH for a folder that all nodes share.",
     )
-    endpoint: str = option("moldau.remote.storage.s3.endpoint", "", doc="The URL of an S3 server that is not Amazon's.")
-    region: str = option("moldau.remote.storage.s3.region", "", doc="The bucket's region. Default: AWS_REGION.")
+    endpoint: str = option(ENDPOINT, "", doc="The URL of an S3 server that is not Amazon's.")
+    region: str = option(REGION, "", check=_region_problem, doc="The bucket's region. Default: AWS_REGION.")
+    path_style: bool = option(
+        "moldau.remote.storage.s3.path.style.access",
+        True,
+        doc="Whether requests name the bucket in the path. If false, they name it in the host.",
+    )
+    retries: int = int32_option(
+        "moldau.remote.storage.s3.retries",
+        5,
+        at_least=0,
+        doc=f"How often a throttled or failed request is retried, within {TIMEOUT}. Then its job starts again.",
+    )
     access_key: str = option(
         "moldau.remote.storage.s3.access.key.id",
         "",
+        check=_access_key_problem,
         doc="The access key for S3. Without it, the credentials come from AWS_* variables or the machine's role.",
     )
     secret_key: str = option(
@@ -98,7 +135,7 @@ class RemoteConfig:
         doc="The limit for each broker's downloads.",
     )
     timeout_ms: int = int32_option(
-        "moldau.remote.storage.timeout.ms", 30_000, at_least=100, doc="The time that one request to the store may take."
+        TIMEOUT, 30_000, at_least=100, doc="The time that one request to the store may take."
     )
     chunk_bytes: int = int32_option(
         "moldau.remote.storage.chunk.bytes",
@@ -146,6 +183,10 @@ class RemoteConfig:
         """Raise ConfigError if the settings do not fit together."""
         if self.enabled and not self.url:
             raise ConfigError(f"{ENABLE}=true needs {URL}: s3://BUCKET/PREFIX or file:///PATH")
+        # An option's own check would show the value, with a password that was put into it by mistake.
+        for key, problem in {URL: url_problem(self.url), ENDPOINT: endpoint_problem(self.endpoint)}.items():
+            if problem:
+                raise ConfigError(f"{key} {problem}")
         if self.keys and self.key_file:
             raise ConfigError(f"set only one of {KEYS} and {KEY_FILE}")
         if bool(self.access_key) != bool(self.secret_key):

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 from moldau.core.base.files import OsFiles, opened_directory, writing
+from moldau.core.log.remote.config import URL
 from moldau.core.log.remote.object_store import Conflict, RemoteError, StoredObject
 
 LOCK_SUFFIX = ".lock"
@@ -45,7 +46,7 @@ class FolderStore:
         with self._request("write", key) as path:
             if version is None:
                 self._make_folder(os.path.dirname(path))
-            elif not os.path.exists(path):
+            elif not _exists(path):
                 raise Conflict(f"{path} was deleted")
             with writing(self._files, path + LOCK_SUFFIX) as lock:
                 fcntl.flock(lock, fcntl.LOCK_EX)
@@ -62,10 +63,11 @@ class FolderStore:
 
     def delete_folder(self, path: str) -> None:
         with self._request("delete", path) as folder:
-            if os.path.exists(folder):
+            if _exists(folder):
                 shutil.rmtree(folder)
-            with suppress(OSError):  # only the folder of a topic's name can be empty now
-                os.rmdir(os.path.dirname(folder))
+            if "/" in path:
+                with suppress(OSError):  # only the folder of a topic's name can be empty now
+                    os.rmdir(os.path.dirname(folder))
 
     def _make_folder(self, path: str) -> None:
         if not os.path.isdir(path):
@@ -80,7 +82,16 @@ class FolderStore:
         try:
             yield path
         except OSError as error:
-            raise RemoteError(f"cannot {verb} {path}: {error.strerror or error}") from None
+            raise RemoteError(f"cannot {verb} {path}: {error.strerror or error}; check the folder in {URL}") from None
+
+
+def _exists(path: str) -> bool:
+    """Raises OSError if that is unknown, where `os.path.exists` would deny it."""
+    try:
+        os.stat(path)
+    except FileNotFoundError:
+        return False
+    return True
 
 
 def _version(content: bytes) -> str:

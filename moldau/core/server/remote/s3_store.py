@@ -1,104 +1,218 @@
-"""An object store in an S3 bucket, on obstore. No object needs a multipart upload, so a crash leaves no parts."""
+"""An object store in an S3 bucket, on obstore.
+
+Each object is one PUT, which takes 5 GB; no chunk or batch is that large. So a crash leaves no parts behind.
+Requests are retried here, because obstore does not retry all that S3 asks for, such as a 409 for a new object.
+"""
 
 from __future__ import annotations
 
 import hashlib
 import os
-import re
-from collections.abc import Iterator
-from contextlib import contextmanager
+import random
+import time
+from collections.abc import Callable
 from datetime import timedelta
-from typing import Any
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import unquote, urlsplit
 
 from obstore import exceptions
 from obstore.store import S3Store
 
+from moldau.core.base import s3
 from moldau.core.base.errors import ConfigError
-from moldau.core.log.remote.config import RemoteConfig
+from moldau.core.base.s3 import Digest, Failure, Kind
+from moldau.core.log.remote.config import ENDPOINT, REGION, TIMEOUT, URL, RemoteConfig, endpoint_problem
 from moldau.core.log.remote.object_store import Conflict, RemoteError, StoredObject
 
-_CODE = re.compile(r"<Code>(\w+)</Code>(?:\s*<Message>([^<]*))?")
-_CAUSE = re.compile(r'(?:message|error): "([^"]+)"')  # the system's, such as "Connection refused"
-_RETRIES = 3  # for throttling and server errors; the job is retried after that
+if TYPE_CHECKING:
+    from obstore import GetResult
+
+T = TypeVar("T")
+
+FIRST_PAUSE_S, PAUSE_MAX_S = 0.1, 5.0
+DELETE_KEYS_MAX = 1000  # S3's limit for one request
+WRITE_ID = "moldau-write"  # metadata that tells a conditional write from every other, even one with the same content
+
+_NEXT_STEPS = {
+    Kind.NO_BUCKET: f"create the bucket, or correct {URL}",
+    Kind.FOREIGN_404: f"this status is not from an S3 server, so check {ENDPOINT} and any proxy",
+    Kind.DENIED: "check the credentials, and that they allow s3:GetObject, s3:PutObject and s3:DeleteObject for the "
+    "prefix, and s3:ListBucket for the bucket",
+    Kind.NOT_IMPLEMENTED: "tiered storage needs a store with conditional writes (If-Match and If-None-Match)",
+    Kind.WRONG_REGION: f"check {REGION}",
+    Kind.UNAVAILABLE: f"check the store, the network, {ENDPOINT} and {TIMEOUT}",
+}
+_OTHER_STEP = f"check the bucket's policy and encryption, {URL} and {ENDPOINT}"
+_THROTTLED_STEP = "if this lasts, lower remote.log.manager.copier.thread.pool.size and remote.log.reader.threads"
+_STEPS_BY_CODE = {
+    "SlowDown": _THROTTLED_STEP,
+    "TooManyRequests": _THROTTLED_STEP,
+    "ExpiredToken": "renew the credentials",
+    "RequestTimeTooSkewed": "correct this machine's clock",
+    "InvalidObjectState": "restore the object, and keep lifecycle rules from archiving the prefix",
+}
+
+
+class _RequestFailed(RemoteError):
+    def __init__(self, what: str, failure: Failure) -> None:
+        step = _STEPS_BY_CODE.get(failure.code) or _NEXT_STEPS.get(failure.kind, _OTHER_STEP)
+        super().__init__(f"cannot {what}: {failure.reason.rstrip('.: ')}; {step}")
+        self.failure = failure
 
 
 class BucketStore:
-    def __init__(self, config: RemoteConfig) -> None:
+    def __init__(self, config: RemoteConfig, sleep: Callable[[float], None] = time.sleep) -> None:
         """Sends no request. Raises ConfigError."""
+        self._config = config
+        self._sleep = sleep
         self._url = config.url.rstrip("/")
-        try:
-            self._store = _client(config)
-        except (exceptions.BaseError, ValueError) as error:
-            raise ConfigError(f"cannot create the S3 client: {str(error).splitlines()[0]}") from None
+        self._store = _client(config)
+        self._digest = Digest.NONE
+        self._has_bulk_delete = True
 
     def get(self, key: str) -> StoredObject | None:
-        with self._request("read", key):
-            try:
-                result = self._store.get(key)
-            except (FileNotFoundError, exceptions.NotFoundError) as error:
-                if "NoSuchKey" in str(error):  # not a missing bucket, or a proxy whose store is down
-                    return None
-                raise
-            version = result.meta["e_tag"] or ""
-            return StoredObject(result.bytes().to_bytes(), version)
+        return self._read(key, lambda result: StoredObject(version=_etag(result), content=result.bytes().to_bytes()))
 
     def put(self, key: str, content: bytes) -> None:
-        with self._request("write", key):
-            etag = self._store.put(key, content, use_multipart=False)["e_tag"] or ""
         # The ETag is the MD5 digest of what the store has received, unless it encrypts with KMS.
-        if etag.strip('"') != hashlib.md5(content, usedforsecurity=False).hexdigest():
+        if self._upload(key, content).strip('"') != hashlib.md5(content, usedforsecurity=False).hexdigest():
             stored = self.get(key)
             if stored is None or stored.content != content:
-                raise RemoteError(f"{self._url}/{key} differs from what was uploaded")
+                raise RemoteError(f"{self._url}/{key} differs from what was uploaded; check the store and any proxy")
 
     def replace(self, key: str, content: bytes, version: str | None) -> str:
-        mode: Any = "create" if version is None else {"e_tag": version}
-        with self._request("write", key):
-            return self._store.put(key, content, mode=mode, use_multipart=False)["e_tag"] or ""
+        if version is not None and self._read(key, _etag) is None:  # some releases of MinIO would create it
+            raise Conflict(f"{self._url}/{key} was deleted")
+        mode, write_id = "create" if version is None else {"e_tag": version}, os.urandom(16).hex()
+        try:
+            etag = self._upload(key, content, mode=mode, attributes={WRITE_ID: write_id})
+        except _RequestFailed as error:
+            if error.failure.kind is not Kind.CONFLICT or error.failure.status == 409:
+                raise
+            # If a response was lost, the retry has met the result of the first attempt.
+            stored_id, etag = self._read(key, _last_write) or (None, "")
+            if stored_id != write_id:
+                raise Conflict(f"{self._url}/{key} was changed at the same time") from None
+        if not etag:
+            raise RemoteError(f"{self._url}/{key} has no ETag, which conditional writes need; check any proxy")
+        return etag
 
     def folders(self, path: str) -> list[str]:
-        with self._request("list", path):
-            return [prefix.rpartition("/")[2] for prefix in self._store.list_with_delimiter(path)["common_prefixes"]]
+        listing = self._request("list", path, partial(self._store.list_with_delimiter, path))
+        return [prefix.rpartition("/")[2] for prefix in listing["common_prefixes"]]
 
     def delete_folder(self, path: str) -> None:
-        with self._request("delete", path):
-            for page in self._store.list(path, chunk_size=1000):
-                self._store.delete([entry["path"] for entry in page])
+        def page_after(key: str | None) -> list[str]:
+            page = next(iter(self._store.list(path, offset=key, chunk_size=DELETE_KEYS_MAX)), [])
+            return [entry["path"] for entry in page]
 
-    @contextmanager
-    def _request(self, verb: str, key: str) -> Iterator[None]:
+        keys = self._request("list", path, partial(page_after, None))
+        while keys:
+            self._delete(path, keys)
+            keys = self._request("list", path, partial(page_after, keys[-1])) if len(keys) == DELETE_KEYS_MAX else []
+
+    def _read(self, key: str, take: Callable[[GetResult], T]) -> T | None:
+        """None if there is no such object. A response to HEAD could not tell that from a missing bucket."""
         try:
-            yield
-        except (exceptions.AlreadyExistsError, exceptions.PreconditionError):
-            raise Conflict(f"{self._url}/{key} was changed at the same time") from None
-        except (exceptions.BaseError, OSError) as error:
-            raise RemoteError(f"cannot {verb} {self._url}/{key}: {_reason(error)}") from None
+            return self._request("read", key, lambda: take(self._store.get(key)))
+        except _RequestFailed as error:
+            if error.failure.code == "NoSuchKey":
+                return None
+            raise
+
+    def _upload(self, key: str, content: bytes, **options: Any) -> str:
+        """Returns the ETag. A checksum is sent once the store has asked for one, as it does with Object Lock."""
+        digest = self._digest
+        while True:
+            put = partial(self._uploader(digest, content).put, key, content, use_multipart=False, **options)
+            try:
+                etag = self._request("write", key, put)["e_tag"]
+            except _RequestFailed as error:
+                following = digest.after_rejection(asks_for_digest=error.failure.kind is Kind.NEEDS_DIGEST)
+                if following is None or error.failure.kind in (Kind.CONFLICT, Kind.UNAVAILABLE):
+                    raise
+                digest = following
+            else:
+                self._digest = digest
+                return etag or ""
+
+    def _uploader(self, digest: Digest, content: bytes) -> S3Store:
+        if digest is Digest.MD5:
+            return _client(self._config, s3.md5_header(content))
+        return self._with_sha256 if digest is Digest.SHA256 else self._store
+
+    @cached_property
+    def _with_sha256(self) -> S3Store:
+        return _client(self._config, checksum_algorithm="SHA256")
+
+    @cached_property
+    def _without_bulk_delete(self) -> S3Store:
+        return _client(self._config, s3.NO_BODY, disable_bulk_delete=True)
+
+    def _delete(self, path: str, keys: list[str]) -> None:
+        if self._has_bulk_delete:
+            try:
+                self._request("delete", path, partial(self._store.delete, keys))
+            except _RequestFailed as error:
+                if error.failure.status not in (400, 404, 405, 501):  # how stores reject a request that they lack
+                    raise
+            else:
+                return
+        for key in keys:
+            try:
+                self._request("delete", key, partial(self._without_bulk_delete.delete, key))
+            except _RequestFailed as error:
+                if error.failure.code != "NoSuchKey":
+                    raise
+            self._has_bulk_delete = False
+
+    def _request(self, verb: str, key: str, send: Callable[[], T]) -> T:
+        """Retry what passes by itself. No retry begins after the timeout."""
+        deadline_s = time.monotonic() + self._config.timeout_ms / 1000
+        retries, pause_s = self._config.retries, FIRST_PAUSE_S
+        while True:
+            try:
+                return send()
+            except s3.ERRORS as error:
+                failure = s3.failure_of(error)
+            # A 409 says that another request was running, not that the condition is false.
+            is_transient = (failure.kind is Kind.UNAVAILABLE and failure.status != 501) or failure.status == 409
+            if not is_transient or not retries or time.monotonic() + pause_s >= deadline_s:
+                raise _RequestFailed(f"{verb} {self._url}/{key}", failure)
+            self._sleep(random.uniform(pause_s / 2, pause_s))
+            retries, pause_s = retries - 1, min(2 * pause_s, PAUSE_MAX_S)
 
 
-def _reason(error: Exception) -> str:
-    text, _, details = str(error).partition("\n\nDebug source")
-    if found := _CODE.search(text):
-        return f"{found[1]}: {found[2]}" if found[2] else found[1]
-    if cause := _CAUSE.search(details):
-        return cause[1]
-    return re.sub(r" in [\d.]+[µnm]?s\b", "", " ".join(text.split()))  # the same error has the same text
+def _etag(result: GetResult) -> str:
+    return result.meta["e_tag"] or ""
 
 
-def _client(config: RemoteConfig) -> S3Store:
-    url, timeout = urlsplit(config.url), timedelta(milliseconds=config.timeout_ms)
-    settings: Any = {"region": config.region} if config.region else {}
-    options: Any = {"timeout": timeout}
-    endpoint = config.endpoint or os.environ.get("AWS_ENDPOINT_URL_S3") or os.environ.get("AWS_ENDPOINT_URL")
-    if endpoint:
-        settings |= {"endpoint": endpoint.rstrip("/"), "aws_endpoint_url_s3": endpoint.rstrip("/")}
-        options["allow_http"] = endpoint.startswith("http://")
-    credential: Any = {"access_key_id": config.access_key, "secret_access_key": config.secret_key, "expires_at": None}
-    return S3Store(
-        url.netloc,
-        prefix=unquote(url.path).strip("/") or None,
-        config=settings,
-        client_options=options,
-        retry_config={"max_retries": _RETRIES, "retry_timeout": timeout},
-        credential_provider=(lambda: credential) if config.access_key else None,
-    )
+def _last_write(result: GetResult) -> tuple[str | None, str]:
+    """The id of the write that has stored an object, and its ETag."""
+    return result.attributes.get(WRITE_ID), _etag(result)
+
+
+def _client(config: RemoteConfig, headers: dict[str, str] | None = None, **more: object) -> S3Store:
+    """obstore takes headers only for a whole client. Raises ConfigError."""
+    url = urlsplit(config.url)
+    endpoint = config.endpoint or os.environ.get("AWS_ENDPOINT_URL_S3") or os.environ.get("AWS_ENDPOINT_URL") or ""
+    if problem := endpoint_problem(endpoint):
+        raise ConfigError(f"{ENDPOINT}, AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL {problem}")
+    settings, options = s3.address_settings(url.netloc, endpoint, path_style=config.path_style)
+    settings |= {**more, "region": config.region} if config.region else more
+    options["timeout"] = timedelta(milliseconds=config.timeout_ms)
+    if headers:
+        options["default_headers"] = headers
+    credentials = s3.static_credentials(config.access_key, config.secret_key) if config.access_key else None
+    try:
+        return S3Store(
+            url.netloc,
+            prefix=unquote(url.path).strip("/") or None,
+            config=settings,
+            client_options=options,
+            retry_config={"max_retries": 0},
+            credential_provider=credentials,
+        )
+    except (exceptions.BaseError, ValueError) as error:
+        raise ConfigError(f"cannot create the S3 client: {s3.failure_of(error).reason}") from None

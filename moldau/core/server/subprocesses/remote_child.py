@@ -67,7 +67,7 @@ class Worker:
         failure = ""
         try:
             result = job.run(self._bucket(), self._files)
-        except Exception as error:  # noqa: BLE001 - the broker reports it, and tries again
+        except BaseException as error:  # noqa: BLE001 - the broker awaits a reply, and obstore's panic is no Exception
             if not isinstance(error, MoldauError | OSError):
                 traceback.print_exc()
             failure = next((name for name, kind in FAILURES.items() if isinstance(error, kind)), "RemoteError")

@@ -1,0 +1,44 @@
+"""Tiered storage with a real broker, real clients and a real S3 server."""
+
+import pytest
+
+from tests.support.apps.s3_server import SECRET_KEY, S3Server, broker_settings
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.clients.group_members import wait_until
+from tests.support.wire.topic_admin import delete_topic, make_topic
+from tests.support.workloads.tiered_topic import EARLIEST_LOCAL, PATIENCE_S, TIERED, TieredTopic, tiered_settings
+
+pytestmark = [pytest.mark.slow, pytest.mark.prove]
+
+
+def test_records_outlast_an_outage_of_s3_and_are_deleted_with_their_topic(tmp_path):
+    with (
+        S3Server(tmp_path / "s3") as server,
+        MoldauBroker(tmp_path / "node", tiered_settings(tmp_path) | broker_settings(server.url)) as broker,
+    ):
+
+        def keys():
+            return [entry["path"] for page in server.client.list("moldau") for entry in page]
+
+        make_topic(broker.bootstrap, "logs", configs=TIERED)
+        topic = TieredTopic(broker.bootstrap)
+        topic.write(range(300))
+        topic.wait_remote(200)
+        assert topic.read() == list(range(300))
+
+        server.kill()
+        topic.write(range(300, 600))
+        wait_until("the outage is logged", lambda: "Connection refused" in broker.log_tail(200), PATIENCE_S)
+        assert topic.offset(EARLIEST_LOCAL) <= 300
+        assert topic.read(300) == list(range(300, 600))
+
+        server.start()
+        topic.wait_remote(500)
+        broker.kill()
+        broker.start()  # with an empty cache
+        assert topic.read() == list(range(600))
+        assert any(key.endswith(".log") for key in keys())
+
+        delete_topic(broker.bootstrap, "logs")
+        wait_until("only the claim is left", lambda: keys() == ["moldau/cluster.json"], PATIENCE_S)
+        assert SECRET_KEY not in broker.log_path.read_text()
