@@ -30,10 +30,9 @@ from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, MoldauError
 from moldau.core.base.files import OsFiles
 from moldau.core.base.properties import parse_properties
-from moldau.core.metadata.formatter import JOINED_FILE
 from moldau.core.server.cluster import join_security, join_state
 from moldau.core.server.cluster.join_settings import ExistingCluster, next_node_id, settings_to_join
-from moldau.core.server.cluster.join_state import JoinState
+from moldau.core.server.cluster.join_state import STATE_FILE, JoinState
 from moldau.core.server.config.broker_config import BROKER, CONTROLLER, WILDCARDS
 from moldau.core.server.config.cluster_config import VOTERS, parse_address
 from moldau.core.server.config.shared_settings import (
@@ -78,7 +77,7 @@ def joined_settings(state: JoinState, own: Mapping[str, str], connection: Connec
         raise CliError(
             f"this node needs {', '.join(missing)}, and brokers do not reveal secrets",
             hint="copy them from another node into a file for -c, or give the nodes' login with --command-config; if "
-            f'the cluster has dropped one since this node joined, delete it from "secrets" in its {JOINED_FILE}',
+            f'the cluster has dropped one since this node joined, delete it from "secrets" in its {STATE_FILE}',
         )
     kept = {name: value for name, value in state.settings.items() if not (is_shared(name) and is_set(name, own))}
     return {**kept, **{name: logins[name] for name in state.secrets if name not in merged}}
@@ -216,7 +215,7 @@ class JoiningNode:
             raise CliError(
                 f"this node joined with {', '.join(f'{name}={state.settings[name]}' for name in removed)}, but its "
                 "settings no longer have that",
-                hint=f'set it again; for the default, delete it from "settings" in {self._directory}/{JOINED_FILE}',
+                hint=f'set it again; for the default, delete it from "settings" in {self._directory}/{STATE_FILE}',
             )
 
     def _check_format_markers(self) -> None:

@@ -19,6 +19,8 @@ from moldau.core.log.file_names import LOCK_FILE, META_FILE, parse_partition_dir
 from moldau.core.log.recovery.checkpoint_files import decode_meta_properties, encode_meta_properties
 from moldau.core.metadata.formatter import JOIN_PENDING_FILE, JOINED_FILE, METADATA_DIRECTORY
 
+STATE_FILE = JOINED_FILE  # for the command line, which may not import core.metadata
+
 
 class NodeIdTaken(ConfigError):
     """Another node has registered with the id that a joining node proposed."""
