@@ -46,6 +46,7 @@ from bench.streams import streams_rows
 from bench.syslog import syslog_rows
 from bench.tenant_flood import TenantFlood
 from bench.tenants import tenant_rows
+from bench.tiered import tiered_rows
 from bench.transactional import transactional_rows
 from bench.transfers import transfer_rows
 from bench.transforms import transform_rows
@@ -88,6 +89,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         TenantFlood(),
         PlatformStart(),
         *balancer_rows(),
+        *tiered_rows(),
     ]
     by_start = {
         started: wanted(of_one_broker, options.rows),
