@@ -118,7 +118,8 @@ def password(connection: Connection, name: str, **source: Any) -> None:
       echo new-secret | moldau user password alice --password-file -
     """
     there = users.users(connection, [name])[0]
-    users.set_password(connection, name, password_from(name, **source), _mechanisms(there))
+    for warning in users.set_password(connection, name, password_from(name, **source), _mechanisms(there)):
+        message(f"warning: {warning}")
     message(f"changed the password of {name}")
 
 
@@ -135,7 +136,8 @@ def delete(connection: Connection, name: str, yes: bool) -> None:
     """
     there = users.users(connection, [name])[0]
     confirm(f"Delete {name}?", yes=yes)
-    users.delete_user(connection, name, _mechanisms(there))
+    for warning in users.delete_user(connection, name, _mechanisms(there)):
+        message(f"warning: {warning}")
     message(f"{name} deleted")
 
 

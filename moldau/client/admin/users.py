@@ -87,27 +87,31 @@ def users(connection: Connection, names: Sequence[str] = ()) -> list[ScramUser]:
     return sorted(found, key=lambda user: user.name)
 
 
-def set_password(connection: Connection, name: str, password: str, mechanisms: Sequence[ScramMechanism]) -> None:
-    """Create or update a user's credentials."""
+def set_password(connection: Connection, name: str, password: str, mechanisms: Sequence[ScramMechanism]) -> list[str]:
+    """Create or update a user's credentials. Returns the controller's warnings."""
     upsertions = []
     for mechanism in mechanisms:
         salt = secrets.token_bytes(SALT_BYTES)
         salted = salted_password(mechanism, password, salt, ITERATIONS)
         upsertions.append(ScramCredentialUpsertion(name, mechanism, ITERATIONS, salt, salted))
-    _alter(connection, [AlterUserScramCredentialsRequest(upsertions=[each]) for each in upsertions])
+    return _alter(connection, [AlterUserScramCredentialsRequest(upsertions=[each]) for each in upsertions])
 
 
-def delete_user(connection: Connection, name: str, mechanisms: Sequence[ScramMechanism]) -> None:
+def delete_user(connection: Connection, name: str, mechanisms: Sequence[ScramMechanism]) -> list[str]:
+    """Returns the controller's warnings."""
     deletions = [ScramCredentialDeletion(name, mechanism) for mechanism in mechanisms]
-    _alter(connection, [AlterUserScramCredentialsRequest([each]) for each in deletions])
+    return _alter(connection, [AlterUserScramCredentialsRequest([each]) for each in deletions])
 
 
-def _alter(connection: Connection, requests: Sequence[AlterUserScramCredentialsRequest]) -> None:
+def _alter(connection: Connection, requests: Sequence[AlterUserScramCredentialsRequest]) -> list[str]:
     """One request per mechanism: a user may appear only once in a request."""
+    warnings = []
     with BrokerPool(connection) as brokers:
         for request in requests:
             for result in brokers.any.ask(request, AlterUserScramCredentialsResponse).results:
                 raise_for_error(result.error_code, result.error_message)
+                warnings += [result.error_message] if result.error_message else []
+    return warnings
 
 
 def create_token(

@@ -245,7 +245,7 @@ def test_a_node_stays_if_it_has_the_only_replica_of_a_hidden_topic(tmp_path: Pat
     assert set(nodes(connection).brokers) == {1, 2}
 
 
-def test_controllers_that_log_in_with_scram_restart_together(tmp_path: Path, stack: ExitStack) -> None:
+def test_controllers_that_log_in_with_scram_restart_together(tmp_path: Path, stack: ExitStack, capsys) -> None:
     first, password, client = first_node(tmp_path / "a", stack), tmp_path / "password", tmp_path / "client.properties"
     password.write_text("pw\n")
     assert run(["user", "create", "n", "--password-file", str(password), "-b", first.bootstrap]) == Exit.OK
@@ -265,11 +265,11 @@ def test_controllers_that_log_in_with_scram_restart_together(tmp_path: Path, sta
     stack.callback(second.kill)
     second.start()
     wait_until("it votes", lambda: voters(Connection.build(first.bootstrap, "", client.read_text())) == {1, 2})
-    login = ["-b", first.bootstrap, "--command-config", str(client)]
-    assert run(["user", "password", "n", "--generate", *login]) == Exit.ERROR
     for step in (Node.kill, Node.launch, Node.wait_ready):
         step(first)
         step(second)
+    assert run(["user", "password", "n", "--generate", "-b", first.bootstrap, "--command-config", str(client)]) == 0
+    assert "can no longer reconnect" in capsys.readouterr().err
 
 
 def test_a_new_static_quorum_logs_in_with_the_scram_user_from_formatting(tmp_path: Path, stack: ExitStack) -> None:

@@ -103,7 +103,10 @@ def decide_alteration(
     upsertions: Sequence[ScramUpsertion],
     in_use: Collection[ScramLogin] = (),
 ) -> Decision[ScramResults]:
-    """One result per user. A user who is named twice is not altered at all. `in_use`: logins that must keep working."""
+    """One result per user. A user who is named twice is not altered at all.
+
+    A change that ends one of the logins `in_use` is made, but its result has a warning: a message with the code NONE.
+    """
     outcomes: dict[str, Refusal | None] = {}
     records: dict[str, MetadataRecord] = {}
     wanted: list[ScramDeletion | ScramUpsertion] = [*deletions, *upsertions]
@@ -113,8 +116,8 @@ def decide_alteration(
         if records.pop(one.name, None) is not None:
             outcomes[one.name] = Refusal(ErrorCode.DUPLICATE_RESOURCE, _TWICE)
             continue
-        problem = _problem(image, one) or _lockout_problem(image, one, in_use)
-        outcomes[one.name] = problem
+        problem = _problem(image, one)
+        outcomes[one.name] = problem or _lockout_warning(image, one, in_use)
         if problem is None:
             records[one.name] = _record(one)
     return Decision([*records.values(), *_token_removals(image, records.values())], outcomes)
@@ -150,7 +153,7 @@ def _problem(image: MetadataImage, one: ScramDeletion | ScramUpsertion) -> Refus
     return None
 
 
-def _lockout_problem(
+def _lockout_warning(
     image: MetadataImage, change: ScramDeletion | ScramUpsertion, in_use: Collection[ScramLogin]
 ) -> Refusal | None:
     """Open connections would hide the damage until the next election or restart, which then stops the cluster."""
@@ -160,10 +163,10 @@ def _lockout_problem(
         record = _record(change)
         if not isinstance(record, UserScramCredentialRecord) or not login.matches(_credential_in(record)):
             text = (
-                f"The cluster's nodes log in to each other as {login.name}, and could not reconnect. First create "
-                "another user with the same rights, and restart each node with that one."
+                f"the cluster's nodes log in to each other as {login.name}, and can no longer reconnect. Restart each "
+                "with a valid login now, and the active controller last: until then, an election stops the cluster"
             )
-            return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, text)
+            return Refusal(ErrorCode.NONE, text)
     return None
 
 

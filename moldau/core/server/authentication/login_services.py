@@ -73,7 +73,7 @@ class LoginServices:
         return self.initial if self.initial is not None and login is not None and login.works(self.initial) else None
 
     def _report_lockout(self, image: MetadataImage, before: MetadataImage) -> None:
-        """The active controller protects only its own login, and this node may have another one."""
+        """The active controller warns only about its own login, and this node may have another one."""
         if (
             image.kept is before.kept
             or len(image.brokers) < 2

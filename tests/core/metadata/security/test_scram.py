@@ -44,23 +44,25 @@ def test_invalid_credential_changes_get_their_error_codes() -> None:
     assert codes([], [upsertion()._replace(salted_password=b"")]) == {"alice": ErrorCode.UNACCEPTABLE_CREDENTIAL}
 
 
-def test_a_user_named_twice_is_rejected_and_others_are_altered() -> None:
+def test_a_user_named_twice_warns_and_others_are_altered() -> None:
     decision = scram.decide_alteration(EMPTY, [], [upsertion(), upsertion(mechanism=2), upsertion("bob")])
     assert [record.name for record in decision.records] == ["bob"]
     assert codes([], [upsertion(), upsertion(mechanism=2)]) == {"alice": ErrorCode.DUPLICATE_RESOURCE}
 
 
-def test_a_login_that_nodes_use_can_only_be_set_to_its_own_password() -> None:
+def test_ending_a_login_that_nodes_use_succeeds_with_a_warning() -> None:
     image = replayed(EMPTY, scram.decide_alteration(EMPTY, [], [upsertion()]).records)
     other = upsertion()._replace(salted_password=salted_password(SHA256, "other", b"salt", 4096))
 
-    def is_rejected(password: str, deletions: list[ScramDeletion], upsertions: list[ScramUpsertion]) -> bool:
+    def warns(password: str, deletions: list[ScramDeletion], upsertions: list[ScramUpsertion]) -> bool:
         in_use = [scram.ScramLogin("alice", SHA256, password)]
-        return not scram.decide_alteration(image, deletions, upsertions, in_use).records
+        decision = scram.decide_alteration(image, deletions, upsertions, in_use)
+        assert decision.records
+        return decision.answer["alice"] is not None
 
-    assert is_rejected("secret", [], [other])
-    assert is_rejected("secret", [ScramDeletion("alice", 1)], [])
-    assert not is_rejected("secret", [], [upsertion()])
-    assert not is_rejected("secret", [], [upsertion(mechanism=2)])
-    assert not is_rejected("other", [], [other])
-    assert not is_rejected("outdated", [ScramDeletion("alice", 1)], [])
+    assert warns("secret", [], [other])
+    assert warns("secret", [ScramDeletion("alice", 1)], [])
+    assert not warns("secret", [], [upsertion()])
+    assert not warns("secret", [], [upsertion(mechanism=2)])
+    assert not warns("other", [], [other])
+    assert not warns("outdated", [ScramDeletion("alice", 1)], [])
