@@ -16,16 +16,19 @@ from moldau.cli.common.options import KEY_VALUE, connection_options, connection_
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
 from moldau.cli.records.last_records import last_offsets
 from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.log_dirs import partition_sizes
 from moldau.client.config import Connection
 from moldau.client.consumer.record_counts import total_count
 from moldau.client.consumer.start_offset import StartKind, StartOffset, parse_start
-from moldau.client.errors import NotFound
+from moldau.client.errors import NotFound, error_text
 from moldau.client.groups.lag import unread_records
 from moldau.client.groups.offset_reset import parse_topics, partitions_of
 from moldau.client.model import ConfigDescription, PartitionKey, TopicDescription
-from moldau.core.base.errors import ErrorCode
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import ErrorCode, MoldauError
 
 PARTITIONS = click.IntRange(1, 100_000)  # librdkafka's limit
+_TIERED_COLUMNS = ("local_start", "local_bytes", "remote_bytes")
 
 
 @click.group()
@@ -99,6 +102,9 @@ def create(
 def describe(connection: Connection, output: str, names: tuple[str, ...], all_configs: bool) -> None:
     """Show partitions, offsets and configs.
 
+    For a tiered topic, it also shows the first offset on the leader's disk, the bytes on the disks of all replicas, and
+    the bytes in remote storage.
+
     \b
     Example:
       moldau topic describe orders
@@ -108,6 +114,8 @@ def describe(connection: Connection, output: str, names: tuple[str, ...], all_co
     for item in cluster.topics(names):
         configs = [config for config in cluster.topic_configs(item.name) if all_configs or config.own]
         described.append(_topic_details(cluster, item, configs))
+    if tiered := [page for page in described if page["configs"].get("remote.storage.enable", "").lower() == "true"]:
+        _add_tiered_sizes(connection, tiered)
     if output == "table":
         for page in described:
             emit_object(output, page, partial(_topic_lines, page))
@@ -370,9 +378,25 @@ def _topic_details(cluster: Admin, item: TopicDescription, configs: list[ConfigD
     }
 
 
+def _add_tiered_sizes(connection: Connection, topics: list[dict[str, Any]]) -> None:
+    try:
+        with BrokerPool(connection) as brokers:
+            sizes = partition_sizes(brokers)
+    except MoldauError as error:
+        message(f"warning: the local and remote sizes are unknown: {error_text(error)}")
+        sizes = {}
+    for item in topics:
+        for row in item["partitions"]:
+            row |= dict.fromkeys(_TIERED_COLUMNS)
+            if size := sizes.get((item["name"], row["partition"])):
+                row["local_start"] = size.local_starts.get(row["leader"])
+                row["local_bytes"], row["remote_bytes"] = size.local_bytes, size.remote_bytes
+
+
 def _topic_lines(item: dict[str, Any]) -> Iterator[str]:
     yield f"Topic {item['name']}  id {item['id']}  replication factor {item['replication_factor']}"
     for name, value in item["configs"].items():
         yield f"  {name}={value}"
-    yield from table(("partition", "leader", "replicas", "isr", "start", "end"), item["partitions"])
+    tiered = [column for column in _TIERED_COLUMNS if any(column in row for row in item["partitions"])]
+    yield from table(("partition", "leader", "replicas", "isr", "start", "end", *tiered), item["partitions"])
     yield ""

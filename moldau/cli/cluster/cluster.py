@@ -23,7 +23,7 @@ from moldau.client.admin.log_dirs import log_directories
 from moldau.client.admin.quorum import NO_CONTROLLER, QuorumInfo, unregister_broker
 from moldau.client.admin.quorum import quorum as describe_quorum
 from moldau.client.config import Connection
-from moldau.client.diagnostics import replica_health
+from moldau.client.diagnostics import remote_health, replica_health
 from moldau.client.diagnostics.balancer_copies import lagging_replicas, read_copies
 from moldau.client.errors import NoQuorum, UnsupportedApi
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
@@ -75,8 +75,9 @@ def brokers(connection: Connection, output: str) -> None:
 def health(connection: Connection, output: str, watch: bool, exit_when_healthy: bool) -> int:
     """Check the health of partitions and controllers.
 
-    Exits with 6 if a partition is leaderless or under-replicated, a replica is damaged, or a controller is unreachable.
-    A replica that the balancer is adding does not count as under-replicated.
+    Exits with 6 if a partition is leaderless or under-replicated, a replica is damaged, a controller is unreachable, or
+    tiered storage cannot upload, read or delete. A replica that the balancer is adding does not count as
+    under-replicated.
 
     \b
     Example:
@@ -232,6 +233,7 @@ def _health(connection: Connection) -> dict[str, Any]:
     leaderless, under_replicated, partitions = [], [], 0
     not_eligible: list[dict[str, Any]] = []  # leaderless although a replica is running
     damaged = replica_health.damaged_replicas(connection)
+    remote = remote_health.remote_problems(connection)
     for topic in admin.topics():
         for part in topic.partitions:
             partitions += 1
@@ -245,7 +247,7 @@ def _health(connection: Connection) -> dict[str, Any]:
     if under_replicated and controller >= 0:
         under_replicated = _without_balancer_copies(connection, admin, under_replicated)
     return {
-        "healthy": not leaderless and not under_replicated and not damaged and not silent and controller >= 0,
+        "healthy": not (leaderless or under_replicated or damaged or silent or remote) and controller >= 0,
         "brokers": len(alive),
         "controller": controller,
         "partitions": partitions,
@@ -254,6 +256,7 @@ def _health(connection: Connection) -> dict[str, Any]:
         "silent_controllers": silent,
         "damaged": [asdict(each) for each in damaged],
         "no_eligible_leader": not_eligible,
+        "remote_storage": [asdict(problem) for problem in remote],
     }
 
 
@@ -287,6 +290,9 @@ def _health_lines(item: dict[str, Any]) -> Iterator[str]:
         yield f"    -> {replica_health.unclean_election_hint(**only)}"
     for each in item["damaged"]:
         yield f"  damaged: {replica_health.DamagedReplica(**each)}"
+    for problem in item["remote_storage"]:
+        yield f"  {remote_health.RemoteProblem(**problem).summary}"
+        yield f"    -> {problem['reason']}"
     for name in item["under_replicated"]:
         yield f"  under-replicated: {name}"
     for id in item["silent_controllers"]:

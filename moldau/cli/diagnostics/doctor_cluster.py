@@ -9,6 +9,7 @@ The most common problem is an advertised address that clients cannot reach, so e
 | Partitions | No leader; a damaged replica | Replicas are out of sync; compaction waits for them |
 | Replication | | A topic has one replica, or `__consumer_offsets` fewer than three, despite enough brokers |
 | Log directories | A disk is full or has failed | A broker is fenced |
+| Tiered storage | Nothing is uploaded; remote records cannot be read | A deleted topic's objects cannot be deleted |
 | Quorum | | Two voters; a voter does not fetch; a controller does not vote |
 | Settings | | The brokers' files differ in a setting that is not about one machine; a broker lacks a listener |
 | Balancer | | It has a problem or is paused; a node is in maintenance |
@@ -35,6 +36,7 @@ from moldau.client.admin.quorum import QuorumNodeInfo, quorum
 from moldau.client.config import Connection, split_address
 from moldau.client.diagnostics.balancer_copies import NO_COPIES, Copies, lagging_replicas, read_copies
 from moldau.client.diagnostics.connectivity import PROBE_TIMEOUT_S, check_log_dirs, connect, tls_problem
+from moldau.client.diagnostics.remote_health import RemoteProblem, remote_problems
 from moldau.client.diagnostics.replica_health import (
     DamagedReplica,
     compacted_topics,
@@ -112,6 +114,7 @@ def cluster(connection: Connection, *, write: bool) -> Iterator[CheckResult]:
     lagging = out_of_sync(metadata.topics, copies)
     yield from compaction(lagging, compacted_topics(connection, lagging))
     yield log_dirs(connection)
+    yield from remote_storage(remote_problems(connection))
     yield from controllers(connection)
     yield from static_settings(connection, [broker.id for broker in brokers])
     yield from balancer(connection)
@@ -238,6 +241,13 @@ def damage(replicas: Sequence[DamagedReplica]) -> Iterator[CheckResult]:
             "and run `moldau log repair`: it rebuilds indexes without loss, and drops damaged records"
         )
         yield CheckResult("damaged replicas", CheckStatus.FAIL, some_of(sorted(map(str, replicas))), hint)
+
+
+def remote_storage(problems: Sequence[RemoteProblem]) -> Iterator[CheckResult]:
+    """The problems of tiered storage. Without uploads the disks fill; objects that stay only cost money."""
+    for problem in problems:
+        status = CheckStatus.WARN if problem.kind == "purge" else CheckStatus.FAIL
+        yield CheckResult("tiered storage", status, problem.summary, problem.reason)
 
 
 def _lagging(topic: str, part: Any, copies: Copies) -> set[int]:

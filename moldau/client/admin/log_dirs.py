@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 from moldau.client.admin.metadata import describe_cluster
@@ -13,6 +13,7 @@ from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import MoldauError
 from moldau.core.protocol.messages.describe_log_dirs import (
+    DescribeLogDirsPartition,
     DescribeLogDirsRequest,
     DescribeLogDirsResponse,
     DescribeLogDirsResult,
@@ -32,6 +33,18 @@ class LogDirDescription:
     usable_bytes: int
 
 
+@dataclass(frozen=True, slots=True)
+class PartitionSize:
+    """`local_bytes` is the sum of all replicas. `remote_bytes` is None if it is unknown or the topic is not tiered.
+
+    `local_starts` has the first offset on each broker's disk, and is empty if the topic is not tiered.
+    """
+
+    local_bytes: int
+    remote_bytes: int | None
+    local_starts: Mapping[int, int]
+
+
 def log_directories(connection: Connection) -> list[LogDirDescription]:
     """Every log directory of every broker."""
     with BrokerPool(connection) as brokers:
@@ -49,17 +62,17 @@ def fenced_log_directories(connection: Connection) -> dict[int, list[LogDirDescr
             if broker.is_fenced:
                 try:
                     link = brokers.at((broker.host, broker.port))
-                    directories[broker.broker_id] = _directories(broker.broker_id, describe_log_dirs(link))
+                    directories[broker.broker_id] = directories_in(broker.broker_id, describe_log_dirs(link))
                 except (MoldauError, OSError):
                     directories[broker.broker_id] = None
     return directories
 
 
 def broker_directories(brokers: BrokerPool, node_id: int) -> list[LogDirDescription]:
-    return _directories(node_id, describe_log_dirs(brokers.node(node_id)))
+    return directories_in(node_id, describe_log_dirs(brokers.node(node_id)))
 
 
-def _directories(node_id: int, results: list[DescribeLogDirsResult]) -> list[LogDirDescription]:
+def directories_in(node_id: int, results: list[DescribeLogDirsResult]) -> list[LogDirDescription]:
     found = []
     for result in results:
         parts = [part for topic in result.topics for part in topic.partitions]
@@ -73,18 +86,32 @@ def _directories(node_id: int, results: list[DescribeLogDirsResult]) -> list[Log
     return found
 
 
-def replica_sizes(brokers: BrokerPool) -> Iterator[tuple[PartitionKey, int]]:
-    """The bytes of each replica on all brokers. Future replicas are skipped."""
+def partition_sizes(brokers: BrokerPool) -> dict[PartitionKey, PartitionSize]:
+    """The sizes on all running brokers. Future replicas are skipped. Raises KafkaError."""
+    replicas: dict[PartitionKey, dict[int, DescribeLogDirsPartition]] = {}
     for node_id in sorted(brokers.nodes()):
         for result in describe_log_dirs(brokers.node(node_id)):
             for topic in result.topics:
                 for part in topic.partitions:
                     if not part.is_future_key:
-                        yield (topic.name, part.partition_index), part.partition_size
+                        replicas.setdefault((topic.name, part.partition_index), {})[node_id] = part
+    return {key: _size(parts) for key, parts in replicas.items()}
+
+
+def _size(replicas: Mapping[int, DescribeLogDirsPartition]) -> PartitionSize:
+    remote_bytes = max(part.remote_size for part in replicas.values())  # a follower's manifest may be older
+    starts = {node_id: part.local_start_offset for node_id, part in replicas.items() if part.local_start_offset >= 0}
+    local_bytes = sum(part.partition_size for part in replicas.values())
+    return PartitionSize(local_bytes, None if remote_bytes < 0 else remote_bytes, starts)
 
 
 def describe_log_dirs(broker: BrokerConnection) -> list[DescribeLogDirsResult]:
     """With all replicas. Raises KafkaError."""
+    return log_dirs_response(broker).results
+
+
+def log_dirs_response(broker: BrokerConnection) -> DescribeLogDirsResponse:
+    """With all replicas. Raises KafkaError."""
     response = broker.ask(DescribeLogDirsRequest(topics=None), DescribeLogDirsResponse)
     raise_for_error(response.error_code)
-    return response.results
+    return response

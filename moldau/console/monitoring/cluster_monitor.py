@@ -12,11 +12,12 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from moldau.client.admin.log_dirs import LogDirDescription, broker_directories
+from moldau.client.admin.log_dirs import LogDirDescription, directories_in, log_dirs_response
 from moldau.client.admin.metadata import ClusterState, cluster_state
 from moldau.client.admin.offsets import partition_offsets
 from moldau.client.admin.quorum import QuorumInfo, quorum_state
 from moldau.client.consumer.record_counts import MeterKey, RecordMeter
+from moldau.client.diagnostics.remote_health import RemoteProblem, grouped_problems
 from moldau.client.errors import Unreachable, UnsupportedApi
 from moldau.client.groups.group_admin import all_groups
 from moldau.client.groups.in_flight import InFlight, records_in_flight
@@ -63,6 +64,7 @@ class ClusterSnapshot:
     rates: tuple[TopicRate, ...]
     internal: frozenset[str] = frozenset()
     in_flight: Mapping[str, InFlight] = field(default_factory=dict)  # of each share group
+    remote_problems: tuple[RemoteProblem, ...] = ()
 
     @property
     def records_per_s(self) -> float:
@@ -83,6 +85,7 @@ class ClusterMonitor:
         self._written_at = 0.0
         self._slow_at = 0.0
         self._directories: tuple[LogDirDescription, ...] | None = None
+        self._remote_problems: tuple[RemoteProblem, ...] = ()
         self._quorum: QuorumInfo | None = None
         self._looked_at = 0.0
         self._took_s = 0.0
@@ -106,7 +109,7 @@ class ClusterMonitor:
             rates = self._rates(brokers, state, began_s)
             if began_s - self._slow_at >= SLOW_S:
                 self._slow_at = began_s
-                self._directories = _directories(brokers)
+                self._directories, self._remote_problems = _storage(brokers)
                 self._quorum = None if self._in_tenant else _quorum(brokers)  # always denied, and audited
             seen = ClusterSnapshot(
                 int(began_s * 1000),
@@ -118,6 +121,7 @@ class ClusterMonitor:
                 tuple(rates),
                 internal,
                 records_in_flight(brokers, state.leaders, groups.groups.values()),
+                self._remote_problems,
             )
             self._remember(seen, began_s)
             self._looked_at = self._now()
@@ -154,16 +158,17 @@ def disk_name(directory: LogDirDescription) -> str:
     return f"{directory.broker}:{directory.path}"
 
 
-def _directories(brokers: BrokerPool) -> tuple[LogDirDescription, ...] | None:
-    found: list[LogDirDescription] = []
+def _storage(brokers: BrokerPool) -> tuple[tuple[LogDirDescription, ...] | None, tuple[RemoteProblem, ...]]:
+    responses = {}
     for node_id in sorted(brokers.nodes()):
         try:
-            found += broker_directories(brokers, node_id)
+            responses[node_id] = log_dirs_response(brokers.node(node_id))
         except Unreachable:
             continue  # the partition findings report that it is down
         except KafkaError:
-            return None
-    return tuple(found)
+            return None, ()
+    directories = (found for node_id, each in responses.items() for found in directories_in(node_id, each.results))
+    return tuple(directories), tuple(grouped_problems(responses))
 
 
 def _quorum(brokers: BrokerPool) -> QuorumInfo | None:

@@ -16,6 +16,7 @@ from moldau.client.admin.quorum import QuorumInfo
 from moldau.client.connect_rest import ConnectorStatus
 from moldau.client.diagnostics.balancer_copies import NO_COPIES, Copies, copies_of, lagging_replicas
 from moldau.client.diagnostics.connectivity import FULL_BYTES
+from moldau.client.diagnostics.remote_health import RemoteProblem
 from moldau.client.groups.in_flight import InFlight
 from moldau.client.groups.lag import GroupLag
 from moldau.console.monitoring.cluster_monitor import ClusterSnapshot, disk_name
@@ -55,6 +56,7 @@ def findings(
         *balancer_findings(balancer),
         *quorum_findings(seen.quorum),
         *disk_findings(seen.directories or (), disks),
+        *remote_findings(seen.remote_problems),
         *group_findings(seen.groups.values(), lags, seen.at_ms),
         *dead_letter_findings(seen.in_flight),
         *(
@@ -149,6 +151,17 @@ def disk_findings(directories: Iterable[LogDirDescription], trends: Trends) -> I
         elif each.usable_bytes < DISK_LOW * each.total_bytes:
             text = f"The disk of {where} has {100 * each.usable_bytes // each.total_bytes} % left"
             yield HealthFinding(Severity.WARNING, text, room, *page)
+
+
+def remote_findings(problems: Iterable[RemoteProblem]) -> Iterator[HealthFinding]:
+    """The problems of tiered storage. The broker's text has the next step."""
+    for problem in problems:
+        severity = Severity.WARNING if problem.kind == "purge" else Severity.PROBLEM
+        topics = {partition: partition.rpartition("-")[0] for partition in problem.partitions}
+        step = problem.reason.replace("`", "")
+        yield HealthFinding(
+            severity, f"Tiered storage: {problem.summary}", step[:1].upper() + step[1:], *_topic(topics)
+        )
 
 
 def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int) -> Iterator[HealthFinding]:

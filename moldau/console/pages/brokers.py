@@ -8,22 +8,19 @@ from typing import Any
 from starlette.responses import Response
 
 from moldau.client.admin.configs import alter_broker_configs, describe_broker_configs
-from moldau.client.config import Connection
-from moldau.client.diagnostics.balancer_copies import NO_COPIES, Copies, lagging_replicas
+from moldau.client.diagnostics.balancer_copies import Copies, lagging_replicas
 from moldau.client.errors import NotFound
 from moldau.client.model import ConfigDescription
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.client.reassignment.reassignments import list_reassignments
 from moldau.console.errors import PageError, parse_id
 from moldau.console.monitoring.cluster_monitor import ClusterSnapshot, latest_snapshot
+from moldau.console.monitoring.new_replicas import new_replicas
 from moldau.console.page import ConsolePage, PageContext
 from moldau.console.rendering.tables import paginate
-from moldau.core.base.errors import MoldauError
 from moldau.security.acl import AclOperation
 
 PAGE = ConsolePage("/brokers", "Brokers")
 COLUMNS = ("id", "address", "rack", "leads", "replicas", "behind", "bytes")
-REASSIGNMENTS_TIMEOUT_S = 2.0  # the page must also load while no controller responds
 
 
 def rows_of(found: ClusterSnapshot, copies: Copies) -> list[dict[str, Any]]:
@@ -54,20 +51,7 @@ def rows_of(found: ClusterSnapshot, copies: Copies) -> list[dict[str, Any]]:
 
 
 def _copies(context: PageContext, found: ClusterSnapshot) -> Copies:
-    """The replicas that reassignments are adding to running brokers. Empty if the user may not list them."""
-    # The quorum is unknown to tenants, to users without DESCRIBE, and while no controller is active.
-    if found.quorum is None or all(len(part.isr) == len(part.replicas) for _, part in found.state.partitions()):
-        return NO_COPIES
-    adding = context.login.cached("adding replicas", _adding_replicas).value
-    return {key: brokers & found.state.alive for key, brokers in adding.items()}
-
-
-def _adding_replicas(connection: Connection) -> Copies:
-    try:
-        moves = list_reassignments(connection.with_timeout_at_most(REASSIGNMENTS_TIMEOUT_S))
-    except (MoldauError, OSError):
-        return NO_COPIES
-    return {(move.topic, move.partition): set(move.adding) for move in moves}
+    return new_replicas(context.login, (part for _, part in found.state.partitions()), found)
 
 
 @PAGE.get("/brokers")

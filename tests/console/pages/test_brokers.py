@@ -10,6 +10,7 @@ from moldau.client.model import BrokerNode, PartitionInfo, TopicDescription
 from moldau.client.reassignment.reassignments import PartitionReassignment
 from moldau.console.auth.cache import CachedValue
 from moldau.console.auth.sessions import ClusterLogin
+from moldau.console.monitoring import new_replicas
 from moldau.console.monitoring.cluster_monitor import ClusterSnapshot, latest_snapshot
 from moldau.console.pages import brokers
 from tests.console.pages.conftest import Full
@@ -48,7 +49,8 @@ def test_a_replica_that_is_being_added_is_out_of_sync_only_if_its_broker_is_down
         return latest._replace(value=replace(latest.value, state=state))
 
     monkeypatch.setattr(brokers, "latest_snapshot", during_moves)
-    monkeypatch.setattr(brokers, "list_reassignments", lambda _: [PartitionReassignment("t", 0, (1, 2, 3), (2, 3), ())])
+    moves = [PartitionReassignment("t", 0, (1, 2, 3), (2, 3), ())]
+    monkeypatch.setattr(new_replicas, "list_reassignments", lambda _: moves)
     page = full.web.get("/brokers").text
     assert "Broker 2 running host:9092 \N{EN DASH} 0 2 1 " in page  # leaders, replicas, out of sync
     assert "Out of sync 1" in full.web.get("/brokers/show?id=3").text

@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from starlette.responses import Response
 
-from moldau.client.admin.log_dirs import replica_sizes
+from moldau.client.admin.log_dirs import PartitionSize, partition_sizes
 from moldau.client.admin.metadata import all_topics, cluster_operations
 from moldau.client.admin.offsets import topic_offsets
 from moldau.client.consumer.record_counts import RecordCount, total_count
+from moldau.client.diagnostics.balancer_copies import Copies, lagging_replicas
 from moldau.client.model import EARLIEST, LATEST, PartitionKey, TopicDescription
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.console.errors import PageError, input_errors
 from moldau.console.monitoring.cluster_monitor import latest_snapshot
 from moldau.console.monitoring.internal_topics import all_internal_topics
+from moldau.console.monitoring.new_replicas import new_replicas
 from moldau.console.monitoring.topic_counts import count_records
 from moldau.console.page import ConsolePage, PageContext
 from moldau.console.rendering.tables import paginate
@@ -24,7 +27,7 @@ from moldau.core.base.properties import parse_properties
 
 PAGE = ConsolePage("/topics", "Topics")
 _UNITS = {"d": 86_400_000, "h": 3_600_000, "min": 60_000, "s": 1000, "": 1, "ms": 1}
-COLUMNS = ("name", "partitions", "replicas", "records", "bytes")
+COLUMNS = ("name", "partitions", "replicas", "records", "bytes", "remote_bytes")
 
 
 class TopicListing(NamedTuple):
@@ -35,6 +38,16 @@ class TopicListing(NamedTuple):
     ends: dict[PartitionKey, int]
     bytes: dict[str, int] | None
     may: frozenset[str]  # the allowed operations on the cluster
+    tiered: Mapping[PartitionKey, PartitionSize] = MappingProxyType({})  # the partitions of tiered topics
+
+    def is_tiered(self, topic: TopicDescription) -> bool:
+        return bool(self.tiered) and any(key in self.tiered for key in topic.keys)
+
+    def remote_bytes(self, topic: TopicDescription) -> int | None:
+        """None if the topic is not tiered, or the size of a partition is unknown."""
+        sizes = (self.tiered[key].remote_bytes for key in topic.keys if key in self.tiered)
+        known = [size for size in sizes if size is not None]
+        return sum(known) if len(known) == len(topic.partitions) else None
 
     def records(self, topic: TopicDescription) -> int | None:
         """An upper bound of the record count: compaction and transactions leave gaps in the offsets.
@@ -49,13 +62,15 @@ def load_topics(brokers: BrokerPool) -> TopicListing:
     """Load all topics with a few requests."""
     topics = all_topics(brokers)
     starts, ends = topic_offsets(brokers, topics.values(), EARLIEST), topic_offsets(brokers, topics.values(), LATEST)
-    of_topics: dict[str, int] | None = {}
     try:
-        for (name, _), size in replica_sizes(brokers):
-            of_topics[name] = of_topics.get(name, 0) + size  # type: ignore[index,union-attr]
+        sizes = partition_sizes(brokers)
     except KafkaError:
-        of_topics = None
-    return TopicListing(topics, starts, ends, of_topics, cluster_operations(brokers))
+        return TopicListing(topics, starts, ends, None, cluster_operations(brokers))
+    of_topics: dict[str, int] = {}
+    for (name, _), size in sizes.items():
+        of_topics[name] = of_topics.get(name, 0) + size.local_bytes
+    tiered = {key: size for key, size in sizes.items() if size.local_starts}
+    return TopicListing(topics, starts, ends, of_topics, cluster_operations(brokers), tiered)
 
 
 def counted_records(
@@ -86,8 +101,9 @@ def show(context: PageContext) -> Response:
     found, age_s, problem = context.login.cached_with_brokers("topics", load_topics)
     q, internal = context.query.get("q", ""), context.query.get("internal") == "1"
     internal_topics = internal_names(context, found)
+    copies = new_replicas(context.login, (part for topic in found.topics.values() for part in topic.partitions))
     rows = [
-        _row(found, topic, topic.name in internal_topics)
+        _row(found, topic, topic.name in internal_topics, copies)
         for topic in found.topics.values()
         if q.lower() in topic.name.lower() and (internal or topic.name not in internal_topics)
     ]
@@ -99,6 +115,7 @@ def show(context: PageContext) -> Response:
         page=page,
         counts=counts,
         may=found.may,
+        has_tiered=bool(found.tiered),
         age_s=age_s,
         problem=problem,
         internal=internal,
@@ -107,7 +124,7 @@ def show(context: PageContext) -> Response:
     )
 
 
-def _row(found: TopicListing, topic: TopicDescription, is_internal: bool) -> dict[str, Any]:
+def _row(found: TopicListing, topic: TopicDescription, is_internal: bool, copies: Copies) -> dict[str, Any]:
     return {
         "name": topic.name,
         "internal": is_internal,
@@ -115,14 +132,18 @@ def _row(found: TopicListing, topic: TopicDescription, is_internal: bool) -> dic
         "replicas": topic.replication_factor,
         "records": found.records(topic),
         "bytes": None if found.bytes is None else found.bytes.get(topic.name, 0),
-        "trouble": unhealthy_partitions(topic),
+        "remote_bytes": found.remote_bytes(topic),
+        "trouble": unhealthy_partitions(topic, copies),
         "may_delete": "DELETE" in topic.may and not topic.internal,
     }
 
 
-def unhealthy_partitions(topic: TopicDescription) -> int:
-    """How many partitions have no leader, or replicas that are not in sync."""
-    return sum(part.leader < 0 or len(part.isr) < len(part.replicas) for part in topic.partitions)
+def unhealthy_partitions(topic: TopicDescription, copies: Copies) -> int:
+    """How many partitions have no leader, or replicas other than `copies` that are not in sync."""
+    return sum(
+        part.leader < 0 or bool(lagging_replicas((topic.name, part.id), part.replicas, part.isr, copies))
+        for part in topic.partitions
+    )
 
 
 @PAGE.post("/topics")

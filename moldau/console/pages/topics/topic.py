@@ -9,6 +9,7 @@ from starlette.responses import Response
 from moldau.client.errors import NotFound
 from moldau.client.model import TopicDescription
 from moldau.console.events.event_topics import is_event_topic
+from moldau.console.monitoring.new_replicas import new_replicas
 from moldau.console.monitoring.topic_counts import count_records
 from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.topics.listing import TopicListing, counted_records, load_topics, unhealthy_partitions
@@ -16,7 +17,7 @@ from moldau.console.rendering.tables import paginate
 from moldau.core.base.errors import MoldauError
 
 PAGE = ConsolePage("/topics")
-COLUMNS = ("id", "leader", "start", "end", "records")
+COLUMNS = ("id", "leader", "start", "end", "records", "local_start", "local_bytes", "remote_bytes")
 
 
 def find(context: PageContext) -> tuple[TopicDescription, TopicListing, float, str]:
@@ -69,7 +70,9 @@ def topic_page(context: PageContext, template: str, tab: str, *, topic: TopicDes
         ),
         size=None if found.bytes is None else found.bytes.get(topic.name, 0),
         sum_age_s=sum_age_s,
-        trouble=unhealthy_partitions(topic),
+        is_tiered=found.is_tiered(topic),
+        remote_size=found.remote_bytes(topic),
+        trouble=unhealthy_partitions(topic, new_replicas(context.login, topic.partitions)),
         **values,
     )
 
@@ -86,12 +89,19 @@ def show_partitions(context: PageContext) -> Response:
     """Leaders, replicas and offsets."""
     topic, found, age_s, problem = find(context)
     counts = count_records(context.login, f"topic:{topic.name}", [topic], found.starts, found.ends, fetch=not problem)
+    copies = new_replicas(context.login, topic.partitions)
     rows = []
     for part in topic.partitions:
         start, end = found.starts.get((topic.name, part.id)), found.ends.get((topic.name, part.id))
         records, is_exact = counts.get((topic.name, part.id), (None, True))
         offsets = {"start": start, "end": end, "records": records, "is_exact": is_exact}
-        rows.append({"id": part.id, "leader": part.leader, "part": part, **offsets})
+        size, adding = found.tiered.get((topic.name, part.id)), copies.get((topic.name, part.id), ())
+        sizes = {
+            "local_start": size and size.local_starts.get(part.leader),
+            "local_bytes": size and size.local_bytes,
+            "remote_bytes": size and size.remote_bytes,
+        }
+        rows.append({"id": part.id, "leader": part.leader, "part": part, "adding": adding, **offsets, **sizes})
     page = paginate(rows, context.query, "id", COLUMNS)
     return topic_page(
         context, "topic_partitions.html", "partitions", topic=topic, page=page, age_s=age_s, problem=problem

@@ -6,6 +6,7 @@ from moldau.core.protocol.schema import (
     EXTENSION_TAGS_FROM,
     array,
     boolean,
+    int8,
     int16,
     int32,
     int64,
@@ -13,6 +14,9 @@ from moldau.core.protocol.schema import (
     string,
     struct,
 )
+
+# What fails in tiered storage: reading; uploading and deleting segments; deleting the objects of a deleted topic.
+REMOTE_READ, REMOTE_UPLOAD, REMOTE_PURGE = 1, 2, 3
 
 
 @struct
@@ -29,12 +33,26 @@ class DescribeLogDirsRequest:
 
 
 @struct
+class RemoteStorageError:
+    """Moldau's. `kind` is one of the constants above."""
+
+    kind: int = int8()
+    error_message: str = string()
+
+
+@struct
 class DescribeLogDirsPartition:
     partition_index: int = int32()
     partition_size: int = int64()
     offset_lag: int = int64()
     is_future_key: bool = boolean()
     traffic: int = int64("2+", tag=EXTENSION_TAGS_FROM, ignorable=True)  # Moldau's: produced bytes per second
+    # Moldau's, for a tiered replica. The size includes segments that are also local; -1 until the manifest is read.
+    remote_size: int = int64("2+", tag=EXTENSION_TAGS_FROM + 1, ignorable=True, default=-1)
+    local_start_offset: int = int64("2+", tag=EXTENSION_TAGS_FROM + 2, ignorable=True, default=-1)
+    remote_errors: list[RemoteStorageError] = array(
+        RemoteStorageError, "2+", tag=EXTENSION_TAGS_FROM + 3, ignorable=True
+    )
 
 
 @struct
@@ -58,3 +76,5 @@ class DescribeLogDirsResponse:
     throttle_time_ms: int = int32()
     error_code: int = int16("3+", ignorable=True)
     results: list[DescribeLogDirsResult] = array(DescribeLogDirsResult)
+    # Moldau's: the errors that concern no replica.
+    remote_errors: list[RemoteStorageError] = array(RemoteStorageError, "2+", tag=EXTENSION_TAGS_FROM, ignorable=True)

@@ -1,7 +1,8 @@
 """DescribeLogDirs v1-5: log directories and their replicas. v3: top-level error. v4: disk space. v5: cordoning.
 
 Null topics mean all. Partitions without a replica here are omitted, as in Kafka, and so is the metadata log.
-Deviations: a tagged field has the traffic of each replica.
+Deviations: tagged fields have the traffic of each replica, and the sizes and errors of tiered storage. A replica's
+size is that of its local segments.
 """
 
 from __future__ import annotations
@@ -10,20 +11,28 @@ import logging
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.log.log_dirs.log_directory import LogDirectory
+from moldau.core.log.partition_log import PartitionLog
 from moldau.core.metadata.topics.topic_names import CLUSTER_METADATA
 from moldau.core.protocol.messages.describe_log_dirs import (
+    REMOTE_PURGE,
+    REMOTE_READ,
+    REMOTE_UPLOAD,
     DescribeLogDirsPartition,
     DescribeLogDirsRequest,
     DescribeLogDirsResponse,
     DescribeLogDirsResult,
     DescribeLogDirsTopic,
+    RemoteStorageError,
 )
 from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.monitoring.remote_status import read_problem
 
 log = logging.getLogger("moldau.server")
 
 SPACE_SINCE = 4
+ERROR_BYTES_MAX = 4000  # a store may respond with a whole page
+FOR_TENANTS = "remote storage has a problem: tell the cluster's operator"  # the reasons have paths and tokens
 
 Wanted = dict[str, set[int]] | None  # partitions by topic; None: all
 
@@ -37,11 +46,33 @@ def describe_log_dirs(ctx: RequestContext, request: DescribeLogDirsRequest, vers
             if topic.topic in ctx.replicas.by_name:  # this broker has no replicas of the others
                 wanted.setdefault(topic.topic, set()).update(topic.partitions)
     results = [_directory(ctx, directory, wanted, version) for directory in ctx.replicas.directories.all]
-    return DescribeLogDirsResponse(results=results)
+    response = DescribeLogDirsResponse(results=results)
+    if ctx.services.remote is not None and ctx.tenant is None:
+        response.remote_errors = _remote_errors(ctx, {REMOTE_PURGE: ctx.services.remote.purge.problem})
+    return response
+
+
+def _replica(ctx: RequestContext, partition_log: PartitionLog) -> DescribeLogDirsPartition:
+    traffic, remote = ctx.services.load.traffic_of(partition_log), partition_log.remote
+    replica = DescribeLogDirsPartition(partition_log.partition, partition_log.size, traffic=traffic)
+    if remote is not None:
+        replica.remote_size = -1 if remote.manifest is None else remote.size
+        replica.local_start_offset = partition_log.start_offset
+        problems = {REMOTE_READ: read_problem(partition_log), REMOTE_UPLOAD: remote.problem}
+        replica.remote_errors = _remote_errors(ctx, problems)
+    return replica
+
+
+def _remote_errors(ctx: RequestContext, problems: dict[int, str]) -> list[RemoteStorageError]:
+    texts = {kind: text if ctx.tenant is None else FOR_TENANTS for kind, text in problems.items() if text}
+    return [
+        RemoteStorageError(kind, text.encode(errors="replace")[:ERROR_BYTES_MAX].decode(errors="ignore"))
+        for kind, text in texts.items()
+    ]
 
 
 def _directory(ctx: RequestContext, directory: LogDirectory, wanted: Wanted, version: int) -> DescribeLogDirsResult:
-    moves, load = ctx.replicas.directories.moves, ctx.services.load
+    moves = ctx.replicas.directories.moves
     if directory.offline:
         return DescribeLogDirsResult(ErrorCode.KAFKA_STORAGE_ERROR, directory.path)
     topics: dict[str, DescribeLogDirsTopic] = {}
@@ -49,9 +80,7 @@ def _directory(ctx: RequestContext, directory: LogDirectory, wanted: Wanted, ver
         if name == CLUSTER_METADATA or (wanted is not None and index not in wanted.get(name, ())):
             continue
         topic = topics.setdefault(name, DescribeLogDirsTopic(name))
-        topic.partitions.append(
-            DescribeLogDirsPartition(index, partition_log.size, traffic=load.traffic_of(partition_log))
-        )
+        topic.partitions.append(_replica(ctx, partition_log))
     for move in moves.to(directory) if moves is not None else ():
         name, index = move.key
         if wanted is None or index in wanted.get(name, ()):

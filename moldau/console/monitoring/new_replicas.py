@@ -1,0 +1,40 @@
+"""The replicas that reassignments are still adding. Pages do not show them as out of sync."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from moldau.client.config import Connection
+from moldau.client.diagnostics.balancer_copies import NO_COPIES, Copies
+from moldau.client.model import PartitionInfo
+from moldau.client.reassignment.reassignments import list_reassignments
+from moldau.console.auth.sessions import ClusterLogin
+from moldau.console.monitoring.cluster_monitor import ClusterSnapshot, latest_snapshot
+from moldau.core.base.errors import MoldauError
+
+REASSIGNMENTS_TIMEOUT_S = 2.0  # pages must also load while no controller responds
+
+
+def new_replicas(
+    login: ClusterLogin, partitions: Iterable[PartitionInfo], snapshot: ClusterSnapshot | None = None
+) -> Copies:
+    """Those on running brokers. Empty if the user may not list them, or if all of `partitions` are in sync."""
+    if all(len(part.isr) == len(part.replicas) for part in partitions):
+        return NO_COPIES
+    try:
+        snapshot = snapshot or latest_snapshot(login).value
+    except MoldauError:
+        return NO_COPIES
+    # The quorum is unknown to tenants, to users without DESCRIBE, and while no controller is active.
+    if snapshot.quorum is None:
+        return NO_COPIES
+    adding = login.cached("adding replicas", _adding_replicas).value
+    return {key: brokers & snapshot.state.alive for key, brokers in adding.items()}
+
+
+def _adding_replicas(connection: Connection) -> Copies:
+    try:
+        moves = list_reassignments(connection.with_timeout_at_most(REASSIGNMENTS_TIMEOUT_S))
+    except (MoldauError, OSError):
+        return NO_COPIES
+    return {(move.topic, move.partition): set(move.adding) for move in moves}
