@@ -58,6 +58,7 @@ COMMANDS = {
     "export": ("moldau.cli.admin.apply", "export", "Print a cluster's configuration as input for `apply`."),
     "backup": ("moldau.cli.broker.backup", "backup", "Write a point-in-time backup of a node's data."),
     "restore": ("moldau.cli.broker.backup", "restore", "Restore a backup into empty data directories."),
+    "remote": ("moldau.cli.broker.remote", "remote", "List, verify and restore the topics in remote storage."),
     "bench": ("moldau.cli.diagnostics.bench", "bench", "Measure the throughput and latency of a cluster."),
     "profile": ("moldau.cli.profile", "profile", "Manage connection profiles for clusters."),
     "completion": ("moldau.cli.completion", "completion", "Print a shell completion script."),
@@ -73,7 +74,10 @@ COMMAND_GROUPS = {
     "Work with data": ("topic", "produce", "consume", "sql", "group", "schema", "connector", "streams", "eventstore"),
     "Run one part alone": ("serve", "connect", "registry", "console"),
     "Control access": ("user", "role", "acl", "tenant", "quota", "cert", "audit"),
-    "Operate a cluster": ("cluster", "reassign", "apply", "diff", "export", "backup", "restore", "config", "storage"),
+    "Operate a cluster": (
+        *("cluster", "reassign", "apply", "diff", "export"),
+        *("backup", "restore", "remote", "config", "storage"),
+    ),
     "Find problems": ("doctor", "check", "txn", "log", "debug", "bench"),
     "Other commands": ("profile", "completion", "quickstart", "version"),
 }

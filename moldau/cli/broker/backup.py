@@ -14,13 +14,14 @@ from moldau.cli.broker.storage import running_settings_of, settings_of, settings
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import output_option
 from moldau.cli.common.output import emit_object, message
-from moldau.core.base.errors import StorageError
+from moldau.core.base.errors import StorageError, some_of
 
 if TYPE_CHECKING:
     from moldau.core.offline.backup.creation import BackupManifest
 
 STREAM = "-"
 _REPEAT = "Back up all nodes again at the same time, or raise --max-skew"
+_PROTECT = "Protect the bucket separately, with versioning or replication, and keep its encryption keys"
 
 
 @click.command()
@@ -48,7 +49,7 @@ def backup(output: str, target: str, previous: str | None, keep: int | None, max
 
     TARGET is a directory, an archive (FILE.tar), or - for a tar stream on standard output. A restore is like a restart
     after a crash: it has all records, committed offsets, share groups, transactions, users and ACLs that were
-    acknowledged before the backup began.
+    acknowledged before the backup began. Of a tiered topic, it has only the local segments.
 
     Run it on the node, as the broker's user or as root. It covers log.dirs and metadata.log.dir, also those of a
     stopped Apache Kafka. Backups share closed segments as hard links, but each is complete, so you can delete any of
@@ -80,6 +81,7 @@ def backup(output: str, target: str, previous: str | None, keep: int | None, max
             raise CliError("standard output is a terminal: redirect the archive to a file or a pipe", code=Exit.USAGE)
         manifest = _to_archive(paths, target, wait)
         _warn_if_unaligned(manifest, _REPEAT)
+        _note_tiered(manifest, _PROTECT)
         message(f"{manifest.partitions} partitions, {manifest.bytes} bytes, as of {manifest.taken}")
         return
     if keep is None:
@@ -110,9 +112,11 @@ def _to_folder(
         place.discard()
         raise
     _warn_if_unaligned(manifest, _REPEAT)
+    _note_tiered(manifest, _PROTECT)
     shown = {"path": target, "taken": manifest.taken, "partitions": manifest.partitions, "bytes": manifest.bytes}
     shown |= {"copied": place.copied, "node_id": manifest.node_id, "cluster_id": manifest.cluster_id}
     shown["unaligned_nodes"] = manifest.unaligned_nodes
+    shown["tiered_topics"] = manifest.tiered_topics
     text = f"{manifest.partitions} partitions, {manifest.bytes} bytes ({place.copied} copied), as of {manifest.taken}"
     return shown, text
 
@@ -152,6 +156,11 @@ def _warn_if_unaligned(manifest: BackupManifest, advice: str) -> None:
             f"warning: the backups of these nodes did not start with this one: {nodes}. In a cluster restored from "
             f"them, a job that failed between the backups may have no dead letter. {advice}"
         )
+
+
+def _note_tiered(manifest: BackupManifest, advice: str) -> None:
+    if manifest.tiered_topics:
+        message(f"note: the remote records of {some_of(manifest.tiered_topics)} are not in the backup. {advice}")
 
 
 def _check_outside(target: str, paths: list[str]) -> None:
@@ -197,6 +206,11 @@ def restore(source: str, **given: Any) -> None:
             manifest = restore_stream(stream, paths, metadata_path)
     message(f"{manifest.partitions} partitions of node {manifest.node_id}, as of {manifest.taken}")
     _warn_if_unaligned(manifest, "Reset such a share group to the time of the first backup with `moldau group reset`")
+    _note_tiered(
+        manifest,
+        "The node reads them from the bucket. It uploads and deletes nothing until you take the prefix over: "
+        "`moldau cluster health` shows the command",
+    )
     message("in a cluster, restore all nodes before you start any of them, so that all go back to the same state")
     message(
         "warning: new records will reuse the offsets of the lost ones, so whatever keeps offsets outside the cluster "

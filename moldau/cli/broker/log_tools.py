@@ -9,14 +9,15 @@ from typing import Any
 import click
 import msgspec
 
-from moldau.cli.common.errors import Exit
+from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import output_option
 from moldau.cli.common.output import confirm, emit_pages, emit_rows, message
 from moldau.cli.records.formatters import as_json
+from moldau.core.base.errors import some_of
 from moldau.core.base.files import OsFiles
 from moldau.core.offline import verify_repair
 from moldau.core.offline.dump import dump_file
-from moldau.core.offline.topic_reader import missing_partitions, stored_layout, topic_records
+from moldau.core.offline.topic_reader import missing_partitions, remote_offsets, stored_layout, topic_records
 from moldau.core.protocol.event_records import EXPECT_HEADER
 
 _LISTED_MAX = 20
@@ -52,7 +53,8 @@ def dump(output: str, paths: tuple[str, ...], records: bool) -> None:
 @click.argument("topic")
 @click.argument("paths", metavar="DIRECTORY...", nargs=-1, required=True, type=click.Path(exists=True, file_okay=False))
 @click.option("--as-new", is_flag=True, help="Let `produce` choose partitions by key, and set new timestamps.")
-def records(topic: str, paths: tuple[str, ...], as_new: bool) -> int:
+@click.option("--local-only", is_flag=True, help="Accept that the remote records of a tiered topic are left out.")
+def records(topic: str, paths: tuple[str, ...], as_new: bool, local_only: bool) -> int:
     """Print a topic's records from data directories or backups.
 
     Prints the committed records as `consume --output ndjson` does, with a field `restore` that makes `produce` keep
@@ -60,11 +62,22 @@ def records(topic: str, paths: tuple[str, ...], as_new: bool) -> int:
     partition is used. Exits with 6 if records are missing because of damage; a script needs `set -o pipefail` to see
     that. A warning lists the partitions of other nodes. Unpack an archive first.
 
+    It stops if older records are only in remote storage: `moldau remote restore` restores those.
+
     \b
     Example: recover a deleted topic
       moldau log records orders /backup/monday | moldau produce orders -i ndjson
     """
     layout = stored_layout(topic, paths)
+    if remote := remote_offsets(topic, paths, layout):
+        ranges = [f"{offsets[0]} to {offsets[-1]} of partition {partition}" for partition, offsets in remote.items()]
+        text = f"topic {topic} is tiered, and these offsets are only in remote storage: {some_of(ranges)}"
+        if not local_only:
+            hint = (
+                f"`moldau remote restore {topic}` restores what the bucket has; --local-only prints the local records"
+            )
+            raise CliError(text, hint=hint)
+        message(f"warning: {text}")
     if missing := missing_partitions(topic, paths, layout.partitions):
         listed = ", ".join(map(str, missing[:_LISTED_MAX])) + (", ..." if len(missing) > _LISTED_MAX else "")
         message(

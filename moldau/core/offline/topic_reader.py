@@ -16,15 +16,18 @@ from moldau.core.base.errors import StorageError, some_of
 from moldau.core.base.files import Files, OsFiles, reading
 from moldau.core.base.options import LONG_MAX
 from moldau.core.log.cleaner.transaction_metadata import ABORT, marker_type
+from moldau.core.log.config import RESTORE_EPOCH, RESTORE_ID
 from moldau.core.log.file_names import (
     CLEANER_OFFSETS_FILE,
     LOG_SUFFIX,
     RECOVERY_POINTS_FILE,
+    REMOTE_START_FILE,
     START_OFFSETS_FILE,
     parse_partition_directory,
     segment_file,
 )
 from moldau.core.log.log_dirs.startup import read_offsets
+from moldau.core.log.remote.start_file import read_remote_start
 from moldau.core.log.segments.batch_scan import (
     ATTRIBUTES,
     BASE_OFFSET,
@@ -35,6 +38,7 @@ from moldau.core.log.segments.batch_scan import (
 )
 from moldau.core.log.segments.damage import load_damage
 from moldau.core.log.segments.preallocation import is_preallocated
+from moldau.core.metadata.configs.remote_topics import is_tiered
 from moldau.core.offline.topic_layout import TopicLayout, held_partitions, topic_layout
 from moldau.core.offline.verify_repair import segments_of
 from moldau.core.protocol.batch import CONTROL, HEADER_SIZE, TRANSACTIONAL, Headers, Record, RecordBatch
@@ -114,7 +118,23 @@ def stored_layout(topic: str, directories: Sequence[str]) -> TopicLayout:
     """Without metadata in the directories, the partitions that have records count. Raises StorageError as above."""
     with_records = max(_copies(OsFiles(), topic, directories)) + 1
     layout = topic_layout(topic, _roots(directories)) or TopicLayout(0, {})
-    return layout._replace(partitions=max(layout.partitions, with_records))
+    # With these two, a new topic would continue the original's folder in remote storage.
+    configs = {name: value for name, value in layout.configs.items() if name not in (RESTORE_ID, RESTORE_EPOCH)}
+    return layout._replace(partitions=max(layout.partitions, with_records), configs=configs)
+
+
+def remote_offsets(topic: str, directories: Sequence[str], layout: TopicLayout) -> dict[int, range]:
+    """The offsets that `topic_records` leaves out because they are only in remote storage, by partition."""
+    files, remote = OsFiles(), {}
+    for partition, copies in sorted(_copies(files, topic, directories).items()):
+        if is_tiered(layout.configs) or any(files.exists(f"{copy.path}/{REMOTE_START_FILE}") for copy in copies):
+            copy = _best(files, copies, lambda _: None)
+            earliest = copy.start  # Apache Kafka's checkpoint includes the remote records
+            if files.exists(f"{copy.path}/{REMOTE_START_FILE}"):
+                earliest, _ = read_remote_start(files, copy.path) or (0, 0)
+            if offsets := range(earliest, max(copy.start, copy.segments[0])):
+                remote[partition] = offsets
+    return remote
 
 
 def missing_partitions(topic: str, directories: Sequence[str], count: int) -> list[int]:

@@ -35,6 +35,7 @@ from moldau.core.log.file_names import (
     LOG_SUFFIX,
     META_FILE,
     RECOVERY_POINTS_FILE,
+    REMOTE_START_FILE,
     RESERVE_FILE,
     START_OFFSETS_FILE,
     WRITTEN_POINTS_FILE,
@@ -69,6 +70,7 @@ class BackupManifest(msgspec.Struct, frozen=True):
     """The content of `moldau-backup.json`. `taken` is the instant in UTC; `running` is whether the broker ran.
 
     `unaligned_nodes` are the other brokers of a cluster with share groups whose backups did not start with this one.
+    `tiered_topics` have records that are only in remote storage.
     """
 
     format: int
@@ -81,6 +83,7 @@ class BackupManifest(msgspec.Struct, frozen=True):
     bytes: int
     directories: list[BackupFolder]
     unaligned_nodes: tuple[int, ...] = ()
+    tiered_topics: tuple[str, ...] = ()
 
 
 class _LinkedDirectory(NamedTuple):
@@ -234,7 +237,7 @@ def _write(
         BackupFolder("" if len(parts) == 1 else str(number), path, _has_metadata(path))
         for number, (path, _, _) in enumerate(parts, 1)
     ]
-    size, partitions = 0, set()
+    size, partitions, tiered = 0, set(), set()
     for folder, (_, pieces, contents) in zip(folders, parts, strict=True):
         prefix = f"{folder.folder}/" if folder.folder else ""
         for name, content in contents.items():
@@ -251,6 +254,8 @@ def _write(
                 ) from error
             if "/" in piece.name:
                 partitions.add(prefix + piece.name.partition("/")[0])
+            if piece.name.endswith(f"/{REMOTE_START_FILE}"):
+                tiered.add(piece.name.partition("/")[0].rpartition("-")[0])
     cluster_id, node_id = _identity(parts[0][0])
     manifest = BackupManifest(
         1,
@@ -263,6 +268,7 @@ def _write(
         size,
         folders,
         unaligned,
+        tuple(sorted(tiered)),
     )
     target.finish(msgspec.json.format(msgspec.json.encode(manifest)) + b"\n")
     return manifest

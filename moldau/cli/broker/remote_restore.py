@@ -1,0 +1,171 @@
+"""`moldau remote restore`: creates the topic, whose leaders then adopt the remote records by themselves."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.output import confirm, emit_rows, message, printable
+from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.metadata import cluster_state
+from moldau.client.admin.offsets import partition_offsets
+from moldau.client.admin.propagation import read_until
+from moldau.client.config import Connection
+from moldau.client.diagnostics.remote_health import remote_problems
+from moldau.client.errors import NotFound, Unreachable, raise_for_error
+from moldau.client.model import EARLIEST, LATEST
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import some_of
+from moldau.core.offline.remote.catalog import Catalog, StoredTopic
+from moldau.core.offline.remote.restore_plan import ID_CONFIG, expiring_offsets, restore_configs
+from moldau.core.protocol.messages.create_topics import (
+    CreatableTopic,
+    CreatableTopicConfig,
+    CreateTopicsRequest,
+    CreateTopicsResponse,
+)
+
+
+def restore_topic(
+    connection: Connection,
+    catalog: Catalog,
+    topic: StoredTopic,
+    replicas: int,
+    overrides: Mapping[str, str],
+    *,
+    wait_s: float,
+    yes: bool,
+    output: str,
+) -> Exit:
+    """All manifests of `topic` must be intact. -1 replicas means the broker's default."""
+    cluster, owner = Admin(connection), catalog.owner()
+    takeover = "" if owner is None or owner.cluster_id == cluster.description().id else owner.takeover
+    if _is_restored(cluster, topic):
+        message(f"topic {topic.name} was already created from the bucket: its replicas and configs stay as they are")
+    else:
+        configs, disputed = restore_configs(topic)
+        configs |= overrides
+        for name in (name for name in disputed if name not in overrides):
+            message(printable(f"warning: the manifests differ in {name}; using {configs.get(name, 'the default')}"))
+        if expiry := _expiry(topic, _effective_configs(connection, topic, replicas, configs)):
+            if takeover:
+                keep = f"moldau topic alter {topic.name} --set retention.ms=-1 --set retention.bytes=-1"
+                message(f"warning: {expiry} right after a takeover. To keep them, first run `{keep}`")
+            else:
+                message(f"warning: {expiry} at once. To keep them, add --set retention.ms=-1 --set retention.bytes=-1")
+                confirm("Restore the topic anyway?", yes=yes)
+        cluster.create_topic(topic.name, topic.partitions, replicas, configs)
+    offsets = read_until(lambda: _offsets(connection, topic, LATEST), lambda ends: not _behind(topic, ends), wait_s)
+    if behind := _behind(topic, offsets):
+        _print_problems(connection, topic)
+        raise CliError(
+            f"topic {topic.name} was created, but these partitions lack their remote records: {some_of(behind)}",
+            hint=f"check that the brokers use {catalog.config.url} and its keys, and repeat this command to wait "
+            "again. Do not delete the topic in a cluster that owns the prefix: that deletes its objects",
+            code=Exit.TIMEOUT,
+        )
+    is_complete = _print_offsets(connection, topic, offsets, output)
+    _print_limits(takeover)
+    return Exit.OK if _is_readable(connection, topic) and is_complete else Exit.CHECK_FAILED
+
+
+def _is_restored(cluster: Admin, topic: StoredTopic) -> bool:
+    """Whether an earlier call has created the topic. Raises CliError if the name is taken by another one."""
+    try:
+        cluster.topics([topic.name])
+    except NotFound:
+        return False
+    if not any(config.name == ID_CONFIG and config.value == topic.id for config in cluster.topic_configs(topic.name)):
+        raise CliError(
+            f"the cluster already has a topic {topic.name}",
+            hint="restore it into another cluster. A restored topic keeps its name, and deleting a tiered topic also "
+            "deletes its remote records",
+        )
+    return True
+
+
+def _effective_configs(
+    connection: Connection, topic: StoredTopic, replicas: int, configs: Mapping[str, str]
+) -> dict[str, str]:
+    """Validate the topic, and add this cluster's defaults if the user may see them. Raises KafkaError."""
+    entries = [CreatableTopicConfig(name, value) for name, value in configs.items()]
+    wanted = CreatableTopic(topic.name, topic.partitions, replicas, configs=entries)
+    with BrokerPool(connection) as brokers:
+        (result,) = brokers.any.ask(CreateTopicsRequest([wanted], validate_only=True), CreateTopicsResponse).topics
+    raise_for_error(result.error_code, result.error_message)
+    return {**configs, **{entry.name: entry.value for entry in result.configs or () if entry.value is not None}}
+
+
+def _expiry(topic: StoredTopic, configs: Mapping[str, str]) -> str:
+    """What retention would delete; empty if nothing."""
+    if "delete" not in configs.get("cleanup.policy", "delete"):
+        return ""
+    if not configs.keys() >= {"retention.ms", "retention.bytes"}:
+        return "the cluster's default retention, which this user may not see, may delete records"
+    age_ms, size, now_ms = int(configs["retention.ms"]), int(configs["retention.bytes"]), time.time_ns() // 1_000_000
+    count = sum(expiring_offsets(manifest, age_ms, size, now_ms) for manifest in topic.manifests.values())
+    return f"retention.ms={age_ms} and retention.bytes={size} delete up to {count} records" if count else ""
+
+
+def _offsets(connection: Connection, topic: StoredTopic, timestamp: int, only: int | None = None) -> dict[int, int]:
+    """By partition, without those that have no leader or respond with an error."""
+    keys = [(topic.name, partition) for partition in topic.manifests if only in (None, partition)]
+    with suppress(Unreachable), BrokerPool(connection) as brokers:
+        offsets = partition_offsets(brokers, cluster_state(brokers).leaders, keys, timestamp)
+        return {partition: offset for (_, partition), offset in offsets.items()}
+    return {}
+
+
+def _behind(topic: StoredTopic, ends: Mapping[int, int]) -> list[str]:
+    return [str(index) for index, manifest in topic.manifests.items() if ends.get(index, -1) < manifest.end_offset]
+
+
+def _print_offsets(connection: Connection, topic: StoredTopic, ends: Mapping[int, int], output: str) -> bool:
+    """Returns whether the start offsets are known. Retention and producers may already have moved them."""
+    starts = read_until(
+        lambda: _offsets(connection, topic, EARLIEST), lambda found: len(found) == len(ends), connection.timeout_s
+    )
+    rows = []
+    for partition, manifest in topic.manifests.items():
+        start, end = starts.get(partition), ends[partition]
+        rows.append({"topic": topic.name, "partition": partition, "start": start, "end": end})
+        if (start, end) != (manifest.start_offset, manifest.end_offset):
+            message(
+                f"warning: partition {partition} had start {manifest.start_offset} and end {manifest.end_offset} in "
+                "the bucket. Records have expired or were written since, or its leader does not respond"
+            )
+    emit_rows(output, ("topic", "partition", "start", "end"), rows)
+    return len(starts) == len(ends)
+
+
+def _is_readable(connection: Connection, topic: StoredTopic) -> bool:
+    """Look up the oldest record of one partition, for which its leader must download and decrypt an object."""
+    partition = next((index for index, manifest in topic.manifests.items() if manifest.segments), None)
+    if partition is None or read_until(lambda: _offsets(connection, topic, 0, partition), bool, connection.timeout_s):
+        return True
+    _print_problems(connection, topic)
+    message(f"error: the cluster cannot read {topic.name}-{partition}: check its keys, and run `moldau remote verify`")
+    return False
+
+
+def _print_problems(connection: Connection, topic: StoredTopic) -> None:
+    for problem in remote_problems(connection):
+        if any(partition.rpartition("-")[0] == topic.name for partition in problem.partitions):
+            message(printable(f"{problem.summary}: {problem.reason}"))
+
+
+def _print_limits(takeover: str) -> None:
+    message(
+        "note: records that were never uploaded are not included, and new records reuse their offsets. The offsets of "
+        "consumer groups are not included either: set them with `moldau group reset`"
+    )
+    message("note: a transaction at the end of a partition may be incomplete")
+    if takeover:
+        message(
+            "note: this cluster only reads the bucket, and keeps new records on its disks. Once the original cluster "
+            f"is gone for good, take the prefix over with {takeover}"
+        )
+    else:
+        message("note: if this cluster was restored from a backup, `moldau cluster health` shows how to resume uploads")

@@ -1,0 +1,170 @@
+"""`moldau remote` and the offline tools, on the bucket and the directory of a cluster that has stopped."""
+
+import base64
+import json
+import shlex
+import shutil
+
+import pytest
+
+from moldau.cli.common.errors import Exit
+from moldau.cli.main import run
+from moldau.core.offline.topic_reader import stored_layout
+from tests.support.brokers.cluster import Cluster
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.cli.commands import Commands
+from tests.support.clients.group_members import wait_until
+from tests.support.wire.topic_admin import make_topic
+from tests.support.workloads.tiered_topic import TIERED, TieredTopic, objects, tiered_settings
+
+pytestmark = pytest.mark.slow
+
+KEYS = {"moldau.remote.storage.keys": f"first:{base64.b64encode(bytes(32)).decode()}"}
+
+
+@pytest.fixture(scope="module")
+def original(tmp_path_factory):
+    """Offsets 50 to 299 of logs-0 are only remote, and logs-1 is empty."""
+    home = tmp_path_factory.mktemp("original")
+    with MoldauBroker(home / "node", tiered_settings(home / "archive") | KEYS) as broker:
+        configs = {**TIERED, "leader.replication.throttled.replicas": "0:1", "max.message.bytes": "5000"}
+        make_topic(broker.bootstrap, "logs", partitions=2, configs=configs)
+        topic = TieredTopic(broker.bootstrap)
+        topic.write(range(300))
+        topic.wait_remote(300)
+        assert run(["topic", "trim", "logs:0", "--before", "50", "--yes", "-b", broker.bootstrap]) == Exit.OK
+        (manifest,) = home.glob("archive/topics/logs/*/0/manifest.json")
+        wait_until("the manifest is trimmed", lambda: '"start_offset":50' in manifest.read_text())
+        broker.stop()
+        yield broker
+
+
+@pytest.fixture
+def folder(original, tmp_path):
+    return shutil.copytree(original.directory.parent / "archive", tmp_path / "archive")
+
+
+@pytest.fixture
+def bucket(folder):
+    """The options that name it."""
+    path = folder.with_name("server.properties")
+    path.write_text("".join(f"{name}={value}\n" for name, value in (tiered_settings(folder) | KEYS).items()))
+    return f"-c {path}"
+
+
+@pytest.fixture
+def offline(capsys):
+    def call(line, expected=Exit.OK):
+        capsys.readouterr()
+        code = run(shlex.split(line))
+        printed = capsys.readouterr()
+        assert code == expected, printed
+        return printed
+
+    return call
+
+
+def contents(folder):
+    return {path: path.read_bytes() for path in objects(folder)}
+
+
+def test_the_list_shows_offsets_keys_and_the_owner(folder, bucket, offline):
+    first, second = json.loads(offline(f"remote list {bucket} --output json").out)
+    assert (first["start"], first["end"], first["keys"], first["kept"]) == (50, 300, ["first"], 0)
+    assert first["bytes"] > 250 * 120
+    assert first["cluster_id"] == json.loads((folder / "cluster.json").read_text())["content"]["cluster_id"]
+    assert (second["partition"], second["end"], second["bytes"]) == (1, 0, 0)
+    assert "has no topic log" in offline(f"remote list log {bucket}", Exit.NOT_FOUND).err
+    wrong = f"remote verify -X moldau.remote.storage.url=file://{folder}/topics"
+    assert "no cluster has written" in offline(wrong, Exit.NOT_FOUND).err
+
+
+@pytest.mark.parametrize("victim", [".log", "index.json", "producers.snapshot", "manifest.json"])
+def test_verify_names_a_changed_or_missing_object(folder, bucket, offline, victim):
+    offline(f"remote verify {bucket}")
+    path = max(path for path in objects(folder) if path.name.endswith(victim))
+    path.write_bytes(path.read_bytes()[:-3])
+    assert str(path.relative_to(folder)) in offline(f"remote verify logs {bucket}", Exit.CHECK_FAILED).err
+    path.unlink()
+    assert f"{path.relative_to(folder)} is missing" in offline(f"remote verify {bucket}", Exit.CHECK_FAILED).err
+
+
+def test_a_new_cluster_restores_a_topic_and_writes_only_after_a_takeover(tmp_path, folder, bucket, capsys):
+    before = contents(folder)
+    with Cluster(tmp_path / "new", tiered_settings(folder) | KEYS) as cluster:
+        moldau, topic = Commands(cluster.bootstrap, capsys), TieredTopic(cluster.bootstrap)
+        rows = moldau.json(f"remote restore logs -r 3 {bucket}")
+        assert [(row["start"], row["end"]) for row in rows] == [(50, 300), (0, 0)]
+        assert "warning" not in moldau.err
+        takeover = moldau.err.rpartition("`moldau ")[2].partition("`")[0]
+        assert "already created" in moldau(f"remote restore logs {bucket}")
+        described = moldau.json("topic describe logs")
+        assert (described["replication_factor"], described["configs"]["max.message.bytes"]) == (3, "5000")
+        assert "leader.replication.throttled.replicas" not in described["configs"]
+        topic.write(range(300, 400))
+        assert topic.read() == list(range(50, 400))
+        assert contents(folder) == before
+        moldau(takeover)
+        topic.wait_remote(400)
+        assert topic.read() == list(range(50, 400))
+        assert [row["end"] for row in moldau.json(f"remote restore logs {bucket}")] == [400, 0]
+
+
+def test_a_restore_stops_for_a_manifest_that_is_missing_or_an_ambiguous_name(tmp_path, folder, bucket, capsys):
+    (stored,) = (folder / "topics" / "logs").iterdir()
+    shutil.rmtree(shutil.copytree(stored, stored.with_name("A" * 22)) / "1")
+    with MoldauBroker(tmp_path / "new", tiered_settings(folder) | KEYS) as broker:
+        moldau = Commands(broker.bootstrap, capsys)
+        assert "--id" in moldau(f"remote restore logs {bucket}", Exit.USAGE)
+        assert "1/manifest.json is missing" in moldau(f"remote restore logs --id {'A' * 22} {bucket}", Exit.ERROR)
+        moldau("topic create logs")
+        assert "already has a topic" in moldau(f"remote restore logs --id={stored.name} {bucket}", Exit.ERROR)
+
+
+def test_a_restore_warns_of_the_new_clusters_retention_and_asks_if_it_applies_at_once(tmp_path, folder, bucket, capsys):
+    with MoldauBroker(tmp_path / "new", tiered_settings(folder) | KEYS | {"log.retention.ms": "60000"}) as broker:
+        moldau = Commands(broker.bootstrap, capsys)
+        warning = moldau(f"remote restore logs {bucket}")
+        assert "delete up to 250 records right after a takeover" in warning
+        moldau("topic delete logs --yes")
+        wait_until("the objects are left alone", lambda: "stay in the store" in broker.log_tail(200))
+        (folder / "cluster.json").unlink()  # the next cluster that writes owns the prefix
+        assert "250 records at once" in moldau(f"remote restore logs {bucket}", Exit.USAGE)
+        moldau(f"remote restore logs --set retention.ms=-1 {bucket}")
+        assert TieredTopic(broker.bootstrap).read() == list(range(50, 300))
+        broker.stop()
+    # A topic that is created from its local records must not adopt the remote ones.
+    assert {name for name in stored_layout("logs", [str(broker.data_dir)]).configs if "remote" in name} == {
+        "remote.storage.enable"
+    }
+
+
+@pytest.mark.parametrize("has_bucket", [False, True])
+def test_a_restore_fails_if_the_brokers_lack_the_bucket_or_its_keys(tmp_path, folder, bucket, capsys, has_bucket):
+    with MoldauBroker(tmp_path / "new", tiered_settings(folder if has_bucket else tmp_path / "other")) as broker:
+        moldau, line = Commands(broker.bootstrap, capsys), f"remote restore logs --wait 3 --timeout 2 {bucket}"
+        if has_bucket:
+            assert "has no key first" in moldau(line, Exit.CHECK_FAILED)
+        else:
+            assert "lack their remote records: 0" in moldau(line, Exit.TIMEOUT)
+
+
+def test_a_backup_and_its_records_say_what_is_only_remote(tmp_path, original, offline):
+    backup = tmp_path / "backup"
+    printed = offline(f"backup {backup} --data-dir {original.data_dir} --output json")
+    assert "the remote records of logs are not in the backup" in printed.err
+    assert json.loads(printed.out)["tiered_topics"] == ["logs"]
+    assert "50 to 299 of partition 0" in offline(f"log records logs {backup}", Exit.ERROR).err
+    assert "warning: topic logs is tiered" in offline(f"log records logs {backup} --local-only").err
+    assert "not in the backup" in offline(f"restore {backup} --data-dir {tmp_path / 'data'}").err
+
+
+def test_offline_tools_leave_the_files_of_tiered_storage_alone(tmp_path, original, offline):
+    data = shutil.copytree(original.data_dir, tmp_path / "data")
+    (data / "remote-log-index-cache").mkdir(exist_ok=True)
+    names = ("remote-log-index-cache/0", "moldau-remote-restored", "moldau-restored", "logs-0/moldau-first-copy")
+    for name in names:
+        (data / name).touch()
+    for line in (f"log verify {data}", f"log repair {data} --yes", f"storage info --data-dir {data}"):
+        assert "remote-log" not in "".join(offline(line))
+    assert all((data / name).exists() for name in (*names, "logs-0/moldau-remote-start"))
