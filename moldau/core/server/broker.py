@@ -40,6 +40,7 @@ from moldau.core.server.monitoring.diagnostics import process_diagnostics
 from moldau.core.server.monitoring.status_log import BrokerStatus, StatusLog
 from moldau.core.server.node.coordinators import Coordinators
 from moldau.core.server.node.environment import NodeEnvironment, wait_for_pending
+from moldau.core.server.node.kafka_tiering import kafka_tiering_problem, warn_about_kafka_segments
 from moldau.core.server.node.listeners import Listeners
 from moldau.core.server.node.log_directories import create_formatter, open_directories, warn_about_missing_log_dirs
 from moldau.core.server.node.request_handling import RequestHandling
@@ -196,6 +197,8 @@ class BrokerServer:
             return
         await self.member.register_broker(self.directories)
         await wait_for_pending(self.member.lifecycle.caught_up)
+        if problem := kafka_tiering_problem(self.controller.image):
+            raise ConfigError(problem)
         self._catching_up = False
         self.member.warn_unless_voter()
         if self.controller.quorum.rejoins:
@@ -235,6 +238,7 @@ class BrokerServer:
         """With current metadata: set stray partitions aside; warn about missing ones and ignored settings."""
         self.directories.rename_strays(partial(self.replicas.is_assigned_here, self.controller.image))
         warn_about_missing_log_dirs(self.controller.image, self.configs.broker.node_id)
+        warn_about_kafka_segments(self.controller.image)
         given = self.configs.given.get(MIN_ISR_CONFIG)
         minimum = overriding_min_isr(self.controller.image, given)
         if minimum is not None:

@@ -1,0 +1,36 @@
+"""Detects topics that Apache Kafka has tiered. Moldau cannot read their remote segments, and would serve the rest."""
+
+from __future__ import annotations
+
+import logging
+
+from moldau.core.base.errors import some_of
+from moldau.core.metadata.configs.remote_topics import ENABLE, tiered_topics
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.topics.placement_constraints import is_moldau_broker
+
+log = logging.getLogger("moldau.server")
+
+KAFKA_SEGMENTS_TOPIC = "__remote_log_metadata"
+
+
+def kafka_tiering_problem(image: MetadataImage) -> str | None:
+    """Why a broker cannot join, or None. Moldau's controllers allow no tiered topic beside Apache Kafka's brokers."""
+    topics = sorted(tiered_topics(image))
+    if not topics or all(map(is_moldau_broker, image.brokers.values())):
+        return None
+    return (
+        f"the cluster has Apache Kafka's brokers and tiered topics ({some_of(topics)}), whose remote segments Moldau "
+        f"cannot read. Copy these topics to ones without tiering, or set {ENABLE}=false and "
+        "remote.log.delete.on.disable=true, which deletes their remote records"
+    )
+
+
+def warn_about_kafka_segments(image: MetadataImage) -> None:
+    """Only a warning: Kafka's topic may be a leftover, and the topics may have been tiered after the migration."""
+    if KAFKA_SEGMENTS_TOPIC in image.topics_by_name and (topics := sorted(tiered_topics(image))):
+        log.warning(
+            "this cluster has used Apache Kafka's tiered storage. Records of %s that are only there cannot be read by "
+            "Moldau. If none are needed, delete the topic %s",
+            *(some_of(topics), KAFKA_SEGMENTS_TOPIC),
+        )
