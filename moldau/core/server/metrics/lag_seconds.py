@@ -2,7 +2,8 @@
 
 The value depends on the producers' clocks, and is 0 if the group has caught up. A scrape looks up at most 100 changed
 offsets, in rotation, and fetches at most 4 MB from other brokers. The other series report the age at their previous
-offset, which is too high. After a start, a series appears at its first lookup.
+offset, which is too high. After a start, a series appears at its first lookup. The lookup of an offset in remote
+storage downloads its object, so it may succeed only in the next scrape.
 
 Implementation:
 A lookup reads one batch header from the local log, or asks the leader if there is no local replica. Results are cached,
@@ -15,8 +16,11 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from moldau.core.base.batching import batched
-from moldau.core.base.errors import CorruptData
+from moldau.core.base.errors import CorruptData, KafkaError
 from moldau.core.log import timestamp_lookup
+from moldau.core.log.log_reader import LogReader
+from moldau.core.log.remote.download_cache import NotCached
+from moldau.core.replication.partition import Partition
 from moldau.core.replication.replica import LocalReplica
 from moldau.core.server.metrics import definitions as names
 from moldau.core.server.metrics.leader_offsets import LeaderOffsets, MetricsPartition
@@ -115,14 +119,23 @@ def _is_local(position: GroupOffset) -> bool:
     replica = position.replica
     if replica is None or replica.closed or replica.log.offline:
         return False
+    if max(position.offset, replica.log.earliest_offset) < replica.log.start_offset:
+        return isinstance(replica, Partition)  # the leader has probably downloaded it for the group
     return position.offset < replica.log.end_offset
 
 
 def _timestamp(position: GroupOffset) -> int | None:
-    """None if it cannot be read."""
+    """None if it cannot be read, or not yet."""
     if position.replica is None:
         return None
+    log = position.replica.log
+    offset = max(position.offset, log.earliest_offset)
     try:
-        return timestamp_lookup.timestamp_at_offset(position.replica.log, position.offset)
-    except (OSError, CorruptData):
+        source: LogReader = log
+        if offset < log.start_offset:
+            if log.remote is None:
+                return None
+            source = log.remote.chunk_at(offset) or log
+        return timestamp_lookup.timestamp_at_offset(source, offset)
+    except (OSError, CorruptData, KafkaError, NotCached):
         return None  # the error is reported to consumers when they fetch

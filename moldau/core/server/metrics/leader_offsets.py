@@ -43,6 +43,7 @@ PURPOSE = "metrics"  # of the connections
 TIMEOUT_MS = 2_000  # per phase of a scrape; Prometheus waits 10 s by default
 PARTITIONS_AT_ONCE = 500  # in one request
 BYTES_MAX = 4 << 20  # fetched per scrape for timestamps; each response is a whole batch
+DOWNLOAD_WAIT_MS = 100  # for a remote record; the leader would extend a shorter wait to one second
 LATEST, EARLIEST, CONSUMER = -1, -2, -1
 
 _AUTHORIZATION_ERRORS = frozenset({ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.CLUSTER_AUTHORIZATION_FAILED})
@@ -173,7 +174,7 @@ class _TimestampLookup:
             if leader not in self._silent:
                 part = FetchPartition(place.partition, fetch_offset=offset, partition_max_bytes=1)
                 topic = FetchTopic(place.topic, place.topic_id, [part])
-                request = FetchRequest(min_bytes=1, max_bytes=1, topics=[topic])
+                request = FetchRequest(max_wait_ms=DOWNLOAD_WAIT_MS, min_bytes=1, max_bytes=1, topics=[topic])
 
                 def answered(outcome: FetchResponse | RequestFailure) -> None:
                     self._take(leader, (place, offset), outcome)  # noqa: B023 - the loop ends here

@@ -96,7 +96,7 @@ class ShareMetrics:
         yield from self._select(self._added_partitions(), selected)
         places = {place for _, place in selected}
         led = {place: part for place in places if (part := self._services.replicas.get(place.topic, place.partition))}
-        starts = {place: partition.log.start_offset for place, partition in led.items()}
+        starts = {place: partition.log.earliest_offset for place, partition in led.items()}
         ends = {place: partition.high_watermark for place, partition in led.items()}
         if remote := places - led.keys():
             for known, response in ((starts, self._starts.ends(remote)), (ends, self._ends.ends(remote))):

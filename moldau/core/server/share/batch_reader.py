@@ -13,6 +13,8 @@ from moldau.core.base.options import KIB
 from moldau.core.coordinators.share.in_flight import LogBatch
 from moldau.core.log.producer_state.transaction_index import AbortedTransaction
 from moldau.core.log.read_committed import collect_aborted_transactions
+from moldau.core.log.remote.download_cache import NotCached
+from moldau.core.log.remote.remote_log import RemoteSlice
 from moldau.core.log.segments.batch_scan import ATTRIBUTES, BASE_OFFSET, LAST_OFFSET_DELTA, LENGTH
 from moldau.core.log.segments.log_segment import FileSlice
 from moldau.core.net.send_queue import is_cached
@@ -69,7 +71,10 @@ class _ReadAhead:
 
 
 class BatchReader:
-    """Bytes that are not cached or not verified yet are read on the pool first, and `on_warm` is called."""
+    """Bytes that are not cached or not verified yet are read on the pool first, and `on_warm` is called.
+
+    It is also called after a download from remote storage.
+    """
 
     def __init__(self, partition: Partition, pool: Executor, on_warm: Callable[[], None]) -> None:
         self._partition = partition
@@ -107,23 +112,53 @@ class BatchReader:
             if failure is not None:
                 raise failure
             return self._read(first, last, max_bytes, committed)
+        except NotCached:
+            return None
         except (CorruptData, OSError) as error:
             log.error("%s-%d cannot be read: %s", partition.topic, partition.index, error)
             if isinstance(error, OSError):
                 raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, str(error)) from error
-            partition.log.mark_damaged(str(error))
+            if first >= partition.log.start_offset:
+                partition.log.mark_damaged(str(error))
             raise KafkaError(ErrorCode.CORRUPT_MESSAGE, str(error)) from error
 
     def size_from(self, first: int, max_bytes: int, upto: int) -> int:
         """The readable bytes in one segment. `max_bytes` if a read would fail, since that ends a wait too."""
         try:
-            piece = self._partition.log.read(first, max_bytes, upto=upto, at_least_one=True)
-        except (CorruptData, OSError):
+            piece, _ = self._slice(first, max_bytes, upto, committed=False)
+        except (CorruptData, OSError, KafkaError, NotCached):
             return max_bytes
-        if not isinstance(piece, FileSlice):
+        if piece is None:
             return max_bytes
         piece.release()
         return len(piece)
+
+    def _slice(
+        self, first: int, max_bytes: int, upto: int, *, committed: bool
+    ) -> tuple[FileSlice | None, list[AbortedTransaction]]:
+        """Remote or local bytes, and with `committed` their aborted transactions. The caller releases the slice."""
+        partition_log = self._partition.log
+        if partition_log.earliest_offset <= first < partition_log.start_offset:
+            if (remote := self._remote_slice(first, max_bytes)) is not None:
+                return remote.piece, remote.aborted if committed else []
+            first = partition_log.start_offset
+        piece = partition_log.read(first, max_bytes, upto=upto, at_least_one=True)
+        if isinstance(piece, Refusal):
+            raise KafkaError(piece.code, piece.message)
+        if piece is None or not committed:
+            return piece, []
+        return piece, collect_aborted_transactions(partition_log, first, piece, upto)
+
+    def _remote_slice(self, first: int, max_bytes: int) -> RemoteSlice | None:
+        """None if the next record is local. Raises NotCached, KafkaError."""
+        remote = self._partition.log.remote
+        if remote is None:  # the replica's task is about to start
+            raise NotCached
+        try:
+            return remote.read(first, max_bytes, at_least_one=True)
+        except NotCached:
+            remote.waiters[self._on_warm] = None
+            raise
 
     def _read(self, first: int, last: int, max_bytes: int, committed: bool) -> Batches | None:
         partition = self._partition
@@ -131,12 +166,9 @@ class BatchReader:
         before, ahead_bytes = self._ahead, 0
         if before is not None and first > before.first and partition.log.damage is None:
             ahead_bytes = min(2 * before.ends[-1], READ_AHEAD_BYTES)
-        piece = partition.log.read(first, max(max_bytes, ahead_bytes), upto=upto, at_least_one=True)
+        piece, aborted = self._slice(first, max(max_bytes, ahead_bytes), upto, committed=committed)
         if piece is None:
             return Batches(b"", [])
-        if isinstance(piece, Refusal):
-            raise KafkaError(piece.code, piece.message)
-        aborted = collect_aborted_transactions(partition.log, first, piece, upto) if committed else []
         try:
             found = self._parse(piece, last, aborted, ahead_bytes) if piece.unverified is None else None
             if found is None:

@@ -119,12 +119,12 @@ class DeadLetterQueue:
             self._written(records, covered, 0, None)
 
     def _read(self, failed: list[FailedRecords], max_bytes: int) -> _Originals | None:
-        """Look up the first failed records. Returns None while the log is cold."""
-        first, start_offset = failed[0].first, self._partition.log.start_offset
+        """Look up the first failed records. Returns None while the log is cold, or they are being downloaded."""
+        first, earliest_offset = failed[0].first, self._partition.log.earliest_offset
         if self._partition.would_skip_damage(first):
             raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
-        if first < start_offset:
-            return _Originals({}, start_offset - 1)
+        if first < earliest_offset:
+            return _Originals({}, earliest_offset - 1)
         if first >= self._partition.high_watermark:  # a new leader has yet to learn it
             return None
         stable_offset = self._partition.last_stable_offset
@@ -164,7 +164,7 @@ class DeadLetterQueue:
             reason = REJECTED if offsets.is_rejected else EXHAUSTED
             for offset in range(offsets.first, min(offsets.last, originals.last) + 1):
                 # Locks also cover the gaps that compaction leaves, but a member rejects only what it has seen.
-                had_record = offsets.is_rejected or offset < self._partition.log.start_offset
+                had_record = offsets.is_rejected or offset < self._partition.log.earliest_offset
                 original = originals.by_offset.get(offset, _Original(DELETED) if had_record else None)
                 if original is None:
                     continue

@@ -32,6 +32,7 @@ from moldau.core.coordinators.share.state import (
     SharePartitionKey,
     ranges_of,
 )
+from moldau.core.log.remote.download_cache import NotCached
 from moldau.core.metadata.configs.resource_configs import GroupSettings
 from moldau.core.protocol.messages import initialize_share_group_state as initialize
 from moldau.core.protocol.messages import read_share_group_state as read
@@ -92,6 +93,8 @@ class SharePartition:
         self._leader_epoch = partition.leader_epoch
         self._stored_start = UNSET
         self._is_current = False  # nothing is acquired until the stored state has been read
+        self._deferred_state: read.PartitionResult | None = None  # it is loaded after a download
+        self._opened_ms = env.clock.wall_ms()  # `by_duration` counts from here, however long downloads take
         self._request: Pending[Any] | None = None
         self._contacted_ms = env.clock.monotonic_ms()
         self._is_scheduled = False
@@ -115,7 +118,7 @@ class SharePartition:
 
     def revalidate(self) -> None:
         """Read the stored state again: while the group was empty, its offsets may have been reset or deleted."""
-        self._is_current = False
+        self._is_current, self._deferred_state = False, None
         self._schedule()
 
     def close(self, error: Refusal) -> None:
@@ -147,7 +150,7 @@ class SharePartition:
             return None
         if partition.would_skip_damage(offset):
             raise KafkaError(NOT_LEADER.code)
-        if offset < partition.log.start_offset:
+        if offset < partition.log.earliest_offset:
             self._skip_deleted()
             return self.acquire(demand, max_bytes)
         last = records.last_wanted(demand.max_records)
@@ -177,7 +180,7 @@ class SharePartition:
                     self._env.counters[TYPE_NAMES[kind]] += last - (first if first > start_offset else start_offset) + 1
         result: Pending[Refusal] = Pending()
         first_offset = batches[0].first_offset
-        if records.settings.dead_letter_topic and max(first_offset, self.partition.log.start_offset) < start_offset:
+        if records.settings.dead_letter_topic and max(first_offset, self.partition.log.earliest_offset) < start_offset:
             # Kafka confirms these. With dead letters, an accepted record may then have one, or a rejected one none.
             result.complete(TOO_LATE)
         elif records.counts[ARCHIVING] > archiving:
@@ -242,6 +245,12 @@ class SharePartition:
 
     def _contact_coordinator(self) -> None:
         records, index, leader_epoch = self.records, self.key.partition, self.partition.leader_epoch
+        if (state := self._deferred_state) is not None:
+            self._deferred_state = None
+            self._load(state)
+            if not self._is_current:
+                return
+            records = self.records
         if self._state_epoch is None or not self._is_current:
             self._send(READ, read.PartitionData(index, leader_epoch), self._load)
             return
@@ -297,9 +306,12 @@ class SharePartition:
                 start_offset, known_end = self._initial_offset(state.log_epoch), self.partition.end_offset
             else:
                 start_offset, known_end = state.start_offset, self._known_end(LogEpoch.of(state))
-        except (CorruptData, OSError) as error:
+        except NotCached:
+            self._deferred_state = state
+            return
+        except (CorruptData, OSError, KafkaError) as error:
             self._warn(f"the log cannot be searched: {error}")
-            self.close(Refusal(ErrorCode.KAFKA_STORAGE_ERROR))
+            self.close(Refusal(error.code if isinstance(error, KafkaError) else ErrorCode.KAFKA_STORAGE_ERROR))
             return
         records = InFlightRecords(self.records.settings, start_offset, ranges_of(state.state_batches))
         if records.end_offset <= known_end:
@@ -343,6 +355,8 @@ class SharePartition:
             return end_offset
         if epoch == UNSET:
             return min(stored.start_offset, partition.end_offset)
+        if max(stored.start_offset, partition.log.earliest_offset) < min(end_offset, partition.log.start_offset):
+            return stored.start_offset  # remote records of another epoch have these offsets
         # A replica that was copied after compaction lacks the epochs whose records are all gone.
         others = partition.log.batches(stored.start_offset, min(end_offset, partition.log.written_offset))
         return end_offset if next(others, None) is None else stored.start_offset
@@ -355,10 +369,26 @@ class SharePartition:
             return self._readable_end() if end_offset == UNSET else min(end_offset, self._readable_end())
         duration_ms = reset_duration_ms(strategy)
         if duration_ms is None:
-            return partition.log.start_offset
-        since_ms = max(0, self._env.clock.wall_ms() - duration_ms)
+            return partition.log.earliest_offset
+        since_ms = max(0, self._opened_ms - duration_ms)
+        if (offset := self._remote_offset_since(since_ms)) is not None:
+            return offset
         found = partition.log.offset_for_timestamp(since_ms, partition.high_watermark)
         return self._readable_end() if found is None else found[0]
+
+    def _remote_offset_since(self, since_ms: int) -> int | None:
+        """The first remote record that is not older. Raises NotCached, KafkaError."""
+        partition_log = self.partition.log
+        if partition_log.earliest_offset >= partition_log.start_offset:
+            return None
+        if partition_log.remote is None:  # the replica's task is about to start
+            raise KafkaError(NOT_LEADER.code)
+        try:
+            found = partition_log.remote.offset_for_timestamp(since_ms)
+        except NotCached:
+            partition_log.remote.waiters[self._schedule] = None
+            raise
+        return None if found is None else found.offset
 
     # Records that are not delivered again
 
@@ -384,7 +414,7 @@ class SharePartition:
             self._warn("records that run out of deliveries are skipped; errors.deadletterqueue.topic.name keeps them")
 
     def _skip_deleted(self) -> None:
-        start_offset = self.partition.log.start_offset
+        start_offset = self.partition.log.earliest_offset
         count = self.records.skip_to(start_offset, unlock=True)
         self._env.counters["deleted"] += count
         self._warn(f"up to {count} records below offset {start_offset} were deleted before they were acknowledged")

@@ -41,7 +41,8 @@ class NoLeaders:
 
 
 def position(index: int, offset: int, lag: int | None, topic_id: bytes = b"t") -> GroupOffset:
-    replica = cast(Any, SimpleNamespace(closed=False, log=SimpleNamespace(offline=False, end_offset=1000)))
+    log = SimpleNamespace(offline=False, earliest_offset=0, start_offset=0, end_offset=1000)
+    replica = cast(Any, SimpleNamespace(closed=False, log=log))
     return GroupOffset(
         'consumergroup="g",topic="t"', index, offset, lag, MetricsPartition("t", topic_id, index), replica
     )

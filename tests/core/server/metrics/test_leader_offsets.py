@@ -103,7 +103,7 @@ def test_timestamps_are_fetched_one_at_a_time_from_each_leader() -> None:
     assert [each[0] for each in cluster.sent] == [1]
     _, request = cluster.answer(records(1, bytes(make_batch(timestamp=1000))))
     (part,) = request.topics[0].partitions
-    assert (part.fetch_offset, part.partition_max_bytes, request.max_wait_ms) == (5, 1, 0)
+    assert (part.fetch_offset, part.partition_max_bytes, request.max_wait_ms) == (5, 1, 100)
     assert [each[0] for each in cluster.sent] == [2], "nobody asks itself"
     cluster.answer(records(2, b"no batch"))
     cluster.answer(records(3, b"", ErrorCode.OFFSET_OUT_OF_RANGE))
