@@ -35,6 +35,7 @@ class Limit(NamedTuple):
 LIMITS = (
     Limit("partitions", "max.partitions", "N", "Partitions of all its topics."),
     Limit("storage", "max.storage.bytes", "SIZE", "Stored bytes, such as 50GiB."),
+    Limit("remote-storage", "max.remote.storage.bytes", "SIZE", "Bytes of tiered topics in remote storage."),
     Limit("produce-rate", "max.produce.bytes.per.second", "RATE", "Produced bytes per second, such as 10MiB."),
     Limit("fetch-rate", "max.fetch.bytes.per.second", "RATE", "Fetched bytes per second."),
     Limit("request-percentage", "max.request.percentage", "N", "Request time, in percent of one broker's time."),

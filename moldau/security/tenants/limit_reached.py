@@ -4,7 +4,7 @@
 |---|---|---|
 | `max.partitions` | CreateTopics, CreatePartitions | `POLICY_VIOLATION` |
 | `topic.min.KEY`, `topic.max.KEY` | creating or altering a topic | `POLICY_VIOLATION` |
-| `max.storage.bytes` | Produce | `POLICY_VIOLATION` |
+| `max.storage.bytes`, `max.remote.storage.bytes` | Produce | `POLICY_VIOLATION` |
 | `max.connections` | a login | `SASL_AUTHENTICATION_FAILED`; a certificate's connection is closed |
 | `max.groups` | JoinGroup, ConsumerGroupHeartbeat | `GROUP_MAX_SIZE_REACHED` |
 | `max.groups` | ShareGroupHeartbeat, AlterShareGroupOffsets | `GROUP_MAX_SIZE_REACHED` |

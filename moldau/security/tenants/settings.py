@@ -38,6 +38,7 @@ USAGE = "usage."  # read-only entries of DescribeConfigs, which are not stored
 LIMITS = {
     "max.partitions": "partitions",
     "max.storage.bytes": "storage_bytes",
+    "max.remote.storage.bytes": "remote_storage_bytes",
     "max.produce.bytes.per.second": "produce_bytes_per_second",
     "max.fetch.bytes.per.second": "fetch_bytes_per_second",
     "max.request.percentage": "request_percentage",

@@ -33,6 +33,7 @@ class TenantLimits:
 
     partitions: int | None = None
     storage_bytes: int | None = None
+    remote_storage_bytes: int | None = None
     produce_bytes_per_second: int | None = None
     fetch_bytes_per_second: int | None = None
     request_percentage: int | None = None

@@ -31,6 +31,7 @@ NEAR = 0.8  # of a limit, as in the alert rules
 TITLES = {
     "max.partitions": "Partitions",
     "max.storage.bytes": "Storage",
+    "max.remote.storage.bytes": "Remote storage",
     "max.produce.bytes.per.second": "Produce rate",
     "max.fetch.bytes.per.second": "Fetch rate",
     "max.request.percentage": "Request time",

@@ -1,7 +1,7 @@
 """The metrics `moldau_tenant_*` show usage, limits, traffic, request time, rejections and throttle time.
 
 Gauges are totals of the cluster, so take their `max` over the brokers. Counters are each broker's own, so take their
-`sum`. A tenant has 12 to 36 series on each broker that it has used. `moldau.metrics.tenants.max` limits the number of
+`sum`. A tenant has 13 to 40 series on each broker that it has used. `moldau.metrics.tenants.max` limits the number of
 such tenants.
 
 The series appear only if `moldau.metrics.principal` has `describe` on the cluster. An operator's principal shows all

@@ -8,6 +8,8 @@ So a tenant can exceed a limit by what other brokers accepted in the last second
 
 - **Storage:** 1% of the limit and one request, with its replicas. A partition that changes its leader is not counted
   for up to 2.5 seconds. Set a produce rate to bound the excess.
+- **Remote storage:** the records that are not uploaded yet when the limit is reached. They are still uploaded. Limit
+  the local storage to bound them.
 - **Byte rates:** a burst of one second's worth, plus what the connections have in flight. That is at most 10 more
   seconds' worth and one request, plus a response to each waiting ShareFetch. Later throttling makes up for the burst.
 - **Request time:** one second's worth and two requests per connection, for which later throttling makes up. A
@@ -46,6 +48,7 @@ from moldau.security.tenants.tenant import Tenant
 log = logging.getLogger("moldau.tenants")
 
 MAX_STORAGE = "max.storage.bytes"
+MAX_REMOTE_STORAGE = "max.remote.storage.bytes"
 MAX_PRODUCE = "max.produce.bytes.per.second"
 MAX_FETCH = "max.fetch.bytes.per.second"
 MAX_REQUEST = "max.request.percentage"
@@ -71,6 +74,7 @@ class Holdings:
 
     partitions: int = 0
     storage_bytes: int = 0
+    remote_storage_bytes: int = 0
     groups: int = 0
     transactional_ids: int = 0
 
@@ -186,6 +190,7 @@ class TenantAccount:
         return TenantUsage(
             partitions=held.partitions,
             storage_bytes=held.storage_bytes,
+            remote_storage_bytes=held.remote_storage_bytes,
             connections=self.connections,
             groups=held.groups + len(self._new_groups),
             issued_producer_ids=self._issued_ids(),
@@ -314,8 +319,18 @@ class TenantAccount:
 
     def _forget_storage_decision(self) -> None:
         self._check_next_request()
-        self._storage_refusal = None
-        self._storage_free_until = math.inf if self.tenant.limits.storage_bytes is None else -1
+        self._storage_refusal = self._remote_storage_problem()
+        is_free = self.tenant.limits.storage_bytes is None and self._storage_refusal is None
+        self._storage_free_until = math.inf if is_free else -1
+
+    def _remote_storage_problem(self) -> LimitReached | None:
+        """Remote bytes grow by uploads, not by requests, so the last measurement decides."""
+        limit = self.tenant.limits.remote_storage_bytes
+        stored = self._held.remote_storage_bytes + self._others.remote_storage_bytes
+        if limit is None or stored < limit:
+            return None
+        detail = f"it has {stored} bytes in remote storage. Delete topics or records, or ask for a higher limit"
+        return LimitReached(self.tenant.name, MAX_REMOTE_STORAGE, limit, detail)
 
     def _storage_problem(self) -> LimitReached | None:
         """Measure again if the bytes produced since the last time may have filled the storage."""

@@ -1,4 +1,4 @@
-"""A tenant's storage is the bytes of each partition from its start offset on, times the number of replicas.
+"""A tenant's storage is the local bytes of each partition from its start offset on, times the number of replicas.
 
 - Indexes, committed offsets and transaction state do not count.
 - Deleted records stop counting at once, but stay on disk until their whole segment is deleted. Use
@@ -7,6 +7,13 @@
   It cannot write tombstones. It can write again within a second after a deletion.
 - What an operator writes to a tenant's topic counts, but is not rejected.
 - Dead letters count. Over the limit they are not written, and their records stay in flight until there is room.
+
+`max.remote.storage.bytes` counts the uploaded segments of tiered topics, once for each partition.
+
+- At this limit, the same rules apply to all topics of the tenant, also to those that are not tiered.
+- A segment that is uploaded and still local counts towards both limits.
+- A remote segment stops counting when all its records are deleted.
+- A partition is not counted until its leader has read its manifest, which needs the store after a restart.
 
 `max.groups` counts groups of all types, including share groups, empty groups and those that only commit offsets.
 
@@ -21,7 +28,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable
-from itertools import chain
+from itertools import chain, takewhile
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.coordinators.group.coordinator import GroupCoordinator
@@ -67,6 +74,15 @@ class _PartitionSize:
         return log.size + log.buffered_bytes - self._deleted
 
 
+def _remote_size(partition: Partition) -> int:
+    """Segments with only deleted records do not count, although the manifest lists them until its next update."""
+    log, remote = partition.log, partition.log.remote
+    if partition.closed or remote is None or remote.manifest is None:
+        return 0
+    deleted = takewhile(lambda segment: segment.end_offset <= log.earliest_offset, remote.manifest.segments)
+    return remote.size - sum(segment.size for segment in deleted)
+
+
 class HoldingsMeter:
     def __init__(
         self, replicas: ReplicaManager, groups: GroupCoordinator, transactions: TransactionCoordinator
@@ -90,6 +106,7 @@ class HoldingsMeter:
                 held.partitions += 1
                 if size.measurements >= SETTLED_AFTER:
                     held.storage_bytes += size.of(partition) * factor
+                    held.remote_storage_bytes += _remote_size(partition)
         self._sizes = sizes
         group_ids = chain.from_iterable(
             chain(shard.groups, shard.consumers.by_id, shard.shares.by_id) for shard in self._groups.shards()

@@ -12,12 +12,13 @@ from moldau.security.tenants.settings import USAGE
 class TenantUsage(msgspec.Struct, omit_defaults=True):
     """Counters run from the start of each broker. The other fields are current, and named as in `TenantLimits`.
 
-    On one broker, `partitions` and `storage_bytes` cover the partitions that it leads, the latter with all their
+    On one broker, `partitions` and both sizes cover the partitions that it leads, `storage_bytes` with all their
     replicas. `rejections` and `throttle_ms` are keyed by the limit's setting, such as `max.partitions`.
     """
 
     partitions: int = 0
     storage_bytes: int = 0
+    remote_storage_bytes: int = 0
     connections: int = 0
     groups: int = 0
     issued_producer_ids: int = 0  # by InitProducerId: recent idempotent producers, and all transactional ids
@@ -42,6 +43,7 @@ def total_usage(parts: Iterable[TenantUsage]) -> TenantUsage:
     for part in parts:
         total.partitions += part.partitions
         total.storage_bytes += part.storage_bytes
+        total.remote_storage_bytes += part.remote_storage_bytes
         total.connections += part.connections
         total.groups += part.groups
         total.issued_producer_ids += part.issued_producer_ids
@@ -64,6 +66,7 @@ def usage_entries(usage: TenantUsage) -> dict[str, str]:
     values = {
         "partitions": usage.partitions,
         "storage.bytes": usage.storage_bytes,
+        "remote.storage.bytes": usage.remote_storage_bytes,
         "produce.bytes.per.second": usage.produce_bytes_per_second,
         "fetch.bytes.per.second": usage.fetch_bytes_per_second,
         "request.percentage": round(usage.request_percentage, 1),

@@ -1,0 +1,110 @@
+"""Tenants with tiered topics."""
+
+import shlex
+
+import pytest
+
+from moldau.cli.common.errors import Exit
+from moldau.cli.main import run
+from moldau.client.admin.tenants import describe_tenant
+from moldau.client.consumer.bulk_reader import BulkReader
+from moldau.core.log.config import RESTORE_EPOCH, RESTORE_ID
+from tests.support.clients.group_members import wait_until
+from tests.support.tenants import ROOT, tenant_cluster, tenant_process
+from tests.support.wire import batches
+from tests.support.wire.simple_requests import Topic, produce
+from tests.support.workloads.tiered_topic import PATIENCE_S, TIERED, TieredTopic, objects, tiered_settings
+
+pytestmark = pytest.mark.slow
+
+CONFIGS = " ".join(f"-X {key}={value}" for key, value in TIERED.items())
+
+
+class Tenants:
+    """The tenant red has the topic `logs`, whose 200 records are only remote."""
+
+    def __init__(self, site, directory, capsys, replicas=1):
+        self.site, self._directory, self._capsys = site, directory, capsys
+        self.moldau(f"topic create logs --partitions 1 --replication-factor {replicas} {CONFIGS}", "red/admin")
+        self.log = TieredTopic(site.server.bootstrap, "red.logs")
+        self.log.write(range(200))
+        self.log.wait_remote(200)
+
+    def moldau(self, line, user=ROOT, expected=Exit.OK):
+        login = self.site.properties(user, self._directory / "login.properties")
+        code = run([*shlex.split(line), "--command-config", login])
+        output = "".join(self._capsys.readouterr())
+        assert code == expected, output
+        return output
+
+    def remote_bytes(self):
+        return int(describe_tenant(self.site.root, "red").usage["remote.storage.bytes"])
+
+    def read(self, topic, user):
+        with BulkReader(self.site.connection(user)) as reader:
+            return [int(record.value[:6]) for _, record in reader.whole_topic(topic, PATIENCE_S)]
+
+
+@pytest.fixture
+def folder(tmp_path):
+    return tmp_path / "archive"
+
+
+@pytest.fixture
+def tenants(tmp_path, folder, capsys):
+    with tenant_process(tmp_path / "node", tiered_settings(folder)) as site:
+        yield Tenants(site, tmp_path, capsys)
+
+
+def record_bytes(folder):
+    return sum(path.stat().st_size for path in objects(folder) if path.suffix == ".log")
+
+
+def test_remote_bytes_count_once_for_all_replicas(tmp_path, folder, capsys):
+    with tenant_cluster(tmp_path / "nodes", tiered_settings(folder), ["red"]) as site:
+        tenants = Tenants(site, tmp_path, capsys, replicas=3)
+        wait_until("the objects are counted", lambda: tenants.remote_bytes() == record_bytes(folder) > 0, PATIENCE_S)
+
+
+def test_at_the_remote_limit_a_tenant_reads_but_writes_only_after_a_deletion(tenants, folder):
+    wait_until("the objects are counted", lambda: tenants.remote_bytes() == record_bytes(folder), PATIENCE_S)
+    file = folder.with_name("tenants.toml")
+    file.write_text('[tenants.red]\nadmins = ["admin"]\nremote-storage = "20KiB"\n')
+    tenants.moldau(f"apply -f {file} --yes")
+    assert "20KiB" in tenants.moldau("tenant describe red")
+    with tenants.site.wire("red/admin") as wire:
+
+        def write():
+            return produce(wire, Topic("logs"), batches.build([b"new"]))
+
+        assert "limited by max.remote.storage.bytes=20480" in write().error_message
+        assert tenants.read("logs", "red/admin") == list(range(200))
+        tenants.moldau("topic trim logs --before 150 --yes", "red/admin")
+        wait_until("it can write again", lambda: write().error_code == 0, PATIENCE_S)
+
+
+def test_remote_records_are_read_only_through_a_share(tenants, folder):
+    (original,) = (folder / "topics" / "red.logs").iterdir()
+    restore = f"{CONFIGS} -X {RESTORE_EPOCH}=5 -X {RESTORE_ID}="
+    path = f"../red.logs/{original.name}"
+    assert "must be a topic id" in tenants.moldau(f"topic create logs {restore}{path}", "blue/admin", Exit.ERROR)
+    for name in ("logs", "red.logs"):
+        tenants.moldau(f"topic create {name} --partitions 1 {restore}{original.name}", "blue/admin")
+        TieredTopic(tenants.log.bootstrap, f"blue.{name}").write([7])
+        assert tenants.read(name, "blue/admin") == [7]
+    tenants.moldau("tenant share red logs --with blue --as red-logs")
+    assert tenants.read("red-logs", "blue/admin") == list(range(200))
+    tenants.moldau("tenant delete blue --yes")
+    wait_until("its objects are gone", lambda: not any("blue." in str(path) for path in objects(folder)), PATIENCE_S)
+    tenants.site.server.restart()  # empties the cache
+    assert tenants.log.read() == list(range(200))
+
+
+@pytest.mark.parametrize("keeps_data", [False, True])
+def test_deleting_a_tenant_removes_its_objects_unless_its_data_is_kept(tenants, folder, keeps_data):
+    tenants.moldau(f"tenant delete red --yes {'--keep-data' if keeps_data else ''}")
+    if keeps_data:
+        tenants.site.server.restart()
+        assert tenants.log.read() == list(range(200))
+    else:
+        wait_until("nothing is left", lambda: not objects(folder), PATIENCE_S)
