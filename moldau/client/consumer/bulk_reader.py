@@ -6,6 +6,8 @@ One request to each leader is always in flight while the caller processes the la
 
 from __future__ import annotations
 
+import logging
+import math
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from selectors import EVENT_READ, DefaultSelector
@@ -19,6 +21,7 @@ from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.client_protocol import PendingResponse
 from moldau.client.net.leader_cache import LeaderCache, PartitionLeader
 from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError, MoldauError
+from moldau.core.base.options import INT_MAX
 from moldau.core.protocol.batch import Record, RecordBatch, read_batches
 from moldau.core.protocol.messages.fetch import (
     FetchPartition,
@@ -34,7 +37,11 @@ from moldau.core.protocol.messages.list_offsets import (
     ListOffsetsTopic,
 )
 
+logger = logging.getLogger("moldau.client")
+
 _RETRY_S = 0.1
+_SEARCH_SHARE = 0.9  # of the timeout, so that a broker that waits for remote storage can still say so
+_REMOTE_HINT = "remote storage may be slow or unavailable"
 _TRANSACTION_OPEN = "a transaction is open; if it stays so, see `moldau txn list --hanging`"
 
 # The leader changed, or does not know yet that it leads: refresh the metadata and retry.
@@ -52,6 +59,7 @@ _LEADER_CHANGED = frozenset(
         ErrorCode.INCONSISTENT_TOPIC_ID,
     }
 )
+_SEARCH_FAILED = (ErrorCode.REQUEST_TIMED_OUT, ErrorCode.KAFKA_STORAGE_ERROR)
 
 
 class OffsetOutOfRange(KafkaError):
@@ -94,7 +102,8 @@ class _InFlightFetch(NamedTuple):
 class BulkReader:
     """Reads partitions from given offsets. Not thread-safe. Use as a context manager.
 
-    While a broker is down, `problem` says why nothing arrives. The reader resumes by itself.
+    While a broker is down or waits for remote storage, `problem` says why nothing arrives. The reader resumes by
+    itself. An empty response is neither a gap nor the end: only `drained` and `positions` tell what was read.
     """
 
     def __init__(
@@ -108,6 +117,7 @@ class BulkReader:
         max_wait_ms: int = 500,
     ) -> None:
         self._leaders = LeaderCache(connection)
+        self._timeout_s = connection.timeout_s
         self._isolation = int(read_committed)
         self._max_bytes = max_bytes
         self._partition_max_bytes = partition_max_bytes
@@ -115,6 +125,7 @@ class BulkReader:
         self._max_wait_ms = max_wait_ms
         self._positions: dict[PartitionKey, int] = {}
         self._ends: dict[PartitionKey, int] = {}  # as of the last response
+        self._stalls: dict[PartitionKey, tuple[int, float]] = {}  # an offset that does not arrive, and when to warn
         self._topic_ids: dict[str, bytes] = {}
         self._in_flight: dict[Address, _InFlightFetch] = {}
         self._stale = True  # the leaders must be refreshed
@@ -153,6 +164,7 @@ class BulkReader:
         """Stop reading these partitions."""
         for key in list(keys):
             self._positions.pop(key, None)
+            self._stalls.pop(key, None)
             self._ends.pop(key, None)
             self.empty_at_ms.pop(key, None)
 
@@ -202,8 +214,13 @@ class BulkReader:
             request = ListOffsetsRequest(
                 -1, isolation, [ListOffsetsTopic(name, parts) for name, parts in topics.items()]
             )
+            if timestamp >= 0:
+                request.timeout_ms = int(min(_SEARCH_SHARE * self._timeout_s * 1000, INT_MAX))
             for response in self._leaders.link(address).ask(request, ListOffsetsResponse).topics:
                 for each in response.partitions:
+                    if timestamp >= 0 and each.error_code in _SEARCH_FAILED:
+                        code, name = ErrorCode(each.error_code), f"{response.name}-{each.partition_index}"
+                        raise KafkaError(code, f"{name} cannot be searched by time ({code.name}): {_REMOTE_HINT}")
                     raise_for_error(each.error_code, resource=f"{response.name}-{each.partition_index}")
                     found[response.name, each.partition_index] = each.offset
         return found
@@ -324,6 +341,7 @@ class BulkReader:
                 self.interruptions += 1
                 continue
             raise_for_error(response.error_code)
+            has_room = True  # until a partition has records, the limits of the response cannot explain an empty one
             for topic in response.responses:
                 name = topic.topic or flight.names.get(topic.topic_id, "")
                 for data in topic.partitions:
@@ -334,7 +352,24 @@ class BulkReader:
                         continue
                     if part is not None:
                         parts.append(part)
+                    if data.records:
+                        has_room = False
+                    elif has_room and not data.error_code:
+                        self._note_stall((name, data.partition_index), flight)
         return parts
+
+    def _note_stall(self, key: PartitionKey, flight: _InFlightFetch) -> None:
+        """Explain an empty response before the end of a partition, and warn once if that lasts."""
+        position, now_s = self._positions.get(key), time.monotonic()
+        if position is None or position != flight.positions.get(key) or position >= self._ends.get(key, position):
+            return
+        self.problem = f"{key[0]}-{key[1]}: its leader has not sent offset {position} yet; {_REMOTE_HINT}"
+        stall = self._stalls.get(key)
+        if stall is None or stall[0] != position:
+            self._stalls[key] = position, now_s + self._timeout_s
+        elif now_s >= stall[1]:
+            self._stalls[key] = position, math.inf
+            logger.warning("%s", self.problem)
 
     def _part(self, key: PartitionKey, data: PartitionData, flight: _InFlightFetch) -> FetchedPartition | None:
         position = flight.positions.get(key)
@@ -342,10 +377,15 @@ class BulkReader:
             return None  # the caller has moved to another offset
         if data.error_code in _LEADER_CHANGED:
             self.problem = f"{key[0]}-{key[1]}: {ErrorCode(data.error_code).name}"
+            if data.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
+                self.problem += "; its leader's disk or remote storage is unavailable"
             self._retry_later()
             return None
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
             raise OffsetOutOfRange(key, position)
+        if data.error_code == ErrorCode.CORRUPT_MESSAGE:
+            reason = "its segment or remote object is damaged or missing; the leader's log has the details"
+            raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"{key[0]}-{key[1]}, offset {position}: {reason}")
         raise_for_error(data.error_code, resource=f"{key[0]}-{key[1]}")
         end = self._ends[key] = data.last_stable_offset if self._isolation else data.high_watermark
         if not data.records and position >= data.high_watermark:

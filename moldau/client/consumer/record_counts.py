@@ -3,6 +3,7 @@
 A difference of offsets is only an upper bound: transaction markers, aborted records and records that compaction has
 removed have offsets too. Brokers keep no count, so the batches are fetched, within limits, and their headers are read.
 Offsets that were not fetched, such as those of an open transaction or of a topic without READ, count as records.
+So do those that the broker has yet to download from remote storage.
 """
 
 from __future__ import annotations
@@ -228,12 +229,15 @@ def _fetch(brokers: BrokerPool, leader: int, due: list[tuple[RangeScan, int]], l
         if not asked or left <= 0:
             return
         request = _request({key: scan.reached for key, (scan, _) in asked.items()}, left, scan_bytes)
+        before = left, len(finished)
         for topic in brokers.node(leader).ask(request, FetchResponse, _BY_NAME).responses:
             for data in topic.partitions:
                 scan, end = asked[topic.topic, data.partition_index]
                 left -= len(data.records or b"")
                 if data.error_code or not _took(scan, data, end) or scan.reached >= data.last_stable_offset:
                     finished.add(id(scan))
+        if (left, len(finished)) == before:  # the broker waits for remote storage, and each fetch would wait too
+            return
 
 
 def _took(scan: RangeScan, data: PartitionData, end: int) -> bool:

@@ -23,7 +23,7 @@ logger = logging.getLogger("moldau.streams")
 
 _INTERVAL_S = 10.0
 _RETRY_S = 60.0  # a failed check has delayed the program
-_READ_S = 0.5
+_READ_S = 3.0  # the oldest records may be in remote storage
 _SAMPLE_BYTES = 1 << 16
 
 

@@ -1,0 +1,145 @@
+"""Moldau's own readers with a slow store, a missing object and an outage: a whole result, or an error."""
+
+import json
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+import pytest
+
+from moldau.cli.common.errors import Exit
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader
+from moldau.client.consumer.record_counts import RecordCount, RecordCounter
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import KafkaError
+from moldau.streams import App, col, count
+from moldau.streams.editing.editor import OnEdit
+from moldau.streams.runtime.edits.edit_guard import EditPolicy
+from moldau.streams.runtime.worker import StreamWorker
+from moldau.worker.shutdown import ShutdownFlag
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.cli.commands import Commands
+from tests.support.clients.group_members import wait_until
+from tests.support.wire.topic_admin import make_topic
+from tests.support.workloads.tiered_topic import FIRST_MS, PATIENCE_S, TIERED, TieredTopic, objects, tiered_settings
+
+pytestmark = pytest.mark.slow
+
+COUNT = 50
+KEY = ("logs", 0)
+FETCH_RATE = "remote.log.manager.fetch.max.bytes.per.second"
+SUM = 'sql "SELECT count(*), sum(number) FROM logs" --output csv'
+
+
+@dataclass
+class Line:
+    number: int
+    kind: str
+
+
+class Archive:
+    """A broker whose topic `logs` has only remote records, none of them in its cache."""
+
+    def __init__(self, broker, folder, capsys):
+        self.broker, self._folder = broker, folder
+        self.moldau = Commands(broker.bootstrap, capsys)
+        self.connection = Connection.build(broker.bootstrap, "")
+        make_topic(broker.bootstrap, "logs", configs=TIERED)
+        make_topic(broker.bootstrap, "out")
+        topic = TieredTopic(broker.bootstrap)
+        producer = topic.producer()
+        for number in range(COUNT):
+            producer.produce("logs", json.dumps({"number": number, "kind": "a" * 100}), timestamp=FIRST_MS + number)
+        assert producer.flush(PATIENCE_S) == 0
+        topic.wait_remote(COUNT)
+
+    def slow_down(self):
+        """An object takes longer than any fetch waits."""
+        self.broker.configs[FETCH_RATE] = "2000"
+        self.broker.restart()
+
+    def lose_an_object(self):
+        sorted(path for path in objects(self._folder) if path.suffix == ".log")[2].unlink()
+
+    @contextmanager
+    def outage(self):
+        away = self._folder.rename(self._folder.with_name("away"))
+        self._folder.write_text("not a folder")
+        yield
+        self._folder.unlink()
+        away.rename(self._folder)
+
+    def run_counter(self, lowest, mode=OnEdit.STOP):
+        """The last count that a stream program writes."""
+        app = App("counter")
+        lines = app.stream("logs", value=Line).filter(col("number") >= lowest)
+        lines.group_by("kind").aggregate("counts", lines=count()).to("out")
+        StreamWorker(app.plan(), self.connection, ShutdownFlag(), once=True, edits=EditPolicy(mode)).run()
+        with BulkReader(self.connection) as reader:
+            return [json.loads(record.value)["lines"] for _, record in reader.whole_topic("out", PATIENCE_S)][-1]
+
+
+@pytest.fixture
+def archive(tmp_path, capsys):
+    folder = tmp_path / "archive"
+    with MoldauBroker(tmp_path / "node", tiered_settings(folder)) as broker:
+        yield Archive(broker, folder, capsys)
+
+
+def test_commands_wait_for_a_slow_store(archive):
+    archive.slow_down()
+    archive.moldau("consume logs --offset start --exit")
+    assert [json.loads(line)["number"] for line in archive.moldau.out.splitlines()] == list(range(COUNT))
+    archive.slow_down()
+    archive.moldau(SUM)
+    assert archive.moldau.out.splitlines()[-1] == f"{COUNT},{sum(range(COUNT))}"
+
+
+def test_a_stream_program_and_its_rebuild_wait_for_a_slow_store(archive):
+    archive.slow_down()
+    assert archive.run_counter(0) == COUNT
+    archive.slow_down()
+    assert archive.run_counter(10, OnEdit.REBUILD) == COUNT - 10
+
+
+def test_a_missing_object_stops_its_readers(archive):
+    archive.lose_an_object()
+    assert "damaged or missing" in archive.moldau(SUM, Exit.ERROR)
+    archive.moldau("consume logs --offset start --exit", Exit.ERROR)
+    with pytest.raises(Exception, match="damaged or missing"):
+        archive.run_counter(0)
+
+
+def test_commands_fail_during_an_outage(archive):
+    with archive.outage():
+        assert "remote storage" in archive.moldau(f"{SUM} --timeout 1", Exit.TIMEOUT)
+        archive.moldau("consume logs --offset start --exit --timeout 2", Exit.TIMEOUT)
+        with BulkReader(archive.connection) as reader, pytest.raises(KafkaError, match="remote storage"):
+            reader.offsets([KEY], FIRST_MS + 20)
+
+
+def test_a_reader_reports_an_outage_and_continues_after_it(archive, caplog):
+    with BulkReader(archive.connection.with_timeout_at_most(1)) as reader:
+        with archive.outage():
+            reader.seek({KEY: 0})
+
+            def has_warned():
+                assert (reader.read(0.2), reader.drained(), reader.empty_at_ms) == ([], set(), {})
+                return "has not sent offset 0" in caplog.text
+
+            wait_until("the reader warns", has_warned, PATIENCE_S)
+        assert [record.offset for _, record in reader.whole_topic("logs", PATIENCE_S)] == list(range(COUNT))
+        assert reader.problem == ""
+
+
+def test_a_count_is_an_upper_bound_during_an_outage(archive):
+    counter, topics = RecordCounter(), Admin(archive.connection).topics(["logs"])
+    with BrokerPool(archive.connection) as brokers:
+
+        def counted():
+            return counter.scan(brokers, topics, [(KEY, 0)], {KEY: COUNT})[KEY, 0].count(COUNT)
+
+        with archive.outage():
+            assert counted() == RecordCount(COUNT, is_exact=False)
+        wait_until("the count is exact", lambda: counted() == RecordCount(COUNT), PATIENCE_S)
