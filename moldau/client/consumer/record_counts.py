@@ -30,6 +30,7 @@ BYTES_DEFAULT = 2 << 20  # from each broker, for one set of counts
 
 _PARTITION_SHARE, _SAMPLE_SHARE = 8, 64  # the parts of those bytes for one count, and for one rate
 _FETCHES_MAX = 16  # to each broker in one call; the next call continues
+_DOWNLOAD_WAIT_S = 1.0  # for each broker in one call, while it fetches from remote storage
 _FEW_OFFSETS = 1000  # a consumer with a larger lag is examined only once its offset stands still
 _RECOUNT_S = 60.0  # compaction changes a count without changing an offset
 _BY_NAME = 12  # the last version of Fetch that names topics
@@ -221,23 +222,24 @@ def _advance(
 
 def _fetch(brokers: BrokerPool, leader: int, due: list[tuple[RangeScan, int]], left: int, scan_bytes: int) -> None:
     finished: set[int] = set()
+    waited_s = 0.0
     for _ in range(_FETCHES_MAX):
         asked: dict[PartitionKey, tuple[RangeScan, int]] = {}  # a request names a partition once
         for scan, end in due:
             if scan.reached < end and scan.size < scan_bytes and id(scan) not in finished:
                 asked.setdefault(scan.key, (scan, end))
-        if not asked or left <= 0:
+        if not asked or left <= 0 or waited_s >= _DOWNLOAD_WAIT_S:
             return
         request = _request({key: scan.reached for key, (scan, _) in asked.items()}, left, scan_bytes)
-        before = left, len(finished)
+        left_before, sent_s = left, time.monotonic()
         for topic in brokers.node(leader).ask(request, FetchResponse, _BY_NAME).responses:
             for data in topic.partitions:
                 scan, end = asked[topic.topic, data.partition_index]
                 left -= len(data.records or b"")
                 if data.error_code or not _took(scan, data, end) or scan.reached >= data.last_stable_offset:
                     finished.add(id(scan))
-        if (left, len(finished)) == before:  # the broker waits for remote storage, and each fetch would wait too
-            return
+        if left == left_before:
+            waited_s += time.monotonic() - sent_s
 
 
 def _took(scan: RangeScan, data: PartitionData, end: int) -> bool:
