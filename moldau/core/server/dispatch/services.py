@@ -31,8 +31,8 @@ if TYPE_CHECKING:
     from moldau.core.server.config.broker_config import BrokerConfig, ListenerAddress
     from moldau.core.server.dispatch.api_registry import DispatchTable
     from moldau.core.server.dispatch.response_cache import ResponseCache
+    from moldau.core.server.monitoring.remote_status import RemoteStatus
     from moldau.core.server.quotas.client_quotas import ClientQuotaManager
-    from moldau.core.server.remote.manager import RemoteLogManager
     from moldau.core.server.share.services import ShareServices
     from moldau.core.server.tenant_limits.account import TenantAccount
     from moldau.core.server.tenant_limits.limiter import TenantLimiter
@@ -77,7 +77,7 @@ class BrokerServices:
     controller_table: DispatchTable | None = None  # the guarded handlers of the controller listeners
     tenant_table: Callable[[Tenant], DispatchTable] | None = None  # for a tenant's connection
     tenant_limits: TenantLimiter | None = None  # set when the node is assembled
-    remote: RemoteLogManager | None = None  # with tiered storage
+    remote: RemoteStatus | None = None  # with tiered storage
     of_clients: BrokerServices | None = None  # on controller listeners: the services for forwarded client requests
 
 

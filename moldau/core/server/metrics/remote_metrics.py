@@ -4,16 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterator
-from typing import TYPE_CHECKING
 
 from moldau.core.base.batching import batched
 from moldau.core.base.prometheus import Metric
 from moldau.core.replication.partition import Partition
 from moldau.core.server.metrics import definitions as names
-from moldau.core.server.monitoring.remote_status import read_problem, waiting_for_upload
-
-if TYPE_CHECKING:
-    from moldau.core.server.remote.manager import RemoteLogManager
+from moldau.core.server.monitoring.remote_status import RemoteStatus, read_problem, waiting_for_upload
 
 PER_PIECE = 100  # replicas or lines
 BY_TOPIC = (names.REMOTE_BYTES, names.REMOTE_LAG_BYTES, names.REMOTE_LAG_SEGMENTS)
@@ -29,7 +25,7 @@ BY_BROKER = (
 )
 
 
-def pieces(manager: RemoteLogManager | None, hidden: Collection[str]) -> Iterator[str]:
+def pieces(manager: RemoteStatus | None, hidden: Collection[str]) -> Iterator[str]:
     """`hidden` topics count only in the totals."""
     if manager is None:
         yield "".join(metric.head() for metric in BY_TOPIC + BY_BROKER)

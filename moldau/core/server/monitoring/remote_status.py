@@ -3,8 +3,23 @@
 from __future__ import annotations
 
 from itertools import pairwise
+from typing import TYPE_CHECKING, Protocol
 
 from moldau.core.log.partition_log import PartitionLog
+
+if TYPE_CHECKING:
+    from moldau.core.log.remote.chunk_cache import ChunkCache
+    from moldau.core.server.remote.partition_task import PartitionTask, TaskContext
+    from moldau.core.server.remote.topic_purge import TopicPurge
+
+
+class RemoteStatus(Protocol):
+    """What handlers may read of `RemoteLogManager`, which they cannot import without a cycle."""
+
+    tasks: dict[tuple[bytes, int], PartitionTask]
+    context: TaskContext
+    cache: ChunkCache
+    purge: TopicPurge
 
 
 def waiting_for_upload(log: PartitionLog) -> list[int]:
