@@ -25,6 +25,9 @@ scaleDown:
 # the nodes have. With `helm template`, set it here: otherwise it is true only while storage.format is install.
 config:
   auto.create.topics.enable: false
+  # Tiered storage. Its secrets belong in `extraEnv`.
+  # remote.log.storage.system.enable: true
+  # moldau.remote.storage.url: s3://archive/moldau
 
 storage:
   # When controllers format an empty volume. install: until the first `helm upgrade`. always: for a replaced volume.
@@ -84,6 +87,12 @@ podSecurityContext:
 terminationGracePeriodSeconds: 60
 # As in a pod's specification; for the nodes.
 extraEnv: []
+#  - name: AWS_ACCESS_KEY_ID
+#    valueFrom: {secretKeyRef: {name: archive, key: access-key-id}}
+#  - name: AWS_SECRET_ACCESS_KEY
+#    valueFrom: {secretKeyRef: {name: archive, key: secret-access-key}}
+#  - name: MOLDAU_REMOTE_STORAGE_KEYS
+#    valueFrom: {secretKeyRef: {name: archive, key: encryption-keys}}
 extraVolumes: []
 extraVolumeMounts: []
 

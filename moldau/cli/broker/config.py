@@ -52,8 +52,9 @@ def show(output: str, everything: bool, **sources: Any) -> None:
     from moldau.core.server.config.node_config import options
 
     settings = load_settings(**sources)
+    secrets = {key for key, option in options().items() if option.secret} | set(filter(is_secret, settings.values))
     rows: list[dict[str, str | None]] = [
-        {"key": key, "value": "[hidden]" if is_secret(key) else text, "source": settings.sources.get(key, "default")}
+        {"key": key, "value": "[hidden]" if key in secrets else text, "source": settings.sources.get(key, "default")}
         for key, text in settings.values.items()
     ]
     if everything:
@@ -126,6 +127,12 @@ def migrate(output: str, file: str | None, environment: bool, form: str, report:
         emit_rows(output, ("key", "value", "verdict", "why"), [row._asdict() for row in rows])
     else:
         click.echo(migration.toml(rows, source) if form == "toml" else migration.properties(rows, source), nl=False)
+    if any(row.key == "remote.log.storage.system.enable" and row.value.strip().lower() == "true" for row in rows):
+        message(
+            "warning: this broker uses Apache Kafka's tiered storage, whose remote segments Moldau cannot read. Before "
+            "you migrate, copy each topic with remote.storage.enable=true, or turn its tiering off, which deletes its "
+            "remote records. For Moldau's own tiered storage, set moldau.remote.storage.url"
+        )
     broken = [row for row in rows if row.verdict == migration.WRONG]
     for row in broken:
         message(f"error: {row.key}: {row.why}")

@@ -86,7 +86,7 @@ def verify(output: str, topic: str | None, **given: Any) -> int:
             else:
                 problems = damaged_objects(catalog, stored.path(partition), manifest)
             code = _report(problems) or code  # at once, because the rest may take hours
-            rows.append(_row(stored, partition) | {"result": "damaged" if problems else "ok", "problems": problems})
+            rows.append(_row(stored, partition) | {"result": "failed" if problems else "ok", "problems": problems})
     emit_rows(output, (*_COLUMNS, "result"), rows)
     if code:
         message("hint: check the keys, or restore these objects from the bucket's earlier versions or from a copy")

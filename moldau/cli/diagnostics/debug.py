@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import time
 from typing import Any
 
@@ -52,7 +53,7 @@ def bundle(
     places = BundleSources(
         dirs, logs, unit, metrics if metrics is not None else settings.get("moldau.metrics.listener", "")
     )
-    redactor = Redactor(secrets_in({**os.environ, **settings, **connection.settings}))
+    redactor = Redactor(secrets_in({**os.environ, **settings, **connection.settings}) | _remote_keys(settings))
     try:
         handle = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     except FileExistsError:
@@ -65,6 +66,11 @@ def bundle(
     click.echo(
         f"{path}: {sum(each == 'ok' for each in said.values())} of {len(said)} parts, {os.path.getsize(path)} bytes"
     )
+
+
+def _remote_keys(settings: dict[str, str]) -> set[str]:
+    """The encryption keys of tiered storage, without their names."""
+    return set(re.findall(r":\s*([^\s,]{8,})", settings.get("moldau.remote.storage.keys", "")))
 
 
 def _settings(**given: Any) -> dict[str, str]:

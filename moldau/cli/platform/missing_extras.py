@@ -18,12 +18,14 @@ _MODULES = {
     "console": ("jinja2",),
     "mysql": ("pymysql", "pymysqlreplication"),
     "parquet": ("pyarrow", "obstore"),
+    "tiered": ("obstore", "cryptography"),
     "schema": ("jsonschema",),
     "security": ("cryptography", "jose"),
     "otel": ("opentelemetry",),
     "faust": ("faust",),
 }
 _BY_KIND = {PartKind.STREAMS: "streams", PartKind.PROJECTIONS: "eventstore", PartKind.CONSOLE: "console"}
+_REMOTE_KEYS = {"moldau.remote.storage.keys", "moldau.remote.storage.key.file"}
 _BY_VALUE = {
     "connect": r"Jdbc(Sink|Source)|PostgresConnector|^(jdbc:)?postgresql[:+]",
     "mysql": r"(MySql|MariaDb)Connector|^(jdbc:)?(mysql|mariadb)[:+]",
@@ -51,5 +53,7 @@ def _needed(spec: PartSpec) -> Iterator[str]:
         yield _BY_KIND[spec.kind]
     if spec.kind is PartKind.STREAMS and "sql" in spec.values:
         yield "sql"
+    if spec.values.get("moldau.remote.storage.url", "").startswith("s3://") or spec.values.keys() & _REMOTE_KEYS:
+        yield "tiered"
     values = [value for settings in (spec.values, *spec.connectors.values()) for value in settings.values()]
     yield from (extra for extra, pattern in _BY_VALUE.items() if any(re.search(pattern, value) for value in values))

@@ -52,6 +52,7 @@ def settings(directory: Path, port: int, metrics_port: int) -> dict[str, str]:
     given = {key: f"{MARK}-{key}" for key, option in options().items() if option.secret and not key.startswith("ssl.")}
     return {
         **given,
+        "moldau.remote.storage.s3.access.key.id": "name",
         "log.dirs": str(directory / "data"),
         "listeners": f"INSIDE://127.0.0.1:{port},TLS://127.0.0.1:0",
         "listener.security.protocol.map": "INSIDE:SASL_PLAINTEXT,TLS:SSL",
