@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from moldau.cli.common.errors import CliError, Exit
 from moldau.client.errors import COORDINATOR_NOT_READY
 from moldau.core.base.errors import ErrorCode
 
@@ -16,3 +17,12 @@ def affects_groupless_consumer(error: Any) -> bool:
     librdkafka still looks up the coordinator of its group.id, which may be unavailable or not authorized.
     """
     return error.code() not in _ABOUT_GROUPS
+
+
+def stalled_read(key: tuple[str, int], timeout_s: float) -> CliError:
+    """The error for a partition whose remaining records do not arrive."""
+    return CliError(
+        f"timed out: {key[0]}-{key[1]} has more records, but none arrived for {timeout_s:g} s",
+        code=Exit.TIMEOUT,
+        hint="its leader may be down or wait for remote storage: see `moldau cluster health`, or raise --timeout",
+    )

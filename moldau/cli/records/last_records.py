@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 
-from moldau.cli.common.consumer_errors import affects_groupless_consumer
+from moldau.cli.common.consumer_errors import affects_groupless_consumer, stalled_read
 
 Key = tuple[str, int]
 
@@ -64,7 +64,7 @@ def last_offsets(
 ) -> dict[Key, int]:
     """The offset of the last `count` records of each partition, given its range [low, end).
 
-    `consumer` needs enable.partition.eof, and its assignment is changed. Raises KafkaException.
+    `consumer` needs enable.partition.eof, and its assignment is changed. Raises KafkaException, CliError.
     """
     offsets = {key: low if end - low <= count else end for key, (low, end) in bounds.items()}
     searches = {
@@ -91,7 +91,7 @@ def _read_ranges(consumer: Consumer, searches: Mapping[Key, _TailSearch], timeou
         first = consumer.poll(_POLL_S)
         if first is None:
             if time.monotonic() > heard + timeout_s:
-                raise KafkaException(KafkaError(KafkaError._TIMED_OUT))
+                raise stalled_read(min(unread), timeout_s)
             continue
         heard = time.monotonic()
         for message in (first, *consumer.consume(_BATCH, 0)):

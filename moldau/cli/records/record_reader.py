@@ -15,7 +15,7 @@ from typing import Any, Self
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, TopicPartition
 
-from moldau.cli.common.consumer_errors import affects_groupless_consumer
+from moldau.cli.common.consumer_errors import affects_groupless_consumer, stalled_read
 from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.offset_ranges import warn_if_not_milliseconds
 from moldau.cli.common.output import ClientErrorPrinter, message
@@ -206,7 +206,7 @@ class CliConsumer:
         with suppress(LogDirUnwritable):  # a full disk can be read
             self._trouble.check()
         if self._stop and self._open and silent_s > self._connection.timeout_s:
-            raise KafkaException(KafkaError(KafkaError._TIMED_OUT))
+            raise stalled_read(min(self._open), self._connection.timeout_s)
 
     def _on_error(self, error: KafkaError) -> None:
         self._warnings(error)

@@ -31,11 +31,12 @@ def list_offsets(
     *,
     strict: bool = False,
     read_committed: bool = False,
+    wait_ms: int = 0,
 ) -> dict[PartitionKey, OffsetAndTimestamp]:
     """The first offset at or after a timestamp (ms, LATEST or EARLIEST) in each partition.
 
     Partitions without a leader or with an error are omitted; unless `strict`, also those whose leader is unreachable.
-    With `read_committed`, LATEST is the last stable offset.
+    With `read_committed`, LATEST is the last stable offset. `wait_ms` limits a leader's wait for remote storage.
     """
     by_leader: dict[int, dict[str, list[ListOffsetsPartition]]] = {}
     for key, time_ms in times.items():
@@ -45,6 +46,7 @@ def list_offsets(
     found: dict[PartitionKey, OffsetAndTimestamp] = {}
     for leader, topics in by_leader.items():
         request = ListOffsetsRequest(-1, int(read_committed), [ListOffsetsTopic(*each) for each in topics.items()])
+        request.timeout_ms = wait_ms
         try:
             response = brokers.node(leader).ask(request, ListOffsetsResponse)
         except Unreachable:

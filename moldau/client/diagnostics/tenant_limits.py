@@ -23,11 +23,12 @@ _NEXT_STEP_FOR_IDS = "Ask for a higher limit: unused ids expire only after 30 mi
 _THROTTLED = "its producers were throttled. Send less at once, raise message.timeout.ms, or ask for a higher limit"
 
 _STORAGE, _GROUPS, _PRODUCER_IDS, _PARTITIONS = "max.storage.bytes", "max.groups", "max.producer.ids", "max.partitions"
+_REMOTE_STORAGE = "max.remote.storage.bytes"
 _MESSAGE_BYTES = TOPIC_MAX + "max.message.bytes"
 _PRODUCE_RATE = "max.produce.bytes.per.second"
 # By a part of librdkafka's text or of an error's name, which is all that is left of an error that a layer has wrapped.
 _SUSPECTS = {
-    "policy violation": (_STORAGE, _GROUPS, _PRODUCER_IDS),
+    "policy violation": (_STORAGE, _REMOTE_STORAGE, _GROUPS, _PRODUCER_IDS),
     "group has reached maximum size": (_GROUPS,),
     "group max size reached": (_GROUPS,),
     "group authorization failed": (_GROUPS,),
@@ -37,7 +38,7 @@ _SUSPECTS = {
     "does not auto-create": (_PARTITIONS,),
     "message timed out": (_PARTITIONS, _PRODUCE_RATE),
     "broker: message size too large": (_MESSAGE_BYTES,),
-    "an earlier write": (_STORAGE,),  # of a transaction without delivery reports
+    "an earlier write": (_STORAGE, _REMOTE_STORAGE),  # of a transaction without delivery reports
 }
 
 

@@ -28,6 +28,8 @@ TIME_LAG_PARTITIONS_MAX = 2000
 # Sink connectors start at the oldest record. For other groups without a committed offset, the start is not known.
 SINK_GROUP_PREFIX = "connect-"
 
+_REMOTE_WAIT_MS = 1000  # a lag in seconds is left out if remote storage takes longer
+
 
 @dataclass(frozen=True, slots=True)
 class PartitionLag:
@@ -185,7 +187,7 @@ class LagReader:
         while rest:
             # Groups may be at different offsets of a partition, which a request can name only once.
             asked = dict(reversed(rest))
-            times = record_times(lambda times: list_offsets(brokers, leaders, times), asked, now_ms)
+            times = record_times(lambda at: list_offsets(brokers, leaders, at, wait_ms=_REMOTE_WAIT_MS), asked, now_ms)
             found.update(((key, asked[key]), ms) for key, ms in times.items())
             rest = [(key, offset) for key, offset in rest if asked[key] != offset]
         return found

@@ -6,6 +6,7 @@ the connector itself does not start.
 
 from __future__ import annotations
 
+import logging
 import re
 import time
 from collections.abc import Iterator
@@ -28,6 +29,8 @@ from moldau.connect.runtime.sink.sink_task import group_of
 from moldau.connect.runtime.source import source_conversion
 from moldau.connect.transforms.base import Record
 from moldau.connect.transforms.chain import Chain
+
+logger = logging.getLogger("moldau.connect")
 
 _POLL_S = 0.25
 
@@ -155,3 +158,5 @@ def _messages(config: ConnectorConfig, connection: Connection, timeout_s: float)
                 unread.discard((message.topic(), message.partition()))
             else:
                 raise KafkaException(error)
+    if unread:
+        logger.warning("%s: %s-%d was not read to its end in %g s: raise --wait", config.name, *min(unread), timeout_s)

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 from moldau.client.admin.configs import describe_broker_configs
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
+from moldau.client.errors import Unreachable
 from moldau.client.model import EARLIEST, LATEST
 from moldau.client.net.broker_pool import BrokerPool
 
@@ -69,6 +70,8 @@ def newest(connection: Connection, topic: str, count: int, before: int | None = 
                 events += [
                     parse_event(each.offset, bytes(each.value or b"")) for each in part.records() if each.offset < until
                 ]
+        if at < until and reader.problem:  # the newest events are missing
+            raise Unreachable(f"The audit topic cannot be read: {reader.problem}")
     first = events[0].offset if events else start
     return AuditPage(events[::-1], 0 if first <= start else first, end)
 

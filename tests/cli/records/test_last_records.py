@@ -7,6 +7,7 @@ from confluent_kafka import KafkaError, KafkaException
 from hypothesis import given
 from hypothesis import strategies as st
 
+from moldau.cli.common.errors import CliError
 from moldau.cli.records import last_records
 from moldau.cli.records.last_records import last_offsets
 from tests.support.cli.fake_client import FakeConsumer, FakeMessage, FakeTopic
@@ -88,5 +89,5 @@ def test_a_topic_error_is_raised() -> None:
 def test_a_silent_cluster_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(FakeConsumer, "poll", lambda *_: None)
     consumer = FakeConsumer(log("rrr"), {"enable.partition.eof": True}, lambda: None)
-    with pytest.raises(KafkaException, match="_TIMED_OUT"):
+    with pytest.raises(CliError, match="topic-0 has more records"):
         last_offsets(consumer, {("topic", 0): (0, 3)}, 1, timeout_s=0.0)  # type: ignore[arg-type]

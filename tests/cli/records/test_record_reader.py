@@ -195,7 +195,7 @@ def test_an_end_offset_that_is_never_reached_times_out(monkeypatch: pytest.Monke
     object.__setattr__(connection, "timeout_s", 0.0)
     with CliConsumer(connection, ["topic"], start="start", stop=True, count=None, group=None, partitions=()) as reader:
         monkeypatch.setattr(connection.consumers[0], "poll", lambda _timeout: None)
-        with pytest.raises(KafkaException, match="_TIMED_OUT"):
+        with pytest.raises(CliError, match="topic-0 has more records"):
             next(reader.batches())
 
 

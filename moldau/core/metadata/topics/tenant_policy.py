@@ -4,6 +4,8 @@
 - At `max.partitions`, a topic that would be created automatically stays unknown until the client times out.
 - A bound applies to a setting whose value is a whole number, or to `replication.factor`. A retention of -1 is above
   every bound.
+- In a tiered topic, `retention.*` includes the remote records. `local.retention.*=-2` is checked as the value of
+  `retention.*`, for which it stands.
 - If the broker's default is outside the bounds, a new topic gets the nearest bound as its own setting. Deleting the
   setting sets that bound again.
 - A topic that is older than a bound keeps its value until that setting is changed. A topic that uses the broker's
@@ -17,11 +19,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import cast
 
 from moldau.core.base.errors import ConfigError, Refusal
 from moldau.core.log.config import AS_TOTAL_RETENTION, LogConfig
 from moldau.core.metadata.configs.config_records import topic_options
+from moldau.core.metadata.configs.remote_topics import is_tiered
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.security.tenants.limit_reached import LimitReached
 from moldau.security.tenants.settings import TOPIC_MAX, TOPIC_MIN
@@ -97,8 +101,7 @@ class TenantTopicPolicy:
             if option is None or option.type is not int or (before is not None and before.get(key) == result.get(key)):
                 continue
             if key not in result:
-                default = option.default if self.defaults is None else getattr(self.defaults, option.field)
-                bound = _broken_bound(tenant, key, cast("int", default))
+                bound = _broken_bound(tenant, key, self._value(key, result))
                 if bound is not None:
                     result[key] = str(bound[1])
                 continue
@@ -108,7 +111,32 @@ class TenantTopicPolicy:
                 continue  # the validation of topic configs reports it
             if refused is not None:
                 return refused
-        return result
+        return self._bound_local_retention(tenant, result, before) or result
+
+    def _bound_local_retention(
+        self, tenant: Tenant, settings: dict[str, str], before: Mapping[str, str] | None
+    ) -> Refusal | None:
+        """Check a local retention that follows the total one. If the topic does not set it, add the nearest bound."""
+        for total in ("retention.bytes", "retention.ms") if is_tiered(settings) else ():
+            key = f"local.{total}"
+            if before is not None and is_tiered(before) and all(before.get(k) == settings.get(k) for k in (key, total)):
+                continue
+            with suppress(ConfigError):  # the validation of topic configs reports it
+                if self._value(key, settings) != AS_TOTAL_RETENTION:
+                    continue
+                if (bound := _broken_bound(tenant, key, self._value(total, settings))) is None:
+                    continue
+                if key in settings:
+                    detail = f"{key}={AS_TOTAL_RETENTION} stands for {total}={self._value(total, settings)}"
+                    return self._refuse(LimitReached(tenant.name, *bound, detail))
+                settings[key] = str(bound[1])
+        return None
+
+    def _value(self, key: str, settings: Mapping[str, str]) -> int:
+        """A numeric setting or its default. Raises ConfigError."""
+        option = topic_options()[key]
+        default = option.default if self.defaults is None else getattr(self.defaults, option.field)
+        return cast("int", option.parse(settings[key]) if key in settings else default)
 
     def _value_refusal(self, tenant: Tenant, key: str, value: int) -> Refusal | None:
         bound = _broken_bound(tenant, key, value)

@@ -13,6 +13,7 @@ from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceTyp
 from moldau.core.metadata.tenants.limits_config import TenantLimitsConfig
 from moldau.core.metadata.tenants.metadata_caps import exceeded_cap
 from moldau.core.metadata.topics.partition_creation import NewPartitions, decide_partition_creation
+from moldau.core.metadata.topics.tenant_policy import TenantTopicPolicy
 from moldau.core.metadata.topics.topic_creation import CreatedTopic, NewTopic
 from moldau.core.metadata.topics.topic_records import TopicToDelete, decide_deletion
 from moldau.core.protocol.stored.metadata import ConfigRecord
@@ -108,3 +109,15 @@ def test_group_configs_are_capped_by_group() -> None:
     image, caps = replayed(with_red({}), [setting("red.a"), setting("other")]), TenantLimitsConfig(group_configs_max=1)
     assert exceeded_cap(image, [setting("red.a", "2"), setting("red.b", None), setting("more")], caps) is None
     assert "max.group.configs" in str(exceeded_cap(image, [setting("red.b")], caps))
+
+
+def test_a_local_retention_that_follows_the_total_one_keeps_its_bound() -> None:
+    policy = TenantTopicPolicy(with_red({"topic.max.local.retention.ms": "1000"}))
+    plain = {"retention.ms": "-1"}
+    tiered = plain | {"remote.storage.enable": "true"}
+    short = tiered | {"retention.ms": "500"}
+    assert [policy.bound_settings("red.logs", settings) for settings in (plain, short)] == [plain, short]
+    for before in (None, plain, short):
+        assert policy.bound_settings("red.logs", tiered, before) == tiered | {"local.retention.ms": "1000"}
+    assert policy.bound_settings("red.logs", tiered, tiered) == tiered
+    assert isinstance(policy.bound_settings("red.logs", tiered | {"local.retention.ms": "-2"}), Refusal)
