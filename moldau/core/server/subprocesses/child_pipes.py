@@ -27,7 +27,7 @@ class ChildPipes(asyncio.Protocol):
         """Raises OSError when it cannot be started."""
         self._on_line = on_line
         self._on_end = on_end
-        self._rest = b""
+        self._partial: list[bytes] = []  # a manifest is a line of megabytes
         self._stdin: asyncio.WriteTransport | None = None
         self._stdout: asyncio.ReadTransport | None = None
         environment = {**child_environment(), "PYTHONHASHSEED": "random"}  # record keys are told apart by hashes
@@ -43,9 +43,12 @@ class ChildPipes(asyncio.Protocol):
             raise
 
     def data_received(self, data: bytes) -> None:
-        *lines, self._rest = (self._rest + data).split(b"\n")
-        for line in lines:
+        *ends, rest = data.split(b"\n")
+        for end in ends:
+            line, self._partial = b"".join([*self._partial, end]), []
             self._on_line(self, line)
+        if rest:
+            self._partial.append(rest)
 
     def connection_lost(self, _: Exception | None) -> None:
         self._on_end(self)
