@@ -19,6 +19,7 @@ import msgspec
 
 from moldau.core.base.errors import MoldauError
 from moldau.core.base.files import OsFiles
+from moldau.core.base.memory import keep_freed_memory
 from moldau.core.base.orphans import signal_when_orphaned
 from moldau.core.log.remote.bucket import Bucket
 from moldau.core.log.remote.config import RemoteConfig
@@ -85,6 +86,7 @@ def main() -> None:
     if writes:
         os.nice(NICE)
     signal_when_orphaned(parent, signal.SIGKILL)
+    keep_freed_memory()
     worker, decoder = Worker(writes=writes), msgspec.json.Decoder(Request)
     for line in sys.stdin.buffer:
         request = decoder.decode(line)
