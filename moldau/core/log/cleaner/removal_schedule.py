@@ -7,6 +7,7 @@
 - A round closes the active segment if that has a marker, and rewrites only the segments with records of deleted
   streams. Without `retention.ms`, it merges small neighbours up to 16 MiB. After a truncation, a move or a restore, one
   round checks all markers again.
+- On a tiered topic, only local segments are rewritten. Remote ones keep the records until they expire.
 - The replaced files are deleted after `file.delete.delay.ms`.
 - Offsets do not change. The marker, receipts, the 61-byte header of each batch and the hashed index entries stay.
 """

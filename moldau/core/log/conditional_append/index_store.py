@@ -12,6 +12,12 @@ index before it trims, unless that write fails. A replica lacks such streams if 
 far to copy the records, or rebuilt its index. It logs `offsets A to B were deleted before this replica indexed them`.
 While it leads, those streams look new. Streams that were trimmed before 0.4 may look new without that warning.
 
+On a tiered topic, the index also covers the remote records, and the leader uploads a copy of it after new segments. A
+replica that lacks entries downloads that copy, and replays only the later records. If no copy fits, as in a topic that
+was restored from the bucket, it replays all remote records. Either way it needs the store. While that is down, or an
+object that it needs is damaged, the replica keeps trying and logs why. A replica with a complete index starts and
+accepts appends without the store.
+
 Implementation:
 Loads the stream index of a partition, and keeps it on disk as a few sorted runs.
 
@@ -23,11 +29,11 @@ last one. Input runs are deleted only after the merged run is durable; whatever 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 
-from moldau.core.base.errors import CorruptData, Refusal
+from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError, Refusal
 from moldau.core.base.executors import DoneCallback, Executor, Work, do_nothing
 from moldau.core.base.files import OpenFile, release_all, unlink_all
 from moldau.core.base.options import KIB, MIB
@@ -37,6 +43,7 @@ from moldau.core.log.cleaner.transaction_metadata import COMMIT, marker_type
 from moldau.core.log.conditional_append.claims import claims_of
 from moldau.core.log.conditional_append.entries import Memtable
 from moldau.core.log.conditional_append.index_memory import IndexMemory
+from moldau.core.log.conditional_append.remote_source import RemoteSource
 from moldau.core.log.conditional_append.run_directory import anchor_at, index_files, open_runs
 from moldau.core.log.conditional_append.run_file import DamagedIndex, Run, RunScope
 from moldau.core.log.conditional_append.run_writer import RunWriter, Task
@@ -44,6 +51,7 @@ from moldau.core.log.conditional_append.version_index import NO_PRODUCER, Sparse
 from moldau.core.log.file_fencing import TRANSIENT_ERRNOS, FilesGone
 from moldau.core.log.file_names import TEMPORARY_SUFFIX
 from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.remote.download_cache import NotCached
 from moldau.core.log.segments.batch_scan import ATTRIBUTES, BASE_OFFSET, LAST_OFFSET_DELTA, PRODUCER_ID
 from moldau.core.protocol.batch import CONTROL, HEADER, HEADER_SIZE, TRANSACTIONAL
 from moldau.core.protocol.compression import MAX_DECOMPRESSED
@@ -109,6 +117,10 @@ class VersionIndexStore:
         self.replayed = 0  # records
         self.closed = self.reloadable = False
         self.on_tick: Callable[[], None] = do_nothing
+        self.awaits_remote = False  # the replay has yielded because it lacks a download
+        self._remote = RemoteSource(log, in_background, self._wake)
+        self._remote_failure: KafkaError | None = None  # since the replay last made progress
+        self._earliest_offset = 0  # at the last tick
         self.runs: list[Run] = []  # oldest first
         self._frozen: tuple[Memtable, RunScope] | None = None
         self._outdated: set[Run] = set()  # their files have an anchor that would not survive the cleaner
@@ -135,10 +147,10 @@ class VersionIndexStore:
             pass
         return self.replayed
 
-    def _open_runs(self) -> None:
-        """Open the runs that match the log, and delete the others. Raises like `load`."""
+    def _open_runs(self, names: list[str]) -> None:
+        """Open those of the named runs that match the log, and delete all others. Raises like `load`."""
         log = self._log
-        names = index_files(log)
+        self._earliest_offset = log.earliest_offset
         for run in open_runs(log, names, self.memory):
             self.runs.append(run)
             if run.scope.end > log.start_offset and (anchor := anchor_at(log, run.scope.end)) != run.scope.anchor:
@@ -147,7 +159,7 @@ class VersionIndexStore:
         self._publish()
         self._index.load_last_marker()
         used = {run.path for run in self.runs}
-        self._delete([path for name in names if (path := f"{log.directory}/{name}") not in used])
+        self._delete([path for name in index_files(log) if (path := f"{log.directory}/{name}") not in used])
         if self.runs:
             self._end, self._resumed = self.runs[-1].scope.end, self.runs[-1].scope.transactions
         self.offset = min([self._end, *self._resumed.values()])
@@ -160,31 +172,64 @@ class VersionIndexStore:
     def replay_slices(self, upto: int | None = None) -> Iterator[None]:
         """Replay all later records, or those below the committed offset `upto`. Raises like `load`.
 
-        It yields every few milliseconds. The caller should pause while the store is `congested`.
+        It yields every few milliseconds. The caller should pause while the store is `congested`, and until `on_tick` if
+        it `awaits_remote`. With `upto` it ends instead of waiting for a download.
         """
+        while True:
+            self.awaits_remote = False
+            try:
+                yield from self._replay(upto)
+            except NotCached:
+                pass
+            except KafkaError as error:
+                if self._remote_failure is None:
+                    logger.warning("%s: the stream index waits for remote storage: %s", self._log.directory, error)
+                self._remote_failure = error
+            else:
+                return
+            if upto is not None:
+                return
+            self.awaits_remote = True
+            if self._log.remote is not None:
+                self._log.remote.waiters[self._wake] = None
+            yield
+
+    def _wake(self) -> None:
+        if not self.closed:
+            self.on_tick()
+
+    def _replay(self, upto: int | None) -> Iterator[None]:
+        """Also raises NotCached and KafkaError, after which it can be called again."""
         log, index = self._log, self._index
         if self.offset == UNREAD:
-            self._open_runs()
+            self._open_runs(self._remote.run_names(upto))
         left = SLICE_BYTES
         while True:
-            index.start_offset = log.start_offset
-            if self.offset < log.start_offset:
+            index.start_offset = log.earliest_offset
+            if self.offset < log.earliest_offset:
                 logger.warning(
                     "%s: offsets %d to %d were deleted before this replica indexed them. While it leads, a stream "
                     "that ended there looks new or shorter: prefer a replica without this warning as the leader",
-                    *(log.directory, self.offset, log.start_offset - 1),
+                    *(log.directory, self.offset, log.earliest_offset - 1),
                 )
-                self.offset = log.start_offset
+                self.offset = log.earliest_offset
                 index.skip_to(self.offset)
             if self.offset >= (log.end_offset if upto is None else upto):
                 return
             written = log.written_offset if upto is None else upto
-            for batch in log.batches(self.offset, written):
+            is_remote = self.offset < log.start_offset
+            batches: Iterable[bytes] = (
+                self._remote.batches(self.offset) if is_remote else log.batches(self.offset, written)
+            )
+            self._remote_failure = None
+            for batch in batches:
                 header = HEADER.unpack_from(batch)
                 following = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] + 1
                 if following > self._end or self._is_resumed(header):
                     apply_batch(index, batch)
                     self.replayed += following - self.offset
+                if is_remote:
+                    self._remote.replayed(index, header)
                 self.offset = following
                 left -= max(len(batch), RECORD_BYTES * (header[LAST_OFFSET_DELTA] + 1))
                 if left <= 0:
@@ -192,6 +237,8 @@ class VersionIndexStore:
                     self._settle_replayed(upto)
                     yield
             self._settle_replayed(upto)
+            if is_remote:
+                continue
             if upto is None and log.written_offset < log.end_offset:
                 yield  # the previous leader's last records are not written yet
             elif self.offset < written and log.start_offset <= self.offset:
@@ -222,7 +269,7 @@ class VersionIndexStore:
         """Run `read` on a copy of the stored index, which brings its blocks into the page cache; then call `then`."""
         memory, files = IndexMemory(THREAD_MEMORY_BYTES), [run.file for run in self.runs]
         stored = VersionIndex(salt=self._log.topic_id)
-        stored.start_offset = self._log.start_offset
+        stored.start_offset = self._log.earliest_offset
         stored.older = [run.for_thread(memory) for run in reversed(self.runs)]
         for file in files:
             file.retain()
@@ -243,6 +290,9 @@ class VersionIndexStore:
         self.on_tick()
         if self._store_below(offset) or self.postponed:  # on a full disk, only trimming makes room
             return True
+        failure = self._remote_failure
+        if failure is not None and failure.code is ErrorCode.CORRUPT_MESSAGE and offset <= self._log.start_offset:
+            return True  # the replay cannot pass a damaged object until it is trimmed
         self.memory.retry_later(retry)
         return False
 
@@ -289,10 +339,14 @@ class VersionIndexStore:
     def tick(self, now_ms: int) -> None:
         """Retry failed work, and follow deletions and moves of the log."""
         log = self._log
-        self._now_ms = now_ms
+        self._now_ms = self._remote.now_ms = now_ms
         if log.offline:
             self.close()
             return
+        if log.remote is not None and log.earliest_offset < self._earliest_offset and self.offset != UNREAD:
+            self.reloadable = True  # records that seemed deleted were found in the bucket
+            self.close()
+        self._earliest_offset = log.earliest_offset
         self.on_tick()
         if self.closed or self.offset == UNREAD or (self._retry_ms is not None and now_ms < self._retry_ms):
             return
@@ -301,9 +355,9 @@ class VersionIndexStore:
             del self._failed_merges[runs]
             self._merging.difference_update(runs)
         self.maintain()
-        if log.start_offset:
+        if log.start_offset:  # also for remote records, so that a start does not need the store
             self._store_below(log.start_offset)
-        if self._at_key_limit and self._frozen is None and self._frozen_at < log.start_offset:
+        if self._at_key_limit and self._frozen is None and self._frozen_at < log.earliest_offset:
             self._freeze()
         self._start_tasks()
 
@@ -323,8 +377,8 @@ class VersionIndexStore:
             self._postpone(error)
             return
         table, _, transactions = index.freeze()
-        self._frozen = (table, RunScope(log.topic_id, self._end, end, log.start_offset, anchor, transactions))
-        self._end, self._flushed_bytes, self._frozen_at = end, log.writes.size, log.start_offset
+        self._frozen = (table, RunScope(log.topic_id, self._end, end, log.earliest_offset, anchor, transactions))
+        self._end, self._flushed_bytes, self._frozen_at = end, log.writes.size, log.earliest_offset
         self._start_tasks()
 
     def _start_tasks(self) -> None:
@@ -356,14 +410,14 @@ class VersionIndexStore:
         log, floor = self._log, self.runs[0].scope.floor
         if self._has_moved or (self._outdated and self.last_marker >= 0):
             return True
-        if self._at_key_limit and self._recounted_at < log.start_offset and self._deleted_are_stored:
+        if self._at_key_limit and self._recounted_at < log.earliest_offset and self._deleted_are_stored:
             return True
-        return log.start_offset > floor and 2 * (log.start_offset - floor) > self._end - floor
+        return log.earliest_offset > floor and 2 * (log.earliest_offset - floor) > self._end - floor
 
     @property
     def _deleted_are_stored(self) -> bool:
         """Whether no memtable has final entries of deleted records."""
-        return self._frozen is None and (self._frozen_at >= self._log.start_offset or not self._index.final)
+        return self._frozen is None and (self._frozen_at >= self._log.earliest_offset or not self._index.final)
 
     def _flush(self, table: Memtable, scope: RunScope) -> None:
         self._flushing = True
@@ -381,7 +435,7 @@ class VersionIndexStore:
 
     def _merge(self, runs: list[Run]) -> None:
         log = self._log
-        scope = runs[-1].scope._replace(begin=runs[0].scope.begin, floor=log.start_offset)
+        scope = runs[-1].scope._replace(begin=runs[0].scope.begin, floor=log.earliest_offset)
         writer = RunWriter(log.fencing.files, log.directory, scope)
         self._merging.update(runs)
         for run in runs:
@@ -464,7 +518,7 @@ class VersionIndexStore:
     def close(self) -> None:
         if self.closed:
             return
-        self.closed = True
+        self.closed = self._remote.closed = True
         del self.memory.owners[self._log]
         self._log.attach_index(None)
         self.memory.entries -= self._counted

@@ -38,8 +38,17 @@ def open_runs(log: PartitionLog, names: list[str], memory: IndexMemory) -> Itera
             yield run
 
 
+def covered_end(log: PartitionLog, names: list[str]) -> int:
+    """The end of the runs that `open_runs` finds. Raises like it."""
+    end = 0
+    for run in open_runs(log, names, IndexMemory()):
+        end = run.scope.end
+        run.file.release()
+    return end
+
+
 def anchor_at(log: PartitionLog, end: int) -> int:
-    """A checksum of the header of the written batch before `end`; 0 if it is deleted. Raises OSError, CorruptData."""
+    """A checksum of the header of the written batch before `end`; 0 if it is not local. Raises OSError, CorruptData."""
     if end <= log.start_offset:
         return 0
     return anchor_of(_header_before(log, end))
@@ -69,7 +78,7 @@ def _open(log: PartitionLog, path: str, span: tuple[int, int], memory: IndexMemo
 
 
 def _matches(log: PartitionLog, scope: RunScope) -> bool:
-    if scope.topic_id != log.topic_id or scope.floor > log.start_offset or scope.end > log.written_offset:
+    if scope.topic_id != log.topic_id or scope.floor > log.earliest_offset or scope.end > log.written_offset:
         return False
     if scope.end <= log.start_offset or scope.anchor == anchor_at(log, scope.end):
         return True

@@ -114,11 +114,10 @@ class Bucket:
         if version is None:  # a manifest is written before any segment, so it was lost if there are some
             manifest = replace(manifest, kept=tuple(sorted(self.store.folders(path))))
         if self._keys is not None:
-            keys = self._keys.rewrap([segment.key for segment in manifest.segments])
-            segments = (replace(segment, key=key) for segment, key in zip(manifest.segments, keys, strict=True))
-            manifest = replace(manifest, segments=tuple(segments))
+            manifest = _rewrapped(manifest, self._keys)
         version = self.store.replace(f"{path}/{MANIFEST}", encode(manifest), version)
         listed = {*manifest.kept, *(segment.name for segment in manifest.segments)}
+        listed.update(run.name for run in manifest.runs)
         for name in self.store.folders(path):
             writer = writer_of(name)
             if name not in listed and writer is not None and writer <= (manifest.generation, manifest.leader_epoch):
@@ -171,6 +170,18 @@ class Bucket:
             return self._keys.cipher(key)
         except ValueError as error:
             raise DamagedObject(f"{folder} is encrypted, but {error}: check {KEYS} or {KEY_FILE}") from None
+
+
+def _rewrapped(manifest: Manifest, ring: KeyRing) -> Manifest:
+    """With every data key wrapped by the current master key."""
+    old = [*(segment.key for segment in manifest.segments), *(run.key for run in manifest.runs)]
+    new = dict(zip(old, ring.rewrap(old), strict=True))
+    segments = tuple(replace(segment, key=new[segment.key]) for segment in manifest.segments)
+    copies = tuple(
+        replace(copy, runs=tuple(replace(run, key=new[run.key]) for run in copy.runs))
+        for copy in manifest.stream_indexes
+    )
+    return replace(manifest, segments=segments, stream_indexes=copies)
 
 
 def _require_owner(claim: Claim, writer: Writer, *, is_encrypted: bool) -> None:

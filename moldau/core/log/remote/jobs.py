@@ -8,10 +8,10 @@ from typing import Any, ClassVar, NamedTuple, Protocol
 import msgspec
 
 from moldau.core.base.files import Files
-from moldau.core.log.remote import download, upload
+from moldau.core.log.remote import download, stream_index, upload
 from moldau.core.log.remote.bucket import Bucket, StoredManifest, Writer
 from moldau.core.log.remote.download import ChunkFile
-from moldau.core.log.remote.manifest import PRODUCERS, Chunk, Claim, Manifest, RemoteSegment, SegmentIndex
+from moldau.core.log.remote.manifest import PRODUCERS, Chunk, Claim, Manifest, RemoteRun, RemoteSegment, SegmentIndex
 from moldau.core.log.remote.object_store import Conflict, NotOwner
 
 
@@ -80,10 +80,31 @@ class UploadSegment(Job, frozen=True):
     source: upload.SegmentSource
 
     def run(self, bucket: Bucket, files: Files) -> RemoteSegment:
-        stored = bucket.manifest(self.path)
-        if stored is None or stored.version != self.version:  # the job may have waited for long
-            raise Conflict("the manifest was changed by another leader")
+        _current_manifest(bucket, self.path, self.version)
         return upload.upload_segment(bucket, files, self.path, self.source)
+
+
+class UploadRuns(Job, frozen=True):
+    """Uploads the files of a stream index that the manifest of this `version` lacks."""
+
+    result = stream_index.UploadedRuns
+    writes = True
+    path: str
+    version: str
+    sources: list[stream_index.LocalRun]
+    piece_bytes: int
+
+    def run(self, bucket: Bucket, files: Files) -> stream_index.UploadedRuns:
+        known = _current_manifest(bucket, self.path, self.version).runs
+        return stream_index.upload_runs(bucket, files, self.path, self.sources, known, self.piece_bytes)
+
+
+def _current_manifest(bucket: Bucket, path: str, version: str) -> Manifest:
+    """Raises Conflict if it has another version by now: a job may have waited for long."""
+    stored = bucket.manifest(path)
+    if stored is None or stored.version != version:
+        raise Conflict("the manifest was changed by another leader")
+    return stored.manifest
 
 
 class DeleteTopic(Job, frozen=True):
@@ -128,4 +149,26 @@ class DownloadChunk(Job, frozen=True):
         return download.store_chunk(files, content, self.target)
 
 
-AnyJob = LoadManifest | CommitManifest | UploadSegment | DeleteTopic | LoadIndex | LoadProducers | DownloadChunk
+class DownloadRuns(Job, frozen=True):
+    """`targets` are the local files to write, one for each run."""
+
+    path: str
+    runs: tuple[RemoteRun, ...]
+    targets: list[str]
+
+    def run(self, bucket: Bucket, files: Files) -> None:
+        for run, target in zip(self.runs, self.targets, strict=True):
+            stream_index.download_run(bucket, files, self.path, run, target)
+
+
+AnyJob = (
+    LoadManifest
+    | CommitManifest
+    | UploadSegment
+    | UploadRuns
+    | DeleteTopic
+    | LoadIndex
+    | LoadProducers
+    | DownloadChunk
+    | DownloadRuns
+)

@@ -7,6 +7,8 @@
             index.json                               the chunks, and the aborted transactions
             producers.snapshot                       the producer state at the segment's end, in Kafka's format
             00000000000000000042.log                 a chunk: whole batches, as in the local segment
+        <offset>-<generation>-<leader epoch>-<random>/
+            streams-000000.run                       a piece of one file of an event topic's stream index
 
 Objects other than the two JSON files at the top never change, and count only once a manifest lists their folder.
 """
@@ -67,11 +69,39 @@ class RemoteSegment(msgspec.Struct, frozen=True, gc=False):
     key: str = ""
 
 
+class RemoteRun(msgspec.Struct, frozen=True):
+    """A file of the stream index, for the offsets from `base_offset` to before `end_offset`.
+
+    It may lack entries below `floor`. `checksums` has the CRC-32C of each piece, and `key` is as for a segment.
+    """
+
+    name: str
+    base_offset: int
+    end_offset: int
+    floor: int
+    size: int
+    checksums: tuple[int, ...]
+    key: str = ""
+
+
+class IndexCopy(msgspec.Struct, frozen=True):
+    """The stream index of a topic id, as consecutive runs from offset 0. `leader_epoch` is that of its last record."""
+
+    topic_id: str
+    leader_epoch: int
+    runs: tuple[RemoteRun, ...]
+
+    @property
+    def end_offset(self) -> int:
+        return self.runs[-1].end_offset
+
+
 class Manifest(msgspec.Struct, frozen=True):
     """One partition. Its segments are consecutive, and the first one contains `start_offset`.
 
     `generation` and `leader_epoch` are those of its writer. `epochs` has each leader epoch with its start offset.
-    `kept` names folders that are not part of the log, but are never deleted before the topic.
+    `kept` names folders that are not part of the log, but are never deleted before the topic. `stream_indexes` are
+    in the order of their ends, and may share runs.
     """
 
     topic: str
@@ -84,6 +114,12 @@ class Manifest(msgspec.Struct, frozen=True):
     epochs: tuple[tuple[int, int], ...] = ()
     segments: tuple[RemoteSegment, ...] = ()
     kept: tuple[str, ...] = ()
+    stream_indexes: tuple[IndexCopy, ...] = ()
+
+    @property
+    def runs(self) -> list[RemoteRun]:
+        """Those of all copies of the stream index, each once."""
+        return list({run.name: run for copy in self.stream_indexes for run in copy.runs}.values())
 
     @property
     def end_offset(self) -> int:
@@ -137,6 +173,10 @@ def partition_path(topic_folder: str, partition: int) -> str:
 
 def segment_name(base_offset: int, generation: int, leader_epoch: int, unique: bytes) -> str:
     return f"{base_offset:020d}-{generation}-{leader_epoch}-{unique.hex()}"
+
+
+def run_piece(number: int) -> str:
+    return f"streams-{number:06d}.run"
 
 
 def writer_of(name: str) -> tuple[int, int] | None:

@@ -7,9 +7,9 @@ again. A failed download raises KafkaError. No failure lets a reader skip record
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from itertools import islice
+from itertools import count, islice
 from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError
@@ -19,6 +19,7 @@ from moldau.core.log.log_reader import LogReader
 from moldau.core.log.producer_state.transaction_index import AbortedTransaction
 from moldau.core.log.remote.chunk_cache import CachedChunk, ChunkCache
 from moldau.core.log.remote.download_cache import NotCached, read_error
+from moldau.core.log.remote.jobs import JobRunner
 from moldau.core.log.remote.manifest import Chunk, Manifest, RemoteSegment, SegmentIndex
 from moldau.core.log.remote.object_store import DamagedObject
 from moldau.core.log.segments.log_segment import FileSlice
@@ -26,6 +27,10 @@ from moldau.core.log.timestamp_lookup import TimestampAndOffset
 from moldau.core.protocol.batch import NO_TIMESTAMP
 
 logger = logging.getLogger(__name__)
+
+_numbers = count()
+
+ChunkKey = tuple[str, int]
 
 
 class RemoteSlice(NamedTuple):
@@ -41,17 +46,19 @@ class _Place(NamedTuple):
     chunk: Chunk
 
     @property
-    def key(self) -> tuple[str, int]:
+    def key(self) -> ChunkKey:
         return self.segment.name, self.chunk.base_offset
 
 
 class RemoteLog:
     """Its partition's task keeps `manifest`, `uploaded_offset` and the problems current."""
 
-    def __init__(self, log: LogReader, path: str, cache: ChunkCache) -> None:
+    def __init__(self, log: LogReader, path: str, cache: ChunkCache, run: JobRunner) -> None:
         self._log = log
         self.path = path
         self._cache = cache
+        self.run = run
+        self.is_searching = False  # the log is empty, and it is not known yet whether the bucket has its records
         self.manifest: Manifest | None = None  # until it is loaded
         self.manifest_failure: BaseException | None = None  # why there is none to read with
         self.size = 0  # of the remote segments, including those that are also local
@@ -66,6 +73,20 @@ class RemoteLog:
     def set_manifest(self, manifest: Manifest) -> None:
         self.manifest, self.manifest_failure = manifest, None
         self.size = sum(segment.size for segment in manifest.segments)
+
+    def loaded_manifest(self) -> Manifest:
+        """Raises NotCached, KafkaError."""
+        if self.manifest is None:
+            if isinstance(self.manifest_failure, DamagedObject):
+                raise read_error(self.manifest_failure)
+            self.on_manifest_wanted()
+            raise NotCached
+        return self.manifest
+
+    @staticmethod
+    def unique_number() -> int:
+        """For the name of a file that a job writes."""
+        return next(_numbers)
 
     def wake(self) -> None:
         """Call the waiters. Also call it every second, because room in the cache notifies nobody."""
@@ -98,6 +119,55 @@ class RemoteLog:
     def chunk_at(self, offset: int) -> CachedChunk | None:
         """The chunk with this offset, or the next one; None if that is local. Raises NotCached, KafkaError."""
         return next((self._cached(place) for place in self._places(offset)), None)
+
+    def readers_of(self, offsets: Sequence[int], used: set[ChunkKey]) -> list[LogReader]:
+        """The log or the cached chunk for each of the first offsets, as far as they can be read now.
+
+        The next chunks are downloaded. The keys of the returned ones are added to `used`, for `release`. Raises
+        NotCached or KafkaError if the first offset cannot be read.
+        """
+        readers: list[LogReader] = []
+        span = range(0)  # the offsets of the latest chunk
+        try:
+            for offset in offsets:
+                if offset >= self._log.start_offset:
+                    readers.append(self._log)
+                    continue
+                if offset not in span:
+                    place = self._place_of(offset)
+                    chunk, span = self._cached(place), range(place.chunk.base_offset, self._end_of(place))
+                    used.add(place.key)
+                readers.append(chunk)
+        except NotCached:
+            self._prefetch(offsets[len(readers) :])
+            if not readers:
+                raise
+        except KafkaError:
+            if not readers:
+                raise
+        return readers
+
+    def release(self, used: set[ChunkKey]) -> None:
+        """Let other downloads replace these chunks, so that a stream may be larger than the cache."""
+        for key in used:
+            self._cache.chunks.unprotect(key)
+
+    def _place_of(self, offset: int) -> _Place:
+        place = next(self._places(offset), None)
+        if place is None or place.chunk.base_offset > offset:
+            raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"{self.path}: no chunk has offset {offset}")
+        return place
+
+    def _prefetch(self, offsets: Sequence[int]) -> None:
+        """Download the chunk of the first offset, and read ahead for the others."""
+        span, left = range(0), self._cache.read_ahead_chunks
+        with suppress(NotCached, KafkaError):  # the reader gets a failure when it arrives there
+            for offset in offsets:
+                if offset not in span and offset < self._log.start_offset:
+                    place = self._place_of(offset)
+                    if not self._cache.chunks.prefetch(place.key, place.chunk.size, self._download(place)) or not left:
+                        return
+                    span, left = range(place.chunk.base_offset, self._end_of(place)), left - 1
 
     def _read_ahead(self, place: _Place, chunk: CachedChunk, *, is_finished: bool) -> None:
         """A single read of a chunk, as for a timestamp or a page of the console, downloads nothing more."""
@@ -135,14 +205,10 @@ class RemoteLog:
 
     def _segments(self, offset: int) -> Iterator[RemoteSegment]:
         """Those from `offset` to the local start offset. It raises where the manifest lacks one."""
-        manifest, local = self.manifest, self._log.start_offset
+        local = self._log.start_offset
         if offset >= local:
             return
-        if manifest is None:
-            if isinstance(self.manifest_failure, DamagedObject):
-                raise read_error(self.manifest_failure)
-            self.on_manifest_wanted()
-            raise NotCached
+        manifest = self.loaded_manifest()
         for position in range(manifest.position_of(offset), len(manifest.segments)):
             segment = manifest.segments[position]
             if segment.base_offset > offset:

@@ -4,7 +4,7 @@ It replaces the log as `Partition.appends`, so other topics pay nothing. The che
 watermark, so two writers that expect the same version cannot both succeed. The response still waits for the commit.
 
 A new leader has most of the `VersionIndex` from its time as follower. It loads the rest in slices, and rejects appends
-until then. It does the same after it has found a damaged index file.
+until then. It does the same after it has found a damaged index file. On a tiered topic, that may need downloads.
 
 Lookups run on the loop. A caller first tries without blocking; if a block is not in the page cache, a thread reads what
 the request needs, and the lookup is repeated. That second lookup may block, so a request always makes progress.
@@ -101,11 +101,11 @@ class ConditionalLog:
         self.index, self._keeper = self._standby.take_over()
         self._keeper.on_tick = self._on_tick
         self._refusal: Refusal | None = _LOADING
-        self._paused: Iterator[None] | None = None  # the slices, while the index cannot be written
+        self._paused: Iterator[None] | None = None  # the slices, while they wait for the disk or a download
         self._end_offset = partition_log.end_offset
         keeper, slices = self._keeper, self._keeper.replay_slices()
         while has_time and self._load(slices) and at_once:
-            if partition_log.written_offset < partition_log.end_offset or keeper.congested:
+            if partition_log.written_offset < partition_log.end_offset or keeper.congested or keeper.awaits_remote:
                 break
         if self._refusal is _LOADING and keeper is self._keeper:
             self._in_background(do_nothing, partial(self._load_next_slice, keeper, slices))
@@ -140,7 +140,10 @@ class ConditionalLog:
         if keeper.congested and keeper.postponed:
             self._paused = slices
         elif keeper.congested or self._load(slices):
-            self._in_background(do_nothing, partial(self._load_next_slice, keeper, slices))
+            if keeper.awaits_remote:
+                self._paused = slices
+            else:
+                self._in_background(do_nothing, partial(self._load_next_slice, keeper, slices))
 
     def _on_tick(self) -> None:
         if self._unavailable() is None:
@@ -191,7 +194,7 @@ class ConditionalLog:
         if not self._is_known(header):  # a producer's retry is left to the log's duplicate check
             verdict = self._check(claims, producer_id, may_block)
             if isinstance(verdict, Refusal):
-                return verdict
+                return _LOADING if self._may_be_remote else verdict
             if verdict is not None:
                 return DuplicateBatch(verdict, NO_TIMESTAMP, verdict + len(claims))
         outcome = self._log.append(whole, leader_epoch, internal=internal, transactional=transactional)
@@ -199,6 +202,11 @@ class ConditionalLog:
             self.index.take(claims, outcome, producer_id)  # reads no file: the check has looked up its keys
             self._end_offset = self._log.end_offset
         return outcome
+
+    @property
+    def _may_be_remote(self) -> bool:
+        """Whether the log is empty only because its records have not been found in the bucket yet."""
+        return self._log.remote is not None and self._log.remote.is_searching
 
     def _is_too_large(self, claims: list[VersionClaim]) -> bool:
         return _exceed(claims, EXPANSION_MAX * self._log.config.max_message_bytes)
@@ -268,6 +276,8 @@ class ConditionalLog:
         """
         if (refusal := self._unavailable()) is not None:
             return refusal
+        if self._may_be_remote:
+            return _LOADING
         self.catch_up()
         memory = self._keeper.memory
         memory.may_block = may_block
@@ -287,7 +297,7 @@ class ConditionalLog:
         if partition_log.end_offset < self._end_offset:
             index.roll_back(partition_log.end_offset)
             self._end_offset = partition_log.end_offset
-        index.start_offset = partition_log.start_offset
+        index.start_offset = partition_log.earliest_offset
         index.keys_max = partition_log.config.append_keys_max
         if partition_log.written_offset != self._written_offset or self._end_offset >= self._settle_at:
             self._settle()

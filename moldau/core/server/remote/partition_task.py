@@ -19,7 +19,8 @@ from moldau.core.base.clock import Clock
 from moldau.core.base.errors import CorruptData, ErrorCode, MoldauError, Refusal
 from moldau.core.base.ids import uuid_text
 from moldau.core.log import retention
-from moldau.core.log.remote import planning
+from moldau.core.log.file_names import LOG_SUFFIX
+from moldau.core.log.remote import planning, stream_index
 from moldau.core.log.remote.bucket import StoredManifest, Writer, takeover_hint
 from moldau.core.log.remote.chunk_cache import ChunkCache
 from moldau.core.log.remote.config import URL, RemoteConfig
@@ -30,6 +31,7 @@ from moldau.core.log.remote.jobs import (
     LoadedManifest,
     LoadManifest,
     LoadProducers,
+    UploadRuns,
     UploadSegment,
 )
 from moldau.core.log.remote.manifest import Claim, Manifest, RemoteSegment, segment_name
@@ -47,6 +49,7 @@ logger = logging.getLogger("moldau.server")
 FIRST_RETRY_MS = 500
 HOLD_MS = 5000  # how long an empty log waits to learn whether the bucket has its records
 _HELD = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, "The leader is looking for this partition in remote storage")
+_SWAPPED = "a local segment is being replaced or deleted, so the upload is repeated"
 
 Round = Generator[Job, Any, None]
 
@@ -75,7 +78,7 @@ class PartitionTask:
         self._log = log = replica.log
         self._epoch = replica.leader_epoch
         self._is_leader = isinstance(replica, Partition)
-        self.remote = log.remote = log.remote or RemoteLog(log, path, context.cache)
+        self.remote = log.remote = log.remote or RemoteLog(log, path, context.cache, context.run)
         self.remote.problem = ""
         self.remote.on_manifest_wanted = self._hurry
         self.remote.on_offset_moved = self._offset_moved
@@ -90,6 +93,7 @@ class PartitionTask:
         if self._is_leader and self._epoch and not log.end_offset and log.damage is None:
             self._hold_until_ms = context.clock.monotonic_ms() + HOLD_MS
             log.hold_appends(_HELD)
+            self.remote.is_searching = True
 
     @property
     def is_current(self) -> bool:
@@ -133,6 +137,7 @@ class PartitionTask:
             or planning.expired_offset(log, manifest, wall_ms) > manifest.start_offset
             or planning.next_upload(log, manifest, self.replica.last_stable_offset) is not None
             or self._described(manifest) != manifest
+            or bool(stream_index.runs_to_upload(manifest, log))
         )
 
     def _hurry(self) -> None:
@@ -205,6 +210,7 @@ class PartitionTask:
         if self._hold_until_ms:
             self._hold_until_ms = 0
             self._log.hold_appends(None)
+            self.remote.is_searching = False
 
     # -- a round
 
@@ -280,6 +286,7 @@ class PartitionTask:
     def _write(self, stored: Manifest, version: str | None, claim: Claim) -> Round:
         log, clock = self._log, self._context.clock
         manifest, abandoned = self._continued(stored, claim)
+        has_copied_index = False
         while True:
             if not isinstance(log.writes.in_flight, PausedWrite):
                 expired = planning.expired_offset(log, manifest, clock.wall_ms())
@@ -287,6 +294,7 @@ class PartitionTask:
                     logger.info("%s-%d: the records below offset %d have expired", log.topic, log.partition, expired)
                     log.advance_start_offset(expired)
             manifest = planning.starting_at(self._described(manifest), log.earliest_offset)
+            manifest = stream_index.pruned(manifest, log)
             if manifest != stored or version is None or clock.monotonic_ms() >= self._sweep_ms:
                 manifest = replace(manifest, revision=stored.revision + 1)
                 job = CommitManifest(self.remote.path, self._context.writer(), manifest, version, abandoned)
@@ -299,7 +307,10 @@ class PartitionTask:
             manifest = planning.starting_at(stored, log.earliest_offset)
             offsets = planning.next_upload(log, manifest, self.replica.last_stable_offset)
             if offsets is None:
-                return
+                if has_copied_index or not (paths := stream_index.runs_to_upload(manifest, log)):
+                    return
+                manifest, has_copied_index = (yield from self._copy_index(manifest, paths, version, claim)), True
+                continue
             if log.synced_offset < offsets[1]:  # or a power loss could leave the log shorter than the manifest
                 log.writer.request_sync(log)
                 self._due_ms = 0
@@ -328,6 +339,8 @@ class PartitionTask:
             manifest, abandoned = planning.forked(stored, log), stored
         if max(manifest.end_offset, log.earliest_offset) < log.start_offset:
             raise DamagedObject(self._missing(max(manifest.end_offset, log.earliest_offset), log.start_offset))
+        if is_takeover:
+            manifest = stream_index.after_takeover(manifest)
         return replace(manifest, generation=claim.generation, leader_epoch=self._epoch), abandoned
 
     def _described(self, manifest: Manifest) -> Manifest:
@@ -341,6 +354,30 @@ class PartitionTask:
         name = segment_name(offsets[0], claim.generation, self._epoch, context.random(4))
         anchor = planning.anchor_before(log, offsets[1])
         source = planning.source_of(log, name, offsets, context.config.chunk_bytes)
-        segment: RemoteSegment = yield UploadSegment(self.remote.path, version, source)
+        # The job opens files by name. During the cleaner's swap, a name may still or already be another segment's.
+        sources = set(log.segments)
+        if not all(local.path().endswith(LOG_SUFFIX) for local in sources):
+            raise RemoteError(_SWAPPED)
+        try:
+            segment: RemoteSegment = yield UploadSegment(self.remote.path, version, source)
+        except DamagedSegment:
+            if sources.issubset(log.segments):
+                raise
+        if not sources.issubset(log.segments):
+            raise RemoteError(_SWAPPED)
         context.uploaded_bytes += segment.size
         return replace(segment, anchor=anchor)
+
+    def _copy_index(
+        self, manifest: Manifest, paths: list[str], version: str, claim: Claim
+    ) -> Generator[Job, Any, Manifest]:
+        """Upload the files of the stream index, and return the manifest that lists them."""
+        log, context, known = self._log, self._context, manifest.runs
+        names = [segment_name(manifest.end_offset, claim.generation, self._epoch, context.random(4)) for _ in paths]
+        sources = list(map(stream_index.LocalRun, paths, names))
+        job = UploadRuns(self.remote.path, version, sources, context.config.chunk_bytes)
+        uploaded: stream_index.UploadedRuns = yield job
+        if uploaded.damaged_path and log.stream_index is not None:
+            log.stream_index.discard_run(uploaded.damaged_path, uploaded.reason)
+        context.uploaded_bytes += sum(run.size for run in uploaded.runs if run not in known)
+        return stream_index.with_copy(manifest, uploaded.runs, log) if uploaded.runs else manifest

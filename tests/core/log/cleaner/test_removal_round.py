@@ -97,7 +97,7 @@ class EventTopic(Compactor):
             lasts = {batch: offset for _, offset, batch in records_of(self.model, key.decode())}
             offsets = [batch.offset for batch in location.ranges]
             assert offsets == ([] if key.decode() in deleted else list(lasts.values()))
-            read = BatchRead(log, offsets, 1 << 20)
+            read = BatchRead([(log, offset) for offset in offsets], 1 << 20)
             read.run(may_block=True)
             read.release()
 

@@ -33,15 +33,15 @@ class WouldBlock(Exception):
 class BatchRead:
     """Create and `release` it on the loop; `run` it on any thread. `done` counts the offsets that were read."""
 
-    def __init__(self, log: LogReader, offsets: Iterable[int], bytes_max: int) -> None:
-        """The offsets must be written, and not below the log start offset. Raises OSError."""
+    def __init__(self, offsets: Iterable[tuple[LogReader, int]], bytes_max: int) -> None:
+        """Each offset comes with the log or the downloaded chunk in which it is written. Raises OSError."""
         self.done = 0
         self._bytes_left = bytes_max
         self._batches: dict[int, bytes] = {}  # by base offset
         self._segments: dict[LogSegment, _SegmentReader] = {}
         self._wanted: list[tuple[_SegmentReader, IndexEntry | None, int]] = []
         try:
-            for offset in offsets:
+            for log, offset in offsets:
                 segment = log.segment_of(offset)
                 reader = self._segments.get(segment)
                 if reader is None:

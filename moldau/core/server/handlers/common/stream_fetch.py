@@ -5,6 +5,10 @@ they found. So it has everything that was acknowledged, even while a new leader'
 can be lost. A stream that an open transaction has written is waited for, and then all queries are looked up again.
 
 A query whose wait expires gets an error of its own. Queries beyond the limits of one request get no result.
+
+On a tiered topic, a query gets its first batches as far as they are local or downloaded. If the first one is neither,
+the query gets OFFSET_MOVED_TO_TIERED_STORAGE, or the error of the download, so it never delays the other queries. A
+request that may wait does so for the download of its first batch.
 """
 
 from __future__ import annotations
@@ -12,12 +16,16 @@ from __future__ import annotations
 import asyncio
 import errno
 import logging
+from collections.abc import Sequence
 from typing import Any
 
-from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
+from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError, Refusal
 from moldau.core.base.options import KIB
 from moldau.core.base.pending import Pending
-from moldau.core.log.conditional_append.stream_location import StreamLocation, StreamLookup
+from moldau.core.log.conditional_append.stream_location import StreamLocation, StreamLookup, VersionRange
+from moldau.core.log.log_reader import LogReader
+from moldau.core.log.remote.download_cache import NotCached
+from moldau.core.log.remote.remote_log import ChunkKey
 from moldau.core.log.segments.damage import DamageKind
 from moldau.core.protocol.messages.fetch import (
     FetchableTopicResponse,
@@ -98,6 +106,7 @@ class StreamFetch(Pending[FetchResponse]):
         "_end_offset",
         "_held",
         "_locations",
+        "_may_await_download",
         "_needed",
         "_partition",
         "_request",
@@ -118,6 +127,7 @@ class StreamFetch(Pending[FetchResponse]):
         self._start_offset = self._end_offset = 0  # of the log, at the lookup
         self._held: bytes | None = None  # a stream whose transaction is waited for
         self._needed = 0  # the high watermark that is waited for
+        self._may_await_download = request.max_wait_ms > 0
 
     def start(self) -> None:
         is_located = self._begin(may_block=False)
@@ -136,6 +146,7 @@ class StreamFetch(Pending[FetchResponse]):
         if self._is_ready():
             self._read()
         else:
+            self._bytes_max = min(self._bytes_max, BYTES_AFTER_WAIT)
             self._wait()
         return True
 
@@ -186,7 +197,7 @@ class StreamFetch(Pending[FetchResponse]):
         """False if the request has failed, or waits for the disk."""
         log, left = self._partition.log, self._ctx.services.config.stream_fetch_max_records
         self._locations, self._held, self._needed = [], None, 0
-        self._start_offset, self._end_offset = log.start_offset, log.end_offset
+        self._start_offset, self._end_offset = log.earliest_offset, log.end_offset
         for query in self._request.stream_queries or ():
             limit = min(query.limit, left)
             location = self._locate(query, limit, may_block=may_block)
@@ -208,7 +219,6 @@ class StreamFetch(Pending[FetchResponse]):
         return self._held is None and self._needed <= self._partition.high_watermark
 
     def _wait(self) -> None:
-        self._bytes_max = min(self._bytes_max, BYTES_AFTER_WAIT)
         wait_ms, authentication = max(self._request.max_wait_ms, COMMIT_WAIT_MS), self._ctx.authentication
         if authentication is not None:
             wait_ms = authentication.cap_wait_ms(wait_ms)
@@ -223,7 +233,21 @@ class StreamFetch(Pending[FetchResponse]):
     def committed(self) -> None:
         """Only followers' fetches are told this."""
 
+    def _awaits_download(self) -> bool:
+        """Wait if the first batch is being downloaded. Waiting for more could need more than the whole cache."""
+        partition, remote = self._partition, self._partition.log.remote
+        first = next((location.ranges for location in self._locations if location.ranges), ())
+        if remote is None or not first or not self._may_await_download:
+            return False
+        if self._readers_of(first[:1], set()) is not ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE:
+            return False
+        if self._timer is None:
+            self._wait()
+        remote.waiters[partition.notify_fetchers] = None
+        return True
+
     def _expire(self) -> None:
+        self._may_await_download = False
         if self._is_current():
             self._read()
 
@@ -233,7 +257,7 @@ class StreamFetch(Pending[FetchResponse]):
             return False
         log = self._partition.log
         # After a failed write, other records will get the offsets that were found.
-        if log.end_offset < self._end_offset or log.start_offset != self._start_offset:
+        if log.end_offset < self._end_offset or log.earliest_offset != self._start_offset:
             return self._look_up()
         if self._held is None:
             return True
@@ -248,8 +272,25 @@ class StreamFetch(Pending[FetchResponse]):
 
     # -- responding
 
+    def _readers_of(self, ranges: Sequence[VersionRange], used: set[ChunkKey]) -> list[LogReader] | ErrorCode:
+        """Where the first batches can be read now, or why the very first cannot."""
+        log = self._partition.log
+        if min(ranges[0].offset, ranges[-1].offset) >= log.start_offset:
+            return [log] * len(ranges)
+        if log.remote is None:  # the replica's task is about to start
+            return ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE
+        try:
+            return log.remote.readers_of([each.offset for each in ranges], used)
+        except NotCached:
+            return ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE
+        except KafkaError as error:
+            return error.code
+
     def _read(self) -> None:
+        if self._awaits_download():
+            return
         self._stop_waiting()
+        log = self._partition.log
         high_watermark = self._partition.high_watermark
         results = [_result(location, high_watermark) for location in self._locations]
         data = PartitionData(
@@ -258,27 +299,34 @@ class StreamFetch(Pending[FetchResponse]):
             log_start_offset=self._start_offset,
             records=b"",
         )
-        offsets: list[int] = []
+        offsets: list[tuple[LogReader, int]] = []
+        used: set[ChunkKey] = set()
         firsts: list[tuple[int, int]] = []  # for each query with batches: its index, and that of its first offset
         for number, location in enumerate(self._locations):
             if location.ranges and not results[number].error_code:
-                firsts.append((number, len(offsets)))
-                offsets += [each.offset for each in location.ranges]
+                readers = self._readers_of(location.ranges, used)
+                if isinstance(readers, ErrorCode):
+                    results[number] = StreamResult(readers)
+                else:
+                    firsts.append((number, len(offsets)))
+                    offsets += zip(readers, [each.offset for each in location.ranges], strict=False)
         if not offsets:
             self.complete(_response(self._request, data, results))
             return
         try:
-            read = BatchRead(self._partition.log, offsets, self._bytes_max)
+            read = BatchRead(offsets, self._bytes_max)
         except OSError as error:
-            self._fail_reading(error)
+            self._fail_reading(error, is_local=not used)
             return
+        if log.remote is not None:
+            log.remote.release(used)  # the read has their files open
 
         def finish(_result: None, error: BaseException | None) -> None:
             read.release()
             if self.done or self._fail_if_unusable():  # a former leader may have truncated what was read
                 return
             if error is not None:
-                self._fail_reading(error)
+                self._fail_reading(error, is_local=offsets[read.done][0] is log)
                 return
             data.records = memoryview(read.records())  # like a file slice, it has `release`
             answered = next((number for number, first in firsts if first >= read.done), len(results))
@@ -297,10 +345,12 @@ class StreamFetch(Pending[FetchResponse]):
                 return
         self._ctx.services.cold_reads.submit(lambda: read.run(may_block=True), finish)
 
-    def _fail_reading(self, error: BaseException) -> None:
+    def _fail_reading(self, error: BaseException, *, is_local: bool) -> None:
+        """`is_local`: the file is the log's, not a downloaded chunk."""
         partition, corrupt = self._partition, isinstance(error, CorruptData)
         logger.error("%s-%d cannot be read: %s", partition.topic, partition.index, error)
-        if corrupt or (isinstance(error, OSError) and error.errno == errno.EIO):  # not a lack of descriptors or memory
+        is_lost = isinstance(error, OSError) and error.errno == errno.EIO  # not a lack of descriptors or memory
+        if is_local and (corrupt or is_lost):
             partition.log.mark_damaged(str(error))
         self._fail(ErrorCode.CORRUPT_MESSAGE if corrupt else ErrorCode.KAFKA_STORAGE_ERROR)
 
