@@ -50,7 +50,7 @@ class Deletion(NamedTuple):
     Attributes:
         position: A position after the stream's marker.
         removes_events: Whether the brokers will remove the events from their files. On Apache Kafka they stay, and are
-            only hidden from event stores.
+            only hidden from event stores. The same holds for those that a tiered topic has uploaded.
     """
 
     position: Position

@@ -385,7 +385,8 @@ class Store:
             metadata: Values that are stored as JSON with the marker, which stays.
 
         Returns:
-            The position after the marker, and whether the brokers will remove the events from their files.
+            The position after the marker, and whether the brokers will remove the events from their files. On a tiered
+            topic that is false, because uploaded events are only hidden.
 
         Raises:
             Conflict: The stream's version is not `expected`. Nothing was deleted.
@@ -394,6 +395,7 @@ class Store:
         stream, parts = writable_stream(stream), self.parts
         check_append(1, expected)
         self._require_writable()
+        kept = await parts.log.keeps_deleted() if isinstance(parts.log, TopicLog) else ""
         async with self._queues.take(list_name(parts.log.partition_of(stream))):
             end = await delete_stream(
                 parts.log,
@@ -402,9 +404,9 @@ class Store:
                 metadata=encode_metadata(metadata),
                 conflict_timeout_s=self._conflict_timeout_s,
             )
-        if not parts.log.removes_deleted and isinstance(parts.log, TopicLog):
-            logger.warning("Stream %r is only hidden: the brokers of %s keep its events", stream, self.topic)
-        return Deletion(parts.position_after(stream, end), parts.log.removes_deleted)
+        if kept:
+            logger.warning("Stream %r is only hidden: %s", stream, kept)
+        return Deletion(parts.position_after(stream, end), parts.log.removes_deleted and not kept)
 
     async def import_history(self, events: Iterable[PastEvent]) -> Imported:
         """Store the events of another store with their original times and ids, in the given order.

@@ -403,7 +403,8 @@ class SyncStore:
             metadata: Values that are stored as JSON with the marker, which stays.
 
         Returns:
-            The position after the marker, and whether the brokers will remove the events from their files.
+            The position after the marker, and whether the brokers will remove the events from their files. On a tiered
+            topic that is false, because uploaded events are only hidden.
 
         Raises:
             Conflict: The stream's version is not `expected`. Nothing was deleted.

@@ -1,7 +1,7 @@
 """An asyncio client for one topic, in our own codec: appends single batches and fetches batches.
 
-It serves the event store, whose append is one request with one batch. It never retries, because only the caller knows
-whether that is safe.
+It serves the event store, whose append is one request with one batch. It never retries after an error,
+because only the caller knows whether that is safe.
 """
 
 from __future__ import annotations
@@ -44,10 +44,12 @@ from moldau.core.protocol.messages.produce import (
 )
 
 READ_UNCOMMITTED, READ_COMMITTED = 0, 1
+EARLIEST_LOCAL = -4  # for ListOffsets
 PARTITION_BYTES = 1 << 20
 LEADER_CHECK_S = 0.5  # how often metadata is refreshed while requests are in flight
 NEXT_BROKER_S = 0.25  # how long a broker may be silent before the next one is asked too
 METADATA_AGE_MAX_S = 1.0  # a stream read trusts a leader for this long after another broker has confirmed it
+DOWNLOAD_POLL_S = 0.02  # a long poll would wait behind that of another caller
 # Connections to one broker. A partition's long polls use its index, and the lanes of stream reads count downwards.
 SHARED = -1
 FIRST_LANE = -2
@@ -299,7 +301,23 @@ class AsyncTopic:
         """Committed batches from `offset` on; waits for some up to `max_wait_ms`. Raises Unreachable, KafkaError.
 
         One call at a time may wait for a partition. `one_batch` asks only for the batch at `offset`, committed or not.
+        Records in remote storage are waited for up to the connection's timeout, so an empty result is never a gap.
         """
+        now, deadline = asyncio.get_running_loop().time, None
+        while True:
+            found, is_withheld = await self._fetch_once(partition, offset, max_wait_ms, one_batch=one_batch)
+            if not is_withheld or (deadline is None and offset >= await self._offset(partition, EARLIEST_LOCAL)):
+                return found
+            deadline, max_wait_ms = deadline or now() + self._connection.timeout_s, 0
+            if now() > deadline:
+                text = f"offset {offset} of {self.name}-{partition} is still not downloaded from remote storage"
+                raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, text)
+            await asyncio.sleep(DOWNLOAD_POLL_S)
+
+    async def _fetch_once(
+        self, partition: int, offset: int, max_wait_ms: int, *, one_batch: bool
+    ) -> tuple[FetchedBatches, bool]:
+        """Also returns whether the response is empty although `offset` is readable."""
         leader = await self._leader(partition)
         asked = FetchPartition(partition, leader.epoch, offset, partition_max_bytes=1 if one_batch else PARTITION_BYTES)
         request = FetchRequest(
@@ -317,7 +335,8 @@ class AsyncTopic:
         batches = [batch for batch in read_batches(data.records or b"", cut_tail=True) if batch.next_offset > offset]
         next_offset = batches[-1].next_offset if batches else offset
         seen = list(committed_batches(batches, data.aborted_transactions or []))
-        return FetchedBatches(seen, next_offset, data.high_watermark, data.log_start_offset)
+        is_withheld = not batches and offset < (data.high_watermark if one_batch else data.last_stable_offset)
+        return FetchedBatches(seen, next_offset, data.high_watermark, data.log_start_offset), is_withheld
 
     async def fetch_streams(
         self, partition: int, queries: list[StreamQueryData], lane: int = 0, wait_s: float = 0

@@ -14,6 +14,9 @@
 - Reads need READ on the topic, and count against the consumer byte rate quota.
 - A store keeps one connection per leader for reads, and up to 16 more for reads that wait for transactions. Further
   waiting reads poll every 20 ms.
+- On a tiered topic, the leader downloads each chunk with events of the stream, 4 MiB by default. So give long-lived
+  streams snapshots, or enough `local.retention.*`. Such a read delays no other one, and its 10 seconds apply to each
+  download. A damaged object raises `StoreError` at once.
 - While a broker older than 0.3 leads a partition, the store copies that partition into its local index.
 
 Implementation:
@@ -49,6 +52,8 @@ QUERIES_MAX = 256  # a request takes no further callers once it has this many
 WAIT_S = 0.5  # of one request for a blocked stream
 WAITING_MAX = 16  # connections per broker for such requests; further callers poll
 POLL_S = 0.02
+
+_REMOTE = (ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE, ErrorCode.KAFKA_STORAGE_ERROR)  # a download runs, or has failed
 
 
 class StreamBlocked(StoreError, Unreachable):
@@ -114,7 +119,12 @@ class BrokerStreams:
             pages += answer.pages
             if not answer.blocked:
                 blocked_since = None
-            elif blocked_since is None:
+            elif answer.blocked == ErrorCode.CORRUPT_MESSAGE:
+                raise StoreError(
+                    f"events of stream {queries[len(pages)].stream!r} in {self._topic.name}-{partition} are in a "
+                    "remote object that is damaged or missing: the leader's log names it"
+                )
+            elif blocked_since is None or (answer.pages and answer.blocked in _REMOTE):
                 blocked_since = asyncio.get_running_loop().time()
             elif asyncio.get_running_loop().time() - blocked_since >= self._connection.timeout_s:
                 raise self._still_blocked(partition, queries[len(pages)].stream, answer.blocked)
@@ -131,6 +141,11 @@ class BrokerStreams:
             return StreamBlocked(
                 f"another client's transaction has written to {where} and is still open {after}: find it with "
                 "`moldau txn list`"
+            )
+        if code in _REMOTE:
+            return StreamBlocked(
+                f"older events of {where} are in remote storage, and are still not downloaded {after}: check the "
+                "store and the leader's log"
             )
         return StreamBlocked(
             f"the latest events of {where} are still not replicated {after}: check the in-sync replicas with "

@@ -168,6 +168,14 @@ class TopicLog:
 
         return await self._with_retries(describe)
 
+    async def keeps_deleted(self) -> str:
+        """Where the events of a stream that is deleted now will stay; empty if the brokers remove all of them."""
+        if not self.removes_deleted:
+            return f"the brokers of {self._topic.name} keep its events"
+        if settings_in(await self._describe()).get("remote.storage.enable", "").strip().lower() == "true":
+            return f"{self._topic.name} is tiered, and uploaded events stay in remote storage until they expire"
+        return ""
+
     async def require_own_times(self) -> None:
         """Raises StoreError if the brokers replace the times of records."""
         if settings_in(await self._describe()).get("message.timestamp.type") == "LogAppendTime":

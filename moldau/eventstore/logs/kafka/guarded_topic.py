@@ -31,7 +31,14 @@ from moldau.eventstore.errors import StoreError
 CONDITION, KEY_VERSION = "moldau.append.condition", "key-version"
 
 _TOPIC = 2  # ConfigResource type
-_SETTINGS = [CONDITION, "retention.ms", "retention.bytes", "cleanup.policy", "message.timestamp.type"]
+_SETTINGS = [
+    CONDITION,
+    "retention.ms",
+    "retention.bytes",
+    "cleanup.policy",
+    "message.timestamp.type",
+    "remote.storage.enable",
+]
 
 
 class OtherBrokerKind(StoreError):
