@@ -6,9 +6,12 @@ import shlex
 import shutil
 
 import pytest
+from google_crc32c import value as crc32c
+from msgspec.structs import replace
 
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
+from moldau.core.log.remote.manifest import IndexCopy, Manifest, RemoteRun, decode, encode, run_piece
 from moldau.core.offline.topic_reader import stored_layout
 from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.moldau_broker import MoldauBroker
@@ -87,6 +90,17 @@ def test_verify_names_a_changed_or_missing_object(folder, bucket, offline, victi
     assert str(path.relative_to(folder)) in offline(f"remote verify logs {bucket}", Exit.CHECK_FAILED).err
     path.unlink()
     assert f"{path.relative_to(folder)} is missing" in offline(f"remote verify {bucket}", Exit.CHECK_FAILED).err
+
+
+def test_verify_checks_the_stream_index(folder, bucket, offline):
+    (path,) = folder.glob("topics/logs/*/0/manifest.json")
+    index = IndexCopy("id", 0, (RemoteRun("run", 0, 300, 0, 5, (crc32c(b"piece"),)),))
+    path.write_bytes(encode(replace(decode(path.read_bytes(), Manifest, ""), stream_indexes=(index,))))
+    (piece := path.parent / "run" / run_piece(0)).parent.mkdir()
+    piece.write_bytes(b"piece")
+    offline(f"remote verify {bucket}")
+    piece.write_bytes(b"other")
+    assert "the stream index" in offline(f"remote verify {bucket}", Exit.CHECK_FAILED).err
 
 
 def test_a_new_cluster_restores_a_topic_and_writes_only_after_a_takeover(tmp_path, folder, bucket, capsys):

@@ -80,7 +80,8 @@ class Catalog:
 
 def key_names(manifest: Manifest) -> list[str]:
     """The master keys that are needed to read a partition."""
-    return sorted({segment.key.partition(":")[0] for segment in manifest.segments if segment.key})
+    keys = {*(segment.key for segment in manifest.segments), *(run.key for run in manifest.runs)}
+    return sorted({key.partition(":")[0] for key in keys if key})
 
 
 def _load(bucket: Bucket, path: str) -> Manifest | str | None:

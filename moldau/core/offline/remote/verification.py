@@ -9,19 +9,21 @@ from functools import partial
 from moldau.core.base.errors import CorruptData
 from moldau.core.log.producer_state.state_manager import ProducerStateManager
 from moldau.core.log.remote.bucket import Bucket
-from moldau.core.log.remote.manifest import PRODUCERS, Manifest, RemoteSegment
+from moldau.core.log.remote.manifest import PRODUCERS, Manifest, RemoteRun, RemoteSegment, run_piece
 from moldau.core.log.remote.object_store import DamagedObject
 from moldau.core.offline.remote.catalog import Catalog
 
 
 def damaged_objects(catalog: Catalog, path: str, manifest: Manifest) -> list[str]:
     """What is wrong with the objects of one partition. Raises RemoteError if the store fails."""
+    checks = {segment.name: _check(catalog.bucket, path, segment) for segment in manifest.segments}
+    checks |= {run.name: _check_run(catalog.bucket, path, run) for run in manifest.runs}
     with ThreadPoolExecutor(catalog.config.reader_threads) as pool:
-        results = pool.map(lambda segment: list(_check(catalog.bucket, path, segment)), manifest.segments)
-        damaged = {segment.name: found for segment, found in zip(manifest.segments, results, strict=True) if found}
-    # Segments may have expired meanwhile.
+        results: Iterator[list[str]] = pool.map(list, checks.values())
+        damaged = {name: problems for name, problems in zip(checks, results, strict=True) if problems}
+    # Segments may have expired meanwhile, and runs may have been merged.
     if damaged and (latest := catalog.bucket.manifest(path)) is not None:
-        listed = {segment.name for segment in latest.manifest.segments}
+        listed = {*(segment.name for segment in latest.manifest.segments), *(run.name for run in latest.manifest.runs)}
         damaged = {name: problems for name, problems in damaged.items() if name in listed}
     return [problem for problems in damaged.values() for problem in problems]
 
@@ -46,6 +48,14 @@ def _check(bucket: Bucket, path: str, segment: RemoteSegment) -> Iterator[str]:
             check()
         except DamagedObject as error:
             yield f"{content}: {error}"
+
+
+def _check_run(bucket: Bucket, path: str, run: RemoteRun) -> Iterator[str]:
+    for number, checksum in enumerate(run.checksums):
+        try:
+            bucket.get(f"{path}/{run.name}", run_piece(number), run.key, checksum)
+        except DamagedObject as error:
+            yield f"the stream index, which brokers can rebuild: {error}"
 
 
 def _load_producers(bucket: Bucket, folder: str, segment: RemoteSegment) -> None:
