@@ -38,6 +38,7 @@ from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.security import acl_text
 
 FORBIDDEN = 403
+_OF_RESTORE = "moldau.remote.restore."  # they cannot change, and tie a topic to one folder of a bucket
 _NOT_THERE = (ErrorCode.SECURITY_DISABLED, ErrorCode.UNSUPPORTED_VERSION)
 
 
@@ -63,7 +64,7 @@ def current_state(
     for name, topic in topics.items():
         found[ItemKey(TOPIC, name)] = TopicSize(len(topic.partitions), topic.replication_factor)
         for config in cluster.topic_configs(name) if names is None or name in names else ():
-            if config.own and config.value is not None:
+            if config.own and config.value is not None and not config.name.startswith(_OF_RESTORE):
                 found[ItemKey(SETTING, name, config.name)] = config.value
     if USER in kinds:
         for user in users(connection):

@@ -9,6 +9,8 @@ import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from moldau.core.log.remote.config import KEY_FILE as REMOTE_KEY_FILE
+from moldau.core.log.remote.config import KEYS as REMOTE_KEYS
 from moldau.core.server.config.tls_config import LISTENER_PREFIX
 
 PROTOCOL_MAP = "listener.security.protocol.map"
@@ -25,6 +27,7 @@ _NAMES = frozenset(
     {
         *("authorizer.class.name", "super.users", "allow.everyone.if.no.acl.found", "connections.max.reauth.ms"),
         *(PROTOCOL_MAP, "inter.broker.listener.name", "security.inter.broker.protocol"),
+        *(REMOTE_KEYS, "moldau.remote.storage.s3.secret.access.key"),
     }
 )
 
@@ -77,6 +80,7 @@ def for_node(security: JoinSecurity, own: Mapping[str, str]) -> JoinSecurity:
     unused = tuple(f"{LISTENER_PREFIX}{name.lower()}." for name in security.listeners if name not in used)
     secrets = [name for name in security.secrets if not name.startswith(unused)]
     secrets = [name for name in secrets if not (has_key and _KEY_STORE.search(name))]
+    secrets = [name for name in secrets if not (name == REMOTE_KEYS and REMOTE_KEY_FILE in own)]
     return security._replace(settings=settings, secrets=secrets)
 
 

@@ -28,7 +28,7 @@ ENABLED = "sasl.enabled.mechanisms"
 # Suffixes of Kafka's settings of type PASSWORD.
 _SECRET_SUFFIXES = (
     *(JAAS, ".password", ".passphrase", ".keystore.key", ".certificate.chain", ".truststore.certificates"),
-    *(".secret", ".secret.key", ".master.key"),
+    *(".secret", ".secret.key", ".master.key", ".secret.access.key", ".remote.storage.keys"),
 )
 
 
