@@ -8,7 +8,21 @@ import subprocess
 import threading
 from collections.abc import Callable
 
+from moldau.core.base.executors import do_nothing
 from moldau.core.server.subprocesses.recompression_pool import child_environment
+
+
+class _Backpressure(asyncio.BaseProtocol):
+    def __init__(self, on_drained: Callable[[], None]) -> None:
+        self._on_drained = on_drained
+        self.is_full = False
+
+    def pause_writing(self) -> None:
+        self.is_full = True
+
+    def resume_writing(self) -> None:
+        self.is_full = False
+        self._on_drained()
 
 
 class ChildPipes(asyncio.Protocol):
@@ -23,8 +37,10 @@ class ChildPipes(asyncio.Protocol):
         command: tuple[str, ...],
         on_line: Callable[[ChildPipes, bytes], None],
         on_end: Callable[[ChildPipes], None],
+        on_drained: Callable[[], None] = do_nothing,
     ) -> None:
-        """Raises OSError when it cannot be started."""
+        """`on_drained` is called when `is_full` has ended. Raises OSError when it cannot be started."""
+        self._backpressure = _Backpressure(on_drained)
         self._on_line = on_line
         self._on_end = on_end
         self._partial: list[bytes] = []  # a manifest is a line of megabytes
@@ -36,7 +52,7 @@ class ChildPipes(asyncio.Protocol):
     async def connect(self, loop: asyncio.AbstractEventLoop) -> None:
         """Attach the pipes to the loop. Raises OSError."""
         try:
-            self._stdin, _ = await loop.connect_write_pipe(asyncio.BaseProtocol, self.popen.stdin)
+            self._stdin, _ = await loop.connect_write_pipe(lambda: self._backpressure, self.popen.stdin)
             self._stdout, _ = await loop.connect_read_pipe(lambda: self, self.popen.stdout)
         except BaseException:
             self.popen.kill()
@@ -52,6 +68,11 @@ class ChildPipes(asyncio.Protocol):
 
     def connection_lost(self, _: Exception | None) -> None:
         self._on_end(self)
+
+    @property
+    def is_full(self) -> bool:
+        """Whether sent lines wait in this process's memory."""
+        return self._backpressure.is_full
 
     def send(self, line: bytes) -> None:
         if self._stdin is not None:

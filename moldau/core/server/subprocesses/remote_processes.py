@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
+from collections import deque
 from itertools import count
 
 import msgspec
@@ -40,14 +41,20 @@ class RemoteProcesses:
 
 
 class _Child:
-    """One process, which is started on demand. Its jobs fail if it dies."""
+    """One process, which is started on demand. Its jobs fail if it dies.
+
+    A job is sent only when the process has a thread for it and the pipe has room. After a start every partition commits
+    its manifest, and otherwise both processes would hold one more copy of them all.
+    """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, role: str, config: RemoteConfig) -> None:
         self._loop = loop
         self._command = (*COMMAND, role)
+        self._role = role
         self._config = config
         self._ids = count()
         self._jobs: dict[int, tuple[Job, DoneCallback]] = {}
+        self._unsent: deque[int] = deque()
         self._process: ChildPipes | None = None
         self._starting: asyncio.Task[None] | None = None
         self._idle: asyncio.TimerHandle | None = None
@@ -57,8 +64,9 @@ class _Child:
         if self._is_closed:
             return
         self._jobs[id := next(self._ids)] = job, done
+        self._unsent.append(id)
         if self._process is not None:
-            self._send(self._process, id)
+            self._send_jobs()
         elif self._starting is None:
             self._starting = self._loop.create_task(self._start())
 
@@ -66,10 +74,12 @@ class _Child:
         if config != self._config and self._process is not None:
             self._process.send(line_of(Request(config=config)))
         self._config = config
+        self._send_jobs()
 
     def close(self) -> None:
         self._is_closed = True
         self._jobs.clear()
+        self._unsent.clear()
         if self._starting is not None:
             self._starting.cancel()
         self._stop()
@@ -77,7 +87,7 @@ class _Child:
     async def _start(self) -> None:
         process = None
         try:
-            process = ChildPipes(self._command, self._received, self._ended)
+            process = ChildPipes(self._command, self._received, self._ended, self._drained)
             await process.connect(self._loop)
         except (OSError, asyncio.CancelledError) as error:
             self._starting = None
@@ -87,12 +97,19 @@ class _Child:
             return
         self._starting, self._process = None, process
         process.send(line_of(Request(config=self._config)))
-        for id in self._jobs:
-            self._send(process, id)
+        self._send_jobs()
         self._stop_when_idle()
 
-    def _send(self, process: ChildPipes, id: int) -> None:
-        process.send(line_of(Request(id, self._jobs[id][0])))  # type: ignore[arg-type]
+    def _send_jobs(self) -> None:
+        threads = self._config.copier_threads if self._role == "write" else self._config.reader_threads
+        while self._process is not None and not self._process.is_full and self._unsent:
+            if len(self._jobs) - len(self._unsent) >= threads:
+                return
+            id = self._unsent.popleft()
+            self._process.send(line_of(Request(id, self._jobs[id][0])))  # type: ignore[arg-type]
+
+    def _drained(self) -> None:
+        self._loop.call_soon(self._send_jobs)
 
     def _received(self, process: ChildPipes, line: bytes) -> None:
         if process is not self._process:
@@ -103,6 +120,7 @@ class _Child:
             self._loop.call_soon(done, None, FAILURES[reply.failure](msgspec.json.decode(reply.result)))
         else:
             self._loop.call_soon(done, msgspec.json.decode(reply.result, type=job.result), None)
+        self._send_jobs()
 
     def _ended(self, process: ChildPipes) -> None:
         if process is self._process:
@@ -111,6 +129,7 @@ class _Child:
 
     def _fail_all(self, why: str) -> None:
         jobs, self._jobs = self._jobs, {}
+        self._unsent.clear()
         for _, done in jobs.values():
             self._loop.call_soon(done, None, RemoteError(why))
 
