@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 from msgspec.structs import replace
 
 from bench.delaying_proxy import HOST, delaying_proxy
-from bench.figures import Better, Figure
+from bench.figures import Better, Ceiling, Figure
 from bench.rows import GB, Measured, Row, Scale
 from bench.sides import ClientFailed, Side, Usage, librdkafka, produce_bulk, run_program
 from bench.tenant_flood import latencies_ms, p99
@@ -128,6 +128,7 @@ class ColdRead:
 
     The peer is a plain download of the same objects, at the same address: obstore with as many requests at once as the
     broker may send. Its keys are listed and its connections are open beforehand. It neither checks nor stores bytes.
+    Its CPU time includes that of the proxy.
     """
 
     delay_ms: int
@@ -136,9 +137,11 @@ class ColdRead:
     rate: Figure = field(init=False)
     cpu: Figure = field(init=False)
     _running: ExitStack = field(init=False, default_factory=ExitStack)
+    _server: S3Server = field(init=False)
     _endpoint: str = field(init=False, default="")
     _writer: Side = field(init=False)
     _records: int = field(init=False, default=0)
+    _unavoidable_s: dict[str, float] = field(init=False, default_factory=dict)  # of CPU per GB, in the last round
 
     def __post_init__(self) -> None:
         self.name = f"tiered-read-{self.delay_ms}-ms"
@@ -158,11 +161,18 @@ class ColdRead:
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
         return self._consume() if side.name == "moldau" else self._download()
 
+    def ceilings(self, side: Side) -> dict[Figure, Ceiling]:
+        """The rate with a broker that needs no more CPU than the plain download."""
+        if len(self._unavoidable_s) < 2:
+            return {}
+        rate = len(os.sched_getaffinity(0)) / sum(self._unavoidable_s.values()) * GB / 1e6
+        return {self.rate: Ceiling("the CPU of the store, the download and the consumer", rate)}
+
     def close(self) -> None:
         self._running.close()
 
     def _upload(self, directory: Path, scale: Scale) -> None:
-        server = self._running.enter_context(S3Server(directory / "store"))
+        server = self._server = self._running.enter_context(S3Server(directory / "store"))
         side = self._writer = Side("moldau", directory)
         side.broker.configs |= CONFIGS | broker_settings(server.url)
         with side.broker:
@@ -181,6 +191,7 @@ class ColdRead:
             options = {"bootstrap": side.broker.bootstrap, "topic": ARCHIVE, "records": self._records}
             answer = run_program("bulk", "consume", library=librdkafka(), **options)
             children = _children_cpu_seconds(side.broker)
+        self._unavoidable_s["consumer"] = answer["client_cpu_seconds"] / answer["bytes"] * GB
         cpu = (used.cpu_seconds + children) / answer["bytes"] * GB
         return Measured({self.rate: answer["mb_per_second"], self.cpu: cpu}, used)
 
@@ -189,9 +200,10 @@ class ColdRead:
         keys = [entry["path"] for page in client.list() for entry in page if entry["path"].endswith(".log")]
         with ThreadPoolExecutor(threads) as pool:
             list(pool.map(client.head, keys[:1] * threads))
-            begun_s, cpu_before = time.monotonic(), time.process_time()
-            size = sum(pool.map(lambda key: sum(map(len, client.get(key).stream(min_chunk_size=1 << 20))), keys))
+            begun_s, cpu_before, store_before = time.monotonic(), time.process_time(), self._server.cpu_seconds()
+            size = sum(pool.map(lambda key: len(client.get(key).bytes()), keys))
             used = Usage(time.monotonic() - begun_s, time.process_time() - cpu_before)
+        self._unavoidable_s["download"] = (used.cpu_seconds + self._server.cpu_seconds() - store_before) / size * GB
         return Measured({self.rate: size / 1e6 / used.seconds, self.cpu: used.cpu_seconds / size * GB}, used)
 
 

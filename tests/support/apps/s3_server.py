@@ -18,6 +18,7 @@ from obstore.store import S3Store
 from moldau.core.log.remote.config import ENABLE, ENDPOINT, URL, RemoteConfig
 from tests.support import peer
 from tests.support.brokers.ports import free_port
+from tests.support.brokers.process import cpu_seconds_of
 from tests.support.requirements import unavailable
 
 PACKAGE = "minio-server"
@@ -127,6 +128,10 @@ class S3Server:
         if self._process is not None:
             self._process.kill()
             self._process.wait()
+
+    def cpu_seconds(self) -> float:
+        assert self._process is not None
+        return cpu_seconds_of(self._process.pid)
 
     def download(self, prefix: str, directory: Path) -> list[Path]:
         return download(self.client, prefix, directory)
