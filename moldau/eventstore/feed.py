@@ -84,8 +84,10 @@ class EventFeed:
         finally:
             for task in asked:
                 task.cancel()
-            await asyncio.gather(*asked, return_exceptions=True)
-            await log.close()
+            try:
+                await asyncio.gather(*asked, return_exceptions=True)
+            finally:  # closing the store may cancel it a second time
+                await log.close()
 
     async def _decode(
         self, reader: PartitionReader, page: EventPage, start: Position, needed: Collection[type] | None = None

@@ -16,7 +16,8 @@
   waiting reads poll every 20 ms.
 - On a tiered topic, the leader downloads each chunk with events of the stream, 4 MiB by default. So give long-lived
   streams snapshots, or enough `local.retention.*`. Such a read delays no other one, and its 10 seconds apply to each
-  download. A damaged object raises `StoreError` at once.
+  download. A damaged object raises `StoreError` at once. Subscriptions and projections that follow the topic wait for
+  an unreadable object, and log a warning.
 - While a broker older than 0.3 leads a partition, the store copies that partition into its local index.
 
 Implementation:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 
-from moldau.core.base.errors import MoldauError
+from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.core.protocol.event_records import DELETED_VERSION
 from moldau.eventstore.errors import EventsLost
 from moldau.eventstore.logs.log import EventLog, EventPage
@@ -14,6 +15,11 @@ from moldau.eventstore.positions import Anchor, newer
 from moldau.eventstore.reading.history import anchor_before, fetch_past, has_history
 
 WAIT_S = 10.0
+
+# A file or a remote object cannot be read. It may be repaired, but the reader must not look idle meanwhile.
+_UNREADABLE = (ErrorCode.CORRUPT_MESSAGE, ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.REQUEST_TIMED_OUT)
+
+logger = logging.getLogger("moldau.eventstore")
 
 
 class PartitionReader:
@@ -66,6 +72,8 @@ class PartitionReader:
             except MoldauError as error:
                 if not is_outage(error):
                     raise
+                if isinstance(error, KafkaError) and error.code in _UNREADABLE:
+                    logger.warning("The next events cannot be read yet (%s): %s", error.code.name, error)
                 await asyncio.sleep(1)
 
     async def _look_ahead(self, page: EventPage) -> None:
