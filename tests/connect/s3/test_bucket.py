@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import hashlib
-import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -18,10 +17,9 @@ from moldau.connect.s3.errors import Conflict, StoreRejected, StoreUnavailable
 from moldau.connect.s3.sink import S3Sink
 from tests.support.apps.fake_s3 import FakeS3
 from tests.support.apps.s3_memory import PLACE, drain, objects, records_of, rows
-from tests.support.apps.s3_server import ACCESS_KEY, KMS_KEY, SECRET_KEY, S3Server, client_for, settings_for
+from tests.support.apps.s3_server import ACCESS_KEY, KMS_KEY, S3Server, client_for, settings_for
 from tests.support.apps.web_server import Reply, Request
 from tests.support.brokers.ports import free_port
-from tests.support.requirements import need
 from tests.support.scale import slow_after_first
 
 
@@ -273,16 +271,7 @@ def test_staged_files_that_cannot_be_deleted_stop_nothing(refusal: Reply, caplog
 @pytest.mark.prove
 @pytest.mark.parametrize("sends_digest", ["true", "false"])
 def test_the_sink_writes_to_a_bucket_with_object_lock(server: S3Server, sends_digest: str) -> None:
-    need("curl")
-    bucket = f"locked-{sends_digest}"
-    retention = "<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule>"
-    lock = (
-        f"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>{retention}</ObjectLockConfiguration>"
-    )
-    put = ["curl", "-sSf", "-X", "PUT", "--aws-sigv4", "aws:amz:us-east-1:s3", "--user", f"{ACCESS_KEY}:{SECRET_KEY}"]
-    put += ["--noproxy", "*", "-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]
-    subprocess.run([*put, "-H", "x-amz-bucket-object-lock-enabled: true", f"{server.url}/{bucket}"], check=True)
-    subprocess.run([*put, "--data-binary", lock, f"{server.url}/{bucket}?object-lock="], check=True)
+    server.create_locked_bucket(bucket := f"locked-{sends_digest}")
     settings = server.settings | {"s3.bucket.name": bucket, "s3.send.digest": sends_digest}
     run_twice(settings)
     reader = open_bucket(S3Sink("lake", settings))

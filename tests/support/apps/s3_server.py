@@ -19,7 +19,7 @@ from moldau.core.log.remote.config import ENABLE, ENDPOINT, URL, RemoteConfig
 from tests.support import peer
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import cpu_seconds_of
-from tests.support.requirements import unavailable
+from tests.support.requirements import need, unavailable
 
 PACKAGE = "minio-server"
 BUCKET, ACCESS_KEY, SECRET_KEY, KMS_KEY = "lake", "moldau-tests", "moldau-tests-secret", "tests"
@@ -128,6 +128,17 @@ class S3Server:
         if self._process is not None:
             self._process.kill()
             self._process.wait()
+
+    def create_locked_bucket(self, name: str) -> None:
+        """It has versioning, and Object Lock keeps each version for a day."""
+        need("curl")
+        rule = "<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule>"
+        enabled = "<ObjectLockEnabled>Enabled</ObjectLockEnabled>"
+        lock = f"<ObjectLockConfiguration>{enabled}{rule}</ObjectLockConfiguration>"
+        put = ["curl", "-sSf", "-X", "PUT", "--noproxy", "*", "-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]
+        put += ["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", f"{ACCESS_KEY}:{SECRET_KEY}"]
+        subprocess.run([*put, "-H", "x-amz-bucket-object-lock-enabled: true", f"{self.url}/{name}"], check=True)
+        subprocess.run([*put, "--data-binary", lock, f"{self.url}/{name}?object-lock="], check=True)
 
     def cpu_seconds(self) -> float:
         assert self._process is not None

@@ -23,6 +23,7 @@ from moldau.core.base import s3
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.s3 import Digest, Failure, Kind
 from moldau.core.log.remote.config import ENDPOINT, REGION, TIMEOUT, URL, RemoteConfig, endpoint_problem
+from moldau.core.log.remote.manifest import CLAIM
 from moldau.core.log.remote.object_store import Conflict, RemoteError, StoredObject
 
 if TYPE_CHECKING:
@@ -70,6 +71,7 @@ class BucketStore:
         self._store = _client(config)
         self._digest = Digest.NONE
         self._has_bulk_delete = True
+        self._has_confirmed_listing = False
 
     def get(self, key: str) -> StoredObject | None:
         return self._read(key, lambda result: StoredObject(version=_etag(result), content=result.bytes().to_bytes()))
@@ -99,7 +101,10 @@ class BucketStore:
         return etag
 
     def folders(self, path: str) -> list[str]:
+        """In a versioned bucket, MinIO lists a deleted folder until its old versions have expired."""
         listing = self._request("list", path, partial(self._store.list_with_delimiter, path))
+        if not listing["common_prefixes"] and not listing["objects"]:
+            self._confirm_empty_listing()
         return [prefix.rpartition("/")[2] for prefix in listing["common_prefixes"]]
 
     def delete_folder(self, path: str) -> None:
@@ -108,9 +113,18 @@ class BucketStore:
             return [entry["path"] for entry in page]
 
         keys = self._request("list", path, partial(page_after, None))
+        if not keys and not self._has_confirmed_listing:  # once, because each sweep meets all deleted folders again
+            self._confirm_empty_listing()
         while keys:
             self._delete(path, keys)
             keys = self._request("list", path, partial(page_after, keys[-1])) if len(keys) == DELETE_KEYS_MAX else []
+
+    def _confirm_empty_listing(self) -> None:
+        """obstore takes any web page for an empty listing. A real listing of the prefix has the claim."""
+        has_claim = self._read(CLAIM, _etag) is not None
+        if has_claim and not self._request("list", "", self._store.list_with_delimiter)["objects"]:
+            raise RemoteError(f"the store does not list {self._url}/{CLAIM}, which exists; check any proxy")
+        self._has_confirmed_listing = has_claim
 
     def _read(self, key: str, take: Callable[[GetResult], T]) -> T | None:
         """None if there is no such object. A response to HEAD could not tell that from a missing bucket."""

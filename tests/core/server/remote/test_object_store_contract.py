@@ -1,4 +1,4 @@
-"""What tiered storage needs from every object store: a folder, and a real S3 server with and without KMS."""
+"""What tiered storage needs from every object store: a folder, and a real S3 server, also with KMS or Object Lock."""
 
 import hashlib
 import threading
@@ -29,20 +29,29 @@ def use_kms(monkeypatch):
     monkeypatch.setenv("AWS_SSE_KMS_KEY_ID", KMS_KEY)
 
 
-@pytest.fixture(params=["folder", pytest.param("s3", marks=ON_S3), pytest.param("s3-kms", marks=ON_S3)])
+@pytest.fixture(params=["folder", *(pytest.param(kind, marks=ON_S3) for kind in ("s3", "s3-kms", "s3-locked"))])
 def open_store(request, tmp_path, monkeypatch):
     """Opens a client for a prefix. All clients of a test share one folder or bucket."""
     if request.param == "folder":
         return lambda prefix="moldau": FolderStore(f"{tmp_path}/{prefix}")
     if request.param == "s3-kms":
         use_kms(monkeypatch)
-    endpoint, home = request.getfixturevalue("server").url, f"s3://{BUCKET}/{uuid4()}"
+    server, bucket = request.getfixturevalue("server"), BUCKET
+    if request.param == "s3-locked":
+        server.create_locked_bucket(bucket := str(uuid4()))
+    endpoint, home = server.url, f"s3://{bucket}/{uuid4()}"
     return lambda prefix="moldau": BucketStore(remote_config(endpoint, f"{home}/{prefix}"))
 
 
 @pytest.fixture
 def store(open_store):
     return open_store()
+
+
+@pytest.fixture
+def unlists_folders(request):
+    """In a versioned bucket, MinIO lists a deleted folder until its old versions have expired."""
+    return request.node.callspec.params["open_store"] != "s3-locked"
 
 
 def test_a_new_prefix_is_empty(store):
@@ -59,12 +68,14 @@ def test_an_object_is_read_as_it_was_written_last(store, size):
 
 
 @pytest.mark.parametrize("name", ["a.b", "a..b", "...", ".a", "a.", "_a_", "-a", "-", "a.json", "a.lock", "a.tmp"])
-def test_every_topic_name_is_a_folder(store, name):
+def test_every_topic_name_is_a_folder(store, name, unlists_folders):
     store.put(f"topics/{name}/-_id/0.log", b"records")
     assert (store.folders("topics"), store.folders(f"topics/{name}")) == ([name], ["-_id"])
     assert store.get(f"topics/{name}/-_id/0.log").content == b"records"
     store.delete_folder(f"topics/{name}/-_id")
-    assert store.folders("topics") == []
+    assert store.get(f"topics/{name}/-_id/0.log") is None
+    if unlists_folders:
+        assert store.folders("topics") == []
 
 
 @pytest.mark.parametrize("prefix", ["two words", "größe", "a+b=c&d", "a~b[1]"])
@@ -94,13 +105,15 @@ def test_a_deletion_spares_names_that_begin_alike(open_store):
 
 
 @pytest.mark.slow
-def test_listing_and_deletion_continue_after_the_first_page(store):
+def test_listing_and_deletion_continue_after_the_first_page(store, unlists_folders):
     names = [f"{number:04d}" for number in range(MORE_THAN_A_PAGE)]
     with ThreadPoolExecutor(WRITERS) as pool:
         list(pool.map(lambda name: store.put(f"t/p/{name}/0.log", b"x"), names))
     assert sorted(store.folders("t/p")) == names
     store.delete_folder("t/p")
-    assert (store.folders("t/p"), store.folders("t")) == ([], [])
+    assert [name for name in names if store.get(f"t/p/{name}/0.log")] == []
+    if unlists_folders:
+        assert (store.folders("t/p"), store.folders("t")) == ([], [])
 
 
 def test_a_replacement_needs_the_current_version(store):
@@ -124,7 +137,7 @@ def test_a_deleted_object_is_not_replaced(store):
     store.delete_folder("topics/logs/id")
     with pytest.raises(Conflict):
         store.replace(KEY, b"2", version)
-    assert (store.get(KEY), store.folders("topics")) == (None, [])
+    assert store.get(KEY) is None
     store.replace(KEY, b"3", None)
     assert store.get(KEY).content == b"3"
 

@@ -180,6 +180,15 @@ def test_uploads_get_a_checksum_for_object_lock(server, store, knows_sha256):
     assert len(server.requests) - len(server.accepted) == (1 if knows_sha256 else 2)
 
 
+def test_a_web_page_is_not_an_empty_listing(server, store):
+    store.replace("cluster.json", b"{}", None)
+    assert BucketStore(remote_config(server.url)).folders("topics") == []
+    intercept(server, lambda request: "list-type" in request.path and Reply(200, b"<html>Sign in</html>"))
+    for send in (store.folders, store.delete_folder):
+        with pytest.raises(RemoteError, match="does not list"):
+            send("topics")
+
+
 def partial_failure(code):
     entry = f"<Error><Key>moldau/a/2</Key><Code>{code}</Code><Message>No.</Message></Error>"
     return Reply(200, f"<DeleteResult><Deleted><Key>moldau/a/1</Key></Deleted>{entry}</DeleteResult>".encode())
