@@ -37,6 +37,7 @@ from moldau.core.log.write_path.pending_write import PendingWrite, SegmentWrite,
 from moldau.core.protocol.batch import APPEND_TIME, CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC, NO_TIMESTAMP
 
 if TYPE_CHECKING:
+    from moldau.core.log.remote.local_start import LocalStart
     from moldau.core.log.remote.remote_log import RemoteLog
 
 T = TypeVar("T")
@@ -170,6 +171,7 @@ class PartitionLog(LogReader):
         "file_pending",
         "has_remote_start",
         "listener",
+        "local_start",
         "offline",
         "partition",
         "producers",
@@ -206,6 +208,7 @@ class PartitionLog(LogReader):
         self.listener: LogListener | None = None
         self.stream_index: StreamIndex | None = None
         self.remote: RemoteLog | None = None  # set by the task of a tiered replica
+        self.local_start: LocalStart | None = None  # set with `remote`
         self.has_remote_start = False  # its file stores `earliest_offset`
         self._hold: Refusal | None = None
         self.offline = False
@@ -323,7 +326,7 @@ class PartitionLog(LogReader):
         if self.durable and self.synced_offset < self.written_offset:
             self.writer.request_sync(self)
         if not config.remote_storage_enable and (self.has_remote_start or self.remote is not None):
-            self.remote = None
+            self.remote = self.local_start = None
             self._forget_below(self.start_offset)
             self._drop([])
 

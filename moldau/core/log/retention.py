@@ -102,7 +102,10 @@ def delete_local_copies(log: PartitionLog, uploaded_offset: int, now_ms: int, re
     """Apply the local retention to the segments below `uploaded_offset`. `retry`: see `can_trim`. Raises OSError."""
     uploaded = sum(segment.base_offset <= uploaded_offset for segment in log.segments[1:])
     count = min(uploaded, expired_local_copies(log, now_ms))
-    if count and log.can_trim(log.segments[count].base_offset, retry):
+    if not count or log.local_start is None or not log.can_trim(log.segments[count].base_offset, retry):
+        return
+    offset = log.local_start.prepare(log.segments[count].base_offset, retry)
+    if count := next((n for n, segment in enumerate(log.segments) if segment.base_offset == offset), 0):
         log.drop_local_copies(count)
         logger.info("%s: the records below offset %d are now only in remote storage", log.directory, log.start_offset)
 

@@ -447,7 +447,7 @@ class ReplicaManager:
             renew=self._renew,
         )
         if partition_log.config.conditional and key not in self._standbys:
-            in_background = partial(self._in_background, topic.name, index)
+            in_background = partial(self.in_background, topic.name, index)
             self._standbys[key] = StandbyVersions(
                 partition_log, len(topic.partitions), in_background, self.index_memory
             )
@@ -538,7 +538,7 @@ class ReplicaManager:
         self._update_replication(partition, state, partition_log.replica.last_watermark)
         home = self.directories.directory_of(topic.name, index)
         if partition_log.config.conditional:
-            in_background = partial(self._in_background, topic.name, index)
+            in_background = partial(self.in_background, topic.name, index)
             partition.appends = ConditionalLog(
                 partition_log,
                 len(topic.partitions),
@@ -561,7 +561,7 @@ class ReplicaManager:
         if home is not None and directory_of(state, self.node_id) not in (home.id, LOST_DIRECTORY):
             self._unassigned[topic.id, index] = home.id
 
-    def _in_background(self, topic: str, index: int, work: Work, done: DoneCallback) -> None:
+    def in_background(self, topic: str, index: int, work: Work, done: DoneCallback) -> None:
         """Run `work` off the loop, in order with the other file operations of the partition's directory."""
         home = self.directories.directory_of(topic, index)
         if home is None or home.offline:

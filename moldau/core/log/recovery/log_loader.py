@@ -281,6 +281,8 @@ class LogLoader:
                         segments, number, f"it begins at {segment.base_offset}, not at {end}"
                     )
                 start = self._load_indexes(segment, self._point)
+                if segment.base_offset > self._replayed_to:  # the snapshot of its roll is lost, or not trusted
+                    self._log.checkpoint.queue_snapshot(segment.base_offset, self._log.producers.encode_snapshot())
             scan = self._rebuild(segment, start, check=not (self._clean or self._own))
             end = scan.next_offset
             newest = segment.times.last

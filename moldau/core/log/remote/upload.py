@@ -6,7 +6,7 @@ remote copy outlives them.
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import closing
 from functools import partial
 from typing import NamedTuple
@@ -72,16 +72,16 @@ def upload_segment(bucket: Bucket, files: Files, path: str, source: SegmentSourc
     """Raises RemoteError, DamagedSegment, OSError."""
     folder, key = f"{path}/{source.name}", bucket.new_key()
     producers, replayed_to = _load_snapshot(files, source)
-    aborts, unused = _Aborts(files), LogSegment(files, source.directory, 0)
+    replay = _replayer(files, producers, replayed_to)
+    aborts = _Aborts(files)
     writer = _ChunkWriter(bucket, folder, key, source)
-    for batch in _batches(files, source, min(replayed_to, source.base_offset), source.end_offset):
-        header = batch.header
-        if header[PRODUCER_ID] >= 0 and header[BASE_OFFSET] >= replayed_to:
-            content = partial(transactions.content_at, files, batch.handle, batch.position, batch.size)
-            transactions.replay_batch(producers, unused, header, content)
-        if header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] >= source.base_offset:
-            aborts.add(batch)
-            writer.add(header, files.pread(batch.handle, batch.size, batch.position))
+    with closing(_batches(files, source, min(replayed_to, source.base_offset), source.end_offset)) as batches:
+        for batch in batches:
+            header = batch.header
+            replay(batch)
+            if header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] >= source.base_offset:
+                aborts.add(batch)
+                writer.add(header, files.pread(batch.handle, batch.size, batch.position))
     chunks = writer.finish()
     with closing(_batches(files, source, source.end_offset, LONG_MAX)) as later:
         aborts.resolve(later)
@@ -99,6 +99,27 @@ def upload_segment(bucket: Bucket, files: Files, path: str, source: SegmentSourc
         producers_of=source.topic_id,
         key=key,
     )
+
+
+def producer_snapshot(files: Files, source: SegmentSource) -> bytes:
+    """The producer state at the end of `source`. Batches are read only if its snapshot is lost. Raises as above."""
+    producers, replayed_to = _load_snapshot(files, source)
+    replay = _replayer(files, producers, replayed_to)
+    for batch in _batches(files, source, replayed_to, source.end_offset):
+        replay(batch)
+    return producers.encode_snapshot()
+
+
+def _replayer(files: Files, producers: ProducerStateManager, since: int) -> Callable[[_Batch], None]:
+    """A function that applies a batch to `producers`, unless it is below the offset `since`."""
+    unused = LogSegment(files, "", 0)
+
+    def replay(batch: _Batch) -> None:
+        if batch.header[PRODUCER_ID] >= 0 and batch.header[BASE_OFFSET] >= since:
+            content = partial(transactions.content_at, files, batch.handle, batch.position, batch.size)
+            transactions.replay_batch(producers, unused, batch.header, content)
+
+    return replay
 
 
 def _load_snapshot(files: Files, source: SegmentSource) -> tuple[ProducerStateManager, int]:

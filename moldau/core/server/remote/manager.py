@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Iterator
+from functools import partial
 from typing import TYPE_CHECKING
 
 from moldau.core.base.errors import ConfigError
@@ -10,6 +12,7 @@ from moldau.core.log.config import RESTORE_EPOCH, RESTORE_ID
 from moldau.core.log.file_names import REMOTE_CACHE_DIRECTORY
 from moldau.core.log.remote.chunk_cache import ChunkCache
 from moldau.core.log.remote.config import TAKEOVER, RemoteConfig
+from moldau.core.log.remote.local_start import LocalStart
 from moldau.core.log.remote.manifest import Manifest, partition_path
 from moldau.core.metadata.configs.remote_topics import tiered_topics, topic_folder
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType, TopicImage
@@ -110,6 +113,9 @@ class RemoteLogManager:
         if replica is not None and replica.log.config.remote_storage_enable and not replica.log.offline:
             folder = topic_folder(topic.name, topic.id, self._image.config(ResourceType.TOPIC, topic.name))
             task = self.tasks[topic.id, index] = PartitionTask(self.context, replica, partition_path(folder, index))
+            if replica.log.local_start is None:
+                in_background = partial(self._replicas.in_background, topic.name, index)
+                replica.log.local_start = LocalStart(replica.log, in_background)
             if task.is_urgent:
                 self._queue(task)
 
@@ -124,7 +130,7 @@ class RemoteLogManager:
         config = self.context.config
         if not self._unchecked and now_ms >= self._scan_ms:
             self._scan_ms = now_ms + min(SCAN_MS, config.task_interval_ms)
-            self._unchecked = list(self.tasks)
+            self._unchecked = list(self.tasks | dict.fromkeys(self._assigned()))
             self.ownership.publish()
             self.purge.tick(now_ms, config)
         keys, self._unchecked = self._unchecked[:SCAN_SLICE], self._unchecked[SCAN_SLICE:]
@@ -136,6 +142,13 @@ class RemoteLogManager:
             if (task := self.tasks.get(key)) is not None and task.check(now_ms):
                 self._queue(task)
         self._start_rounds()
+
+    def _assigned(self) -> Iterator[tuple[bytes, int]]:
+        """The tiered replicas of this broker. One may appear between two images, when its outdated log is deleted."""
+        for topic in filter(None, map(self._image.topics_by_name.get, self._topics)):
+            for index, state in enumerate(topic.partitions):
+                if self._replicas.node_id in state.replicas:
+                    yield topic.id, index
 
     def _queue(self, task: PartitionTask) -> None:
         if task not in self._queued:

@@ -1,0 +1,68 @@
+"""Stores what a tiered log needs in place of its oldest local segments, before they are deleted.
+
+That is the producer state at the new local start offset, and the start file. Checkpoints do not suffice: they write
+snapshots late, and sync only the latest one. Without the start file, the log would seem to begin with its local part.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from functools import partial
+
+from moldau.core.base.executors import DoneCallback, Work
+from moldau.core.log.file_fencing import FencedFiles
+from moldau.core.log.file_names import snapshot_path
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.remote.planning import source_of
+from moldau.core.log.remote.start_file import encode_remote_start
+from moldau.core.log.remote.upload import SegmentSource, producer_snapshot
+
+logger = logging.getLogger(__name__)
+
+
+class LocalStart:
+    """`in_background` uses the thread that also stores the log's start offsets, so that the writes stay in order."""
+
+    def __init__(self, log: PartitionLog, in_background: Callable[[Work, DoneCallback], None]) -> None:
+        self._log = log
+        self._in_background = in_background
+        self._prepared = (0, log.fencing.files)  # an offset, which is void once these files are fenced
+        self._is_running = False
+
+    def prepare(self, offset: int, retry: Callable[[], None]) -> int:
+        """Return the offset up to which local segments may be deleted now.
+
+        If it is below `offset`, the base offset of a segment, that one is prepared, and then `retry` is called.
+        """
+        log = self._log
+        prepared = 0 if self._prepared[1].gone else self._prepared[0]
+        # A running checkpoint may be writing the same snapshot.
+        if prepared < offset and not self._is_running and not log.checkpoint.captured:
+            self._is_running = True
+            log.checkpoint.block()
+            files, start = log.fencing.files, encode_remote_start(log.directory, log.earliest_offset, log.start_offset)
+            queued = dict(log.checkpoint.snapshots).get(offset)
+            work = partial(_store, files, source_of(log, "", (offset, offset), 0), queued, start)
+            self._in_background(work, partial(self._stored, offset, files, retry))
+        return min(prepared, offset)
+
+    def _stored(
+        self, offset: int, files: FencedFiles, retry: Callable[[], None], _: object, failure: BaseException | None
+    ) -> None:
+        log, self._is_running = self._log, False
+        log.checkpoint.unblock()
+        if files.gone:
+            return
+        if failure is not None:
+            logger.warning("%s: the local copies of uploaded segments stay for now: %s", log.directory, failure)
+            return
+        log.checkpoint.complete({offset})
+        self._prepared = (offset, files)
+        retry()
+
+
+def _store(files: FencedFiles, source: SegmentSource, snapshot: bytes | None, start: tuple[str, bytes]) -> None:
+    """Runs on a thread. Raises OSError, MoldauError."""
+    files.write_file(snapshot_path(source.directory, source.end_offset), snapshot or producer_snapshot(files, source))
+    files.write_file(*start)
