@@ -1,0 +1,136 @@
+"""Which topics may be tiered, and when their folders are noted for deletion."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import pytest
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.ids import uuid_text
+from moldau.core.log.config import RESTORE_EPOCH, RESTORE_ID, LogConfig
+from moldau.core.metadata.brokers.broker_records import decide_registration
+from moldau.core.metadata.configs.config_alteration import (
+    AlterConfigOp,
+    ConfigAlteration,
+    ConfigChange,
+    decide_alterations,
+)
+from moldau.core.metadata.configs.remote_topics import DELETIONS, ENABLE, broker_problem, creation_problem
+from moldau.core.metadata.features import METADATA_VERSION, REMOTE_STORAGE, SUPPORTED, FeatureRange
+from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
+from moldau.core.metadata.topics.topic_creation import NewTopic
+from moldau.core.protocol.stored.metadata import RemoveTopicRecord
+from tests.support.metadata.images import EMPTY, created, registration, replayed, with_topics
+
+TIERED = {ENABLE: "true"}
+TURN_OFF = {ENABLE: "false", "remote.log.delete.on.disable": "true"}
+ORIGINAL = "A" * 21 + "Q"
+ENABLED, APACHE_KAFKA = SUPPORTED | REMOTE_STORAGE, SUPPORTED | {METADATA_VERSION: FeatureRange(7, 30)}
+
+
+def cluster(*features: Mapping[str, FeatureRange]) -> MetadataImage:
+    image = EMPTY
+    for id, own in enumerate(features, 1):
+        image = replayed(image, decide_registration(registration(id)._replace(features=own), image.offset + 1).records)
+    return image
+
+
+CLUSTER = cluster(ENABLED)
+
+
+def with_topic(settings: dict[str, str], image: MetadataImage = CLUSTER) -> MetadataImage:
+    return with_topics(NewTopic("t", 1, 1, configs=list(settings.items())), image=image)
+
+
+def deleted(image: MetadataImage) -> MetadataImage:
+    return replayed(image, [RemoveTopicRecord(topic_id=image.topics_by_name["t"].id)])
+
+
+def altered(image: MetadataImage, settings: dict[str, str]) -> tuple[MetadataImage, str]:
+    """The next image, and the message of the rejection if there is one."""
+    changes = [ConfigChange(key, AlterConfigOp.SET, value) for key, value in settings.items()]
+    decision = decide_alterations(image, [ConfigAlteration(ResourceType.TOPIC, "t", changes)], {})
+    return replayed(image, decision.records), message(decision.answer[0])
+
+
+def creation(image: MetadataImage, settings: dict[str, str]) -> str:
+    _, results = created(image, NewTopic("t", 1, 1, configs=list(settings.items())))
+    return message(results["t"])
+
+
+def message(result: object) -> str:
+    if not isinstance(result, Refusal):
+        return ""
+    assert result.code is ErrorCode.INVALID_CONFIG
+    return str(result.message)
+
+
+@pytest.mark.parametrize(
+    ("image", "settings", "problem"),
+    [
+        (cluster(SUPPORTED), {}, "Tiered Storage functionality is disabled in the broker"),
+        (cluster(ENABLED, SUPPORTED), {}, "restart broker 2 with it"),
+        (cluster(ENABLED, SUPPORTED, APACHE_KAFKA), {}, "broker 3 is Apache Kafka's"),
+        (CLUSTER, {"cleanup.policy": "delete,compact"}, "A compacted topic cannot be tiered"),
+        (CLUSTER, {"retention.ms": "5", "local.retention.ms": "6"}, "must not exceed retention.ms=5"),
+        (CLUSTER, {"retention.bytes": "5", "local.retention.bytes": "-1"}, "must not exceed retention.bytes=5"),
+        (CLUSTER, {"remote.log.copy.disable": "true", "local.retention.ms": "6"}, "set local.retention.ms to -2"),
+    ],
+)
+def test_tiering_is_rejected_for_a_new_and_for_an_existing_topic(
+    image: MetadataImage, settings: dict[str, str], problem: str
+) -> None:
+    assert problem in creation(image, TIERED | settings)
+    assert problem in altered(with_topic(settings, image), TIERED)[1]
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"retention.ms": "5", "local.retention.ms": "5", "remote.log.copy.disable": "true"},
+        {"retention.ms": "-1", "local.retention.ms": "-1", "local.retention.bytes": "9"},
+        {RESTORE_ID: ORIGINAL, RESTORE_EPOCH: "4"},
+    ],
+)
+def test_settings_at_the_limits_are_accepted(settings: dict[str, str]) -> None:
+    assert creation(CLUSTER, TIERED | settings) == ""
+
+
+def test_internal_topics_and_those_that_are_compacted_by_default_are_rejected() -> None:
+    assert "internal topic" in str(creation_problem(CLUSTER, "__transaction_state", TIERED, None))
+    assert "compacted" in str(creation_problem(CLUSTER, "t", TIERED, LogConfig(cleanup_policy=("compact",))))
+
+
+@pytest.mark.parametrize("setting", [{RESTORE_ID: ORIGINAL}, {RESTORE_EPOCH: "4"}])
+def test_the_settings_of_a_restore_need_tiering_and_cannot_be_added_later(setting: dict[str, str]) -> None:
+    assert f"needs {ENABLE}=true" in creation(CLUSTER, setting)
+    assert "cannot be changed" in altered(with_topic(TIERED), setting)[1]
+
+
+def test_turning_tiering_off_needs_consent_and_turning_it_on_again_waits_for_the_purge() -> None:
+    image = with_topic(TIERED)
+    assert "loses its remote records" in altered(image, {ENABLE: "false"})[1]
+    after, _ = altered(image, TURN_OFF)
+    assert list(after.config(*DELETIONS)) == [f"t/{uuid_text(image.topics_by_name['t'].id)}"]
+    assert "still being deleted" in altered(after, TIERED)[1]
+
+
+def test_deleting_a_restored_topic_dooms_the_folder_of_the_original() -> None:
+    settings = TIERED | {RESTORE_ID: ORIGINAL}
+    image = deleted(with_topic(settings))
+    assert list(image.config(*DELETIONS)) == [f"t/{ORIGINAL}"]
+    assert "That topic was deleted" in creation(image, settings)
+
+
+def test_deleting_a_local_topic_dooms_nothing() -> None:
+    assert not deleted(with_topic({})).config(*DELETIONS)
+
+
+def test_a_broker_without_tiered_storage_is_rejected_only_while_a_topic_is_tiered() -> None:
+    image = with_topic(TIERED)
+    refusal = broker_problem(image, SUPPORTED)
+    assert refusal is not None
+    assert "tiered topics (t)" in str(refusal.message)
+    assert broker_problem(image, ENABLED) is None
+    assert broker_problem(deleted(image), SUPPORTED) is None
