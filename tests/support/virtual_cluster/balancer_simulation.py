@@ -46,7 +46,7 @@ from tests.support.virtual_cluster.balance_rules import (
     partitions_of,
 )
 from tests.support.virtual_cluster.clients import TIMEOUT_MS, Broken, Client
-from tests.support.virtual_cluster.cluster_simulation import NOW_MS, SETTINGS, Machine, World
+from tests.support.virtual_cluster.cluster_simulation import NOW_MS, SETTINGS, STEP_MS, Machine, World
 from tests.support.virtual_cluster.network import ONCE
 from tests.support.virtual_cluster.timeline import VirtualClock
 
@@ -59,8 +59,6 @@ HEAL_AFTER_MS = 3000
 OUTAGE_MS = 7500  # a session, the time until a broker counts as gone, and some plans
 # The balancer waits for cooldowns, and for the space of deleted replicas. Then it needs a report and a plan.
 QUIET_MS = max(COOLDOWN_MS, DELETION_SLACK_MS) + 5000
-PATIENCE_MS = 120_000
-STEP_MS = 250
 SET, DELETE = 0, 1
 
 BALANCER_SETTINGS = {
@@ -152,30 +150,17 @@ class BalancedWorld(World):
         self._configure("", ENABLE, "true")
         self.seen["racks"] += bool(self._rack_count)
 
-    # Looking and waiting
+    # Looking
 
     def run(self, ms: float) -> None:
         super().run(ms)
         self.look()
 
-    def wait(self, what: str, condition: Callable[[], object]) -> None:
-        deadline_ms = self.timeline.now_ms + PATIENCE_MS
-        while not condition():
-            if self.timeline.now_ms > deadline_ms:
-                raise Broken(f"not in time: {what}: {self.partitions()}")
-            self.run(STEP_MS)
-
     def running(self) -> Machine:
         return self.random.choice([machine for machine in self.machines.values() if machine.process is not None])
 
-    def controller(self) -> Any:
-        """Waits until one is active."""
-        for _ in range(PATIENCE_MS // STEP_MS):
-            controllers = [getattr(machine.broker, "controller", None) for machine in self.machines.values()]
-            if active := [controller for controller in controllers if controller and controller.writer.active]:
-                return max(active, key=lambda controller: controller.quorum.epoch)
-            self.run(STEP_MS)
-        raise Broken("no controller becomes active")
+    def state(self) -> object:
+        return self.partitions()
 
     def partitions(self) -> dict[Place, PartitionImage]:
         return partitions_of(self.controller().latest)

@@ -50,6 +50,9 @@ class VirtualEnvironment(NodeEnvironment):
     def run_planner(self, job: bytes, done: Any) -> None:
         self.process.worker("planner").submit(lambda: run_job(job), done)
 
+    def remote_jobs(self, config: object) -> Any:
+        return self.process.remote_jobs
+
     def log_directory(self, path: str) -> LogDirectory:
         directory = super().log_directory(path)
         directory.random = self.random
@@ -83,6 +86,7 @@ class BrokerProcess:
         self.loop = VirtualLoop(self.timeline, clock)
         self.problem: BaseException | None = None
         self.serving = False
+        self.remote_jobs: Any = None  # set by a world with tiered storage
         self._sync_ms = sync_ms
         self._contexts: dict[str, tuple[ConnectionManager, RequestContext]] = {}
         self._settings = settings

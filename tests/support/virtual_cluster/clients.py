@@ -126,6 +126,8 @@ class Client:
         answer = await self.ask(self.anybody(), request)
         if isinstance(answer, RequestFailure) or answer.topics[0].error_code:
             return 0
+        if any(self.ledger.topic_id) and answer.topics[0].topic_id != self.ledger.topic_id:
+            return 0  # another topic of that name
         (found,) = (each for each in answer.topics[0].partitions if each.partition_index == partition)
         if found.leader_epoch < self._epoch:
             return 0  # of a node that does not know the newest

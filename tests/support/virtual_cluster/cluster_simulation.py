@@ -50,6 +50,8 @@ from tests.support.virtual_cluster.transformer import NAME, PREFIX, Transformer
 GROUP = "billing"
 COMMIT_KEY = b"\0\0\0\1"  # of a marker: version and type
 SYNC_MS = (1, 1, 1, 2, 5, 30, 150)
+PATIENCE_MS = 120_000
+STEP_MS = 250
 
 OPERATED_EACH = 4  # so many-th world has an operator
 TRANSFORMED_EACH = 3  # so many-th world has clients that read and write exactly once; the next one has groups
@@ -184,6 +186,26 @@ class World:
 
     def run(self, ms: float) -> None:
         self.timeline.run(self.timeline.now_ms + ms)
+
+    def wait(self, what: str, condition: Callable[[], object]) -> None:
+        deadline_ms = self.timeline.now_ms + PATIENCE_MS
+        while not condition():
+            if self.timeline.now_ms > deadline_ms:
+                raise Broken(f"not in time: {what}: {self.state()}")
+            self.run(STEP_MS)
+
+    def state(self) -> object:
+        """What is shown when a wait fails."""
+        return self._differences()
+
+    def controller(self) -> Any:
+        """Waits until one is active."""
+        for _ in range(PATIENCE_MS // STEP_MS):
+            controllers = [getattr(machine.broker, "controller", None) for machine in self.machines.values()]
+            if active := [controller for controller in controllers if controller and controller.writer.active]:
+                return max(active, key=lambda controller: controller.quorum.epoch)
+            self.run(STEP_MS)
+        raise Broken("no controller becomes active")
 
     def unregister(self, machine: Machine) -> None:
         """Have the cluster forget a broker, whether it runs or not."""

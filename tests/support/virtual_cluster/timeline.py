@@ -30,6 +30,7 @@ class Timeline:
         self._planned = 0
         self.problem: BaseException | None = None  # of a coroutine: it ends the run
         self.watch: Callable[[], None] = _nobody  # looks at everything now and then
+        self.watch_every = WATCH_EVERY
 
     def at(self, time_ms: float, event: Event) -> Event:
         self._planned += 1
@@ -54,7 +55,7 @@ class Timeline:
                 self.events += 1
                 set_running(cast(Any, loop))
                 call(*event.args)
-                if not self.events % WATCH_EVERY:
+                if not self.events % self.watch_every:
                     self.watch()
                 if self.problem is not None:
                     raise self.problem
