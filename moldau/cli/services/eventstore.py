@@ -280,9 +280,14 @@ def delete(connection: Connection, topic: str, stream: str, expected: int) -> No
     with usage_errors():
         stream = writable_stream(stream)
     log = TopicLog(connection, topic, partitions=0)
-    _with_log(log, lambda log: delete_stream(log, stream, expected))
-    effect = "the cleaner will remove its events" if log.removes_deleted else "on these brokers, it is only hidden"
-    message(f"{stream} is deleted; {effect}")
+
+    async def run(_: EventLog) -> str:
+        kept = await log.keeps_deleted()
+        await delete_stream(log, stream, expected)
+        return kept
+
+    kept = _with_log(log, run)
+    message(f"{stream} is deleted; " + (f"it is only hidden: {kept}" if kept else "the cleaner will remove its events"))
 
 
 def _payload(text: str) -> EncodedEvent:

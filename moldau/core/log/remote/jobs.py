@@ -8,7 +8,7 @@ from typing import Any, ClassVar, NamedTuple, Protocol
 import msgspec
 
 from moldau.core.base.files import Files
-from moldau.core.log.remote import download, stream_index, upload
+from moldau.core.log.remote import download, run_transfer, upload
 from moldau.core.log.remote.bucket import Bucket, StoredManifest, Writer
 from moldau.core.log.remote.download import ChunkFile
 from moldau.core.log.remote.manifest import PRODUCERS, Chunk, Claim, Manifest, RemoteRun, RemoteSegment, SegmentIndex
@@ -23,7 +23,6 @@ class Job(msgspec.Struct, frozen=True, tag=True):
 
     def run(self, bucket: Bucket, files: Files) -> Any:
         """Raises RemoteError, ConfigError, and for local files DamagedSegment and OSError."""
-        raise NotImplementedError
 
 
 class JobRunner(Protocol):
@@ -87,16 +86,16 @@ class UploadSegment(Job, frozen=True):
 class UploadRuns(Job, frozen=True):
     """Uploads the files of a stream index that the manifest of this `version` lacks."""
 
-    result = stream_index.UploadedRuns
+    result = run_transfer.UploadedRuns
     writes = True
     path: str
     version: str
-    sources: list[stream_index.LocalRun]
+    sources: list[run_transfer.LocalRun]
     piece_bytes: int
 
-    def run(self, bucket: Bucket, files: Files) -> stream_index.UploadedRuns:
+    def run(self, bucket: Bucket, files: Files) -> run_transfer.UploadedRuns:
         known = _current_manifest(bucket, self.path, self.version).runs
-        return stream_index.upload_runs(bucket, files, self.path, self.sources, known, self.piece_bytes)
+        return run_transfer.upload_runs(bucket, files, self.path, self.sources, known, self.piece_bytes)
 
 
 def _current_manifest(bucket: Bucket, path: str, version: str) -> Manifest:
@@ -158,7 +157,7 @@ class DownloadRuns(Job, frozen=True):
 
     def run(self, bucket: Bucket, files: Files) -> None:
         for run, target in zip(self.runs, self.targets, strict=True):
-            stream_index.download_run(bucket, files, self.path, run, target)
+            run_transfer.download_run(bucket, files, self.path, run, target)
 
 
 AnyJob = (

@@ -40,9 +40,7 @@ def shared_offset(log: PartitionLog, manifest: Manifest) -> int | None:
     if not epochs_agree(log, manifest, segment.end_offset):
         return None
     if segment.anchor and segment.end_offset > log.start_offset:
-        anchor = anchor_before(log, segment.end_offset)
-        if anchor != segment.anchor and (anchor or not log.config.conditional):  # deleted streams leave gaps
-            return None
+        return segment.end_offset if anchor_before(log, segment.end_offset) == segment.anchor else None
     return segment.end_offset
 
 

@@ -68,7 +68,7 @@ class RemoteLog:
         self.waiters: dict[Callable[[], None], None] = {}  # each is called once
         self.on_manifest_wanted: Callable[[], None] = do_nothing
         self.on_offset_moved: Callable[[int], None] = do_nothing  # a follower needs the leader's local start offset
-        self._failed_below = 0
+        self._failed = range(0)  # the offsets of that download
 
     def set_manifest(self, manifest: Manifest) -> None:
         self.manifest, self.manifest_failure = manifest, None
@@ -93,7 +93,12 @@ class RemoteLog:
         waiters, self.waiters = self.waiters, {}
         for waiter in waiters:
             waiter()
-        if self._failed_below <= self._log.earliest_offset:
+
+    def retry_failed_read(self) -> None:
+        """Clear `read_problem` once its records can be read or are deleted, even if no reader asks for them."""
+        with suppress(NotCached, KafkaError):
+            if self._failed.stop > self._log.earliest_offset:
+                self.chunk_at(max(self._failed.start, self._log.earliest_offset))
             self.read_problem = ""
 
     # -- by offset
@@ -240,17 +245,19 @@ class RemoteLog:
         return self._cache.chunks.get(place.key, place.chunk.size, self._download(place))
 
     def _download(self, place: _Place) -> Callable[..., None]:
-        return self._cache.chunk_download(self.path, *place, self._notifier(place.segment))
+        return self._cache.chunk_download(self.path, *place, self._notifier(place.chunk))
 
-    def _notifier(self, segment: RemoteSegment) -> Callable[[BaseException | None], None]:
+    def _notifier(self, part: RemoteSegment | Chunk) -> Callable[[BaseException | None], None]:
+        offsets = range(part.base_offset, part.end_offset)
+
         def notify(failure: BaseException | None) -> None:
-            if failure is not None and segment.end_offset > self._log.earliest_offset:
-                problem = f"offsets {segment.base_offset} to {segment.end_offset - 1} cannot be read: {failure}"
+            if failure is not None and offsets.stop > self._log.earliest_offset:
+                problem = f"offsets {offsets.start} to {offsets.stop - 1} cannot be read: {failure}"
                 if not self.read_problem:
                     logger.error("%s: %s", self._log.directory, problem)
-                self.read_problem, self._failed_below = problem, segment.end_offset
+                self.read_problem, self._failed = problem, offsets
                 self.on_manifest_wanted()  # the segment may have expired, or have another key
-            elif failure is None and segment.end_offset == self._failed_below:
+            elif failure is None and offsets == self._failed:
                 self.read_problem = ""
             self.wake()
 

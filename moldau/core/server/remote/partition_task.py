@@ -20,7 +20,7 @@ from moldau.core.base.errors import CorruptData, ErrorCode, MoldauError, Refusal
 from moldau.core.base.ids import uuid_text
 from moldau.core.log import retention
 from moldau.core.log.file_names import LOG_SUFFIX
-from moldau.core.log.remote import planning, stream_index
+from moldau.core.log.remote import planning, run_transfer, stream_index
 from moldau.core.log.remote.bucket import StoredManifest, Writer, takeover_hint
 from moldau.core.log.remote.chunk_cache import ChunkCache
 from moldau.core.log.remote.config import URL, RemoteConfig
@@ -84,7 +84,7 @@ class PartitionTask:
         self.remote.on_offset_moved = self._offset_moved
         self._round: Round | None = None
         self.is_loading = False
-        self._due_ms = self._sweep_ms = self._retry_ms = self._failures = 0
+        self._due_ms = self._sweep_ms = self._retry_ms = self._reread_ms = self._failures = 0
         self._job_deadline_ms = 0
         self._is_unsettled = True  # a round is needed whatever the log looks like
         self._leader_start = -1  # for a follower that must continue in the bucket
@@ -105,6 +105,11 @@ class PartitionTask:
     def is_urgent(self) -> bool:
         return bool(self._hold_until_ms)
 
+    @property
+    def _may_write_blindly(self) -> bool:
+        """Whether an empty log takes records during an outage. An event topic would take its streams for new ones."""
+        return not (self._log.config.remote_restore_id or self._log.config.conditional)
+
     def close(self) -> None:
         self._release_appends()
         self._round, self.is_loading = None, False
@@ -114,9 +119,12 @@ class PartitionTask:
 
     def check(self, now_ms: int) -> bool:
         """Whether a round is due. Call it at least every second."""
-        if self.remote.waiters or self.remote.read_problem:
+        if self.remote.waiters:
             self.remote.wake()
-        if 0 < self._hold_until_ms <= now_ms and not self._log.config.remote_restore_id:
+        if self.remote.read_problem and now_ms >= self._reread_ms:
+            self._reread_ms = now_ms + self._context.config.task_interval_ms
+            self.remote.retry_failed_read()
+        if 0 < self._hold_until_ms <= now_ms and self._may_write_blindly:
             self._release_appends()
         if self._round is not None:
             if now_ms > self._job_deadline_ms:
@@ -193,7 +201,7 @@ class PartitionTask:
             self._log.mark_damaged(str(error))
         if self.remote.manifest is None:
             self.remote.manifest_failure = error
-        if not self._log.config.remote_restore_id:
+        if self._may_write_blindly:
             self._release_appends()
         self._report(error)
         self.remote.wake()
@@ -374,9 +382,9 @@ class PartitionTask:
         """Upload the files of the stream index, and return the manifest that lists them."""
         log, context, known = self._log, self._context, manifest.runs
         names = [segment_name(manifest.end_offset, claim.generation, self._epoch, context.random(4)) for _ in paths]
-        sources = list(map(stream_index.LocalRun, paths, names))
+        sources = list(map(run_transfer.LocalRun, paths, names))
         job = UploadRuns(self.remote.path, version, sources, context.config.chunk_bytes)
-        uploaded: stream_index.UploadedRuns = yield job
+        uploaded: run_transfer.UploadedRuns = yield job
         if uploaded.damaged_path and log.stream_index is not None:
             log.stream_index.discard_run(uploaded.damaged_path, uploaded.reason)
         context.uploaded_bytes += sum(run.size for run in uploaded.runs if run not in known)
