@@ -35,16 +35,20 @@ class HistoryReader(Client):
                     offset = await self._fetch(node, offset, random.choice((1, 400, 5000)))
             await asyncio.sleep(RETRY_S)
 
-    async def audit(self, leader: int) -> None:
-        """Read all that must be kept. It ends only if that succeeds."""
+    async def audit(self) -> None:
+        """Read all that must be kept from the leader. It ends only if that succeeds."""
         ledger, offset = self.ledger, 0
-        while await self.leader(0) != leader:
-            await asyncio.sleep(RETRY_S)
         while (offset := max(offset, ledger.deletable_offset)) < ledger.end_offset:
-            before, offset = offset, await self._fetch(leader, offset, 1 << 20)
+            before, offset = offset, await self._fetch(await self._known_leader(), offset, 1 << 20)
             await asyncio.sleep(0 if offset > before else RETRY_S)
-        while not await self._search(leader, self.random.randint(ledger.deletable_offset, ledger.end_offset)):
+        offset = self.random.randint(ledger.deletable_offset, ledger.end_offset)
+        while not await self._search(await self._known_leader(), offset):
             await asyncio.sleep(RETRY_S)
+
+    async def _known_leader(self) -> int:
+        while not (leader := await self.leader(0)):
+            await asyncio.sleep(RETRY_S)
+        return leader
 
     async def _fetch(self, node: int, offset: int, bytes_max: int) -> int:
         """Returns the next offset."""

@@ -397,7 +397,7 @@ class TieredWorld(World):
             self.wait(f"node {id} leads", partial(self.prefer, id))
             self._retrier.done = False
             self._retrier.start(self._retrier.audit)
-            self._admit(HistoryReader, partial(HistoryReader.audit, leader=id))
+            self._admit(HistoryReader, HistoryReader.audit)
             self.wait(f"node {id} serves all records", lambda: all(client.done for client in self.clients))
         self.ledger.check_acknowledged()
 

@@ -46,7 +46,8 @@ def shared_offset(log: PartitionLog, manifest: Manifest) -> int | None:
 
 def expired_offset(log: PartitionLog, manifest: Manifest, now_ms: int) -> int:
     """The log start offset that `retention.ms` and `retention.bytes` ask for. Only uploaded segments expire."""
-    config, offset = log.config, log.earliest_offset
+    # An earlier leader may have deleted remote records without this replica hearing of it.
+    config, offset = log.config, max(log.earliest_offset, min(manifest.start_offset, log.committed_offset))
     if "delete" not in config.cleanup_policy:
         return offset
     segments = manifest.segments[manifest.position_of(offset) :]

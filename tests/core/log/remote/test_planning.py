@@ -1,11 +1,11 @@
-"""What remains of a manifest when a cluster takes over a partition whose log differs from the bucket."""
+"""What a leader does with a manifest that differs from its log: after another leader's expiry, or a takeover."""
 
 from __future__ import annotations
 
 from moldau.core.log.config import LogConfig
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.remote.manifest import Manifest, RemoteSegment
-from moldau.core.log.remote.planning import forked
+from moldau.core.log.remote.planning import expired_offset, forked
 from tests.support.log.log_rig import LogRig, append
 
 
@@ -26,6 +26,13 @@ def tiered_log(local_start: int, earliest: int = 0) -> PartitionLog:
 def manifest(*epochs: tuple[int, int]) -> Manifest:
     segments = (RemoteSegment(f"s{base}", base, base + 10, 1, 1, 1, 1, 7, "id") for base in (0, 10, 20))
     return Manifest("orders", 1, {}, epochs=epochs, segments=tuple(segments), kept=("earlier",))
+
+
+def test_a_new_leader_deletes_its_local_copies_of_what_the_previous_one_let_expire() -> None:
+    log, emptied = tiered_log(local_start=10), Manifest("orders", 1, {}, start_offset=20)
+    assert expired_offset(log, emptied, now_ms=0) == 20
+    log.replica.mark_replicated(15)
+    assert expired_offset(log, emptied, now_ms=0) == 15
 
 
 def test_the_segments_below_the_local_log_stay_and_the_others_are_kept_aside() -> None:
