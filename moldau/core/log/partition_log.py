@@ -17,6 +17,7 @@ import google_crc32c
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, InvariantBroken, Refusal
 from moldau.core.base.files import IOV_MAX, Buffer, Files
+from moldau.core.base.ids import uuid_from_text
 from moldau.core.base.options import INT_MAX, KIB, LONG_MAX, MIB
 from moldau.core.log import timestamp_lookup
 from moldau.core.log.config import LogConfig
@@ -486,7 +487,7 @@ class PartitionLog(LogReader):
 
         An event topic first stores their index entries, from which it knows the versions of their streams afterwards.
         """
-        return self.stream_index is None or offset <= self.start_offset or self.stream_index.can_trim(offset, retry)
+        return self.stream_index is None or offset <= self.earliest_offset or self.stream_index.can_trim(offset, retry)
 
     def advance_start_offset(self, offset: int) -> None:
         """Advance the log start offset. Segments entirely below it are deleted in the background."""
@@ -520,6 +521,12 @@ class PartitionLog(LogReader):
         self.checkpoint.drop_snapshot_files(segment.base_offset for segment in gone)
         self.has_remote_start = self.config.remote_storage_enable
         self.writer.start_moved(self, gone)
+
+    @property
+    def index_id(self) -> bytes:
+        """The topic id in its stream index. A restored topic uses the original's, whose index it continues."""
+        original = self.config.remote_restore_id
+        return uuid_from_text(original) if original else self.topic_id
 
     @property
     def committed_offset(self) -> int:

@@ -313,3 +313,24 @@ def test_a_restored_topic_replays_its_chunks_and_ends_an_unfinished_transaction(
         with model.store() as store:
             assert store.load(NUMBERS, "a")[0] == model.numbers("a")
             store.append("long", [Noted(0)], expected=uploaded if commits else 0)
+
+
+def test_a_restored_topic_remembers_a_deleted_stream_whose_records_are_gone(tmp_path, broker, folder, model, capsys):
+    model.write(3, ["gone"])
+    model.delete("gone")
+    start = model.topic.offset(-1)
+    model.write(60)
+    model.topic.wait_remote(end := start + 60)
+    Commands(broker.bootstrap, capsys)(f"topic trim events --before {start} --yes")
+
+    def is_complete():
+        manifest = manifest_in(folder)
+        return manifest.start_offset == start and end in [copy.end_offset for copy in manifest.stream_indexes]
+
+    wait_until("the bucket has the trim and the index", is_complete, PATIENCE_S)
+    broker.stop()
+    (original,) = folder.glob("topics/events/*")
+    with MoldauBroker(tmp_path / "other", tiered_settings(folder)) as other:
+        make_topic(other.bootstrap, "events", configs={**CONFIGS, RESTORE_ID: original.name, RESTORE_EPOCH: "10"})
+        with Model(other.bootstrap).store() as store, pytest.raises(StreamDeleted):
+            store.load(NUMBERS, "gone")

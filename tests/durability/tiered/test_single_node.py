@@ -230,6 +230,9 @@ def test_objects_are_encrypted_and_an_old_key_can_be_retired(tmp_path, folder):
         keys.write_text(new)
         broker.restart()
         assert topic.read() == list(range(200))
+        keys.write_text(old.replace("a:", "b:"))
+        broker.restart()
+        wait_for_log(broker, "this node's key b differs")
         broker.stop()
         del broker.configs["moldau.remote.storage.key.file"]
         broker.start()

@@ -78,5 +78,5 @@ def removal_job(log: PartitionLog, job: CleanerJob) -> CleanerJob:
     # Merging with newer records would postpone retention.
     merged_bytes = min(job.segment_bytes, MERGED_BYTES_MAX) if log.config.retention_ms < 0 else 0
     return replace(
-        job, index_runs=runs, topic_id=log.topic_id.hex(), start_offset=log.start_offset, segment_bytes=merged_bytes
+        job, index_runs=runs, topic_id=log.index_id.hex(), start_offset=log.start_offset, segment_bytes=merged_bytes
     )

@@ -268,7 +268,7 @@ class VersionIndexStore:
     def read_on_thread(self, read: Callable[[VersionIndex], None], pool: Executor, then: Callable[[], object]) -> None:
         """Run `read` on a copy of the stored index, which brings its blocks into the page cache; then call `then`."""
         memory, files = IndexMemory(THREAD_MEMORY_BYTES), [run.file for run in self.runs]
-        stored = VersionIndex(salt=self._log.topic_id)
+        stored = VersionIndex(salt=self._log.index_id)
         stored.start_offset = self._log.earliest_offset
         stored.older = [run.for_thread(memory) for run in reversed(self.runs)]
         for file in files:
@@ -377,7 +377,7 @@ class VersionIndexStore:
             self._postpone(error)
             return
         table, _, transactions = index.freeze()
-        self._frozen = (table, RunScope(log.topic_id, self._end, end, log.earliest_offset, anchor, transactions))
+        self._frozen = (table, RunScope(log.index_id, self._end, end, log.earliest_offset, anchor, transactions))
         self._end, self._flushed_bytes, self._frozen_at = end, log.writes.size, log.earliest_offset
         self._start_tasks()
 

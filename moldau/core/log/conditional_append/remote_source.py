@@ -95,7 +95,7 @@ class RemoteSource:
         copies = [
             copy
             for copy in listed
-            if copy.topic_id == uuid_text(log.topic_id) and copy.end_offset > local_end and copy not in self._damaged
+            if copy.topic_id == uuid_text(log.index_id) and copy.end_offset > local_end and copy not in self._damaged
         ]
         reached = [copy for copy in copies if upto is None or copy.end_offset <= upto]
         for copy in reversed(reached):

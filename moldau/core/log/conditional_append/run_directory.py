@@ -78,7 +78,7 @@ def _open(log: PartitionLog, path: str, span: tuple[int, int], memory: IndexMemo
 
 
 def _matches(log: PartitionLog, scope: RunScope) -> bool:
-    if scope.topic_id != log.topic_id or scope.floor > log.earliest_offset or scope.end > log.written_offset:
+    if scope.topic_id != log.index_id or scope.floor > log.earliest_offset or scope.end > log.written_offset:
         return False
     if scope.end <= log.start_offset or scope.anchor == anchor_at(log, scope.end):
         return True

@@ -71,24 +71,28 @@ class Bucket:
 
     # -- the claim
 
-    def claim(self, writer: Writer) -> Claim:
-        """The cluster's claim, which is written if the prefix is new or is being taken over. Raises NotOwner."""
-        try:
-            return self._claim(writer)
-        except Conflict:  # another node of the cluster was faster
-            return self._claim(writer)
+    def claim(self, writer: Writer, *, uploads: bool = True) -> Claim:
+        """The cluster's claim, which is written if the prefix is new or is being taken over. Raises NotOwner.
 
-    def _claim(self, writer: Writer) -> Claim:
+        A node that `uploads` must also have the cluster's keys.
+        """
+        try:
+            return self._claim(writer, uploads)
+        except Conflict:  # another node of the cluster was faster
+            return self._claim(writer, uploads)
+
+    def _claim(self, writer: Writer, uploads: bool) -> Claim:
         stored = self.store.get(CLAIM)
-        known = None if stored is None else decode(stored.content, Claim, CLAIM)
-        is_encrypted = self._keys is not None
-        if known is None or (known.token == writer.takeover and not writer.is_restored):
+        claim = known = None if stored is None else decode(stored.content, Claim, CLAIM)
+        if claim is None or (claim.token == writer.takeover and not writer.is_restored):
             # The time, so that the generation rises even if the file was lost.
-            generation = max(self.clock.wall_ms() // 1000, 0 if known is None else known.generation + 1)
-            claim = Claim(writer.cluster_id, generation, writer.takeover, is_encrypted)
+            generation = max(self.clock.wall_ms() // 1000, 0 if claim is None else claim.generation + 1)
+            checks = () if claim is None else claim.key_checks
+            claim = Claim(writer.cluster_id, generation, writer.takeover, self._keys is not None, checks)
         else:
-            _require_owner(known, writer, is_encrypted=is_encrypted)
-            claim = replace(known, encrypted=is_encrypted)
+            _require_owner(claim, writer, lacks_keys=uploads and self._keys is None)
+        if uploads and self._keys is not None:
+            claim = _with_key_check(claim, self._keys)
         if claim != known:
             self.store.replace(CLAIM, encode(claim), None if stored is None else stored.version)
         self._require_conditional_writes(claim)
@@ -184,14 +188,31 @@ def _rewrapped(manifest: Manifest, ring: KeyRing) -> Manifest:
     return replace(manifest, segments=segments, stream_indexes=copies)
 
 
-def _require_owner(claim: Claim, writer: Writer, *, is_encrypted: bool) -> None:
+def _with_key_check(claim: Claim, ring: KeyRing) -> Claim:
+    """Raises NotOwner if the current master key has the name of another: nobody else could read its objects."""
+    new = ring.new_key()
+    name = new.partition(":")[0]
+    known = next((check for check in claim.key_checks if check.partition(":")[0] == name), None)
+    if known is None:
+        return replace(claim, encrypted=True, key_checks=(*claim.key_checks, new))
+    try:
+        ring.cipher(known)
+    except ValueError:
+        raise NotOwner(
+            f"this node's key {name} differs from the one that the objects were encrypted with: copy {KEYS} or "
+            f"{KEY_FILE} from another node. A new key needs a new name"
+        ) from None
+    return replace(claim, encrypted=True)
+
+
+def _require_owner(claim: Claim, writer: Writer, *, lacks_keys: bool) -> None:
     if claim.cluster_id != writer.cluster_id:
         why = f"the prefix belongs to cluster {claim.cluster_id}. Choose another one or, if that cluster is gone,"
     elif writer.is_restored:
         why = "this cluster was restored from a backup, so it only reads its objects. If the original is gone,"
     elif claim.replaces != writer.takeover:
         why = "another copy of this cluster has taken the prefix over. If that one is gone,"
-    elif claim.encrypted and not is_encrypted:
+    elif claim.encrypted and lacks_keys:
         why = f"the objects are encrypted, but this node has no keys. Set {KEYS} or {KEY_FILE}. To end encryption,"
     else:
         return

@@ -112,7 +112,7 @@ class DeleteTopic(Job, frozen=True):
     writer: Writer
 
     def run(self, bucket: Bucket, files: Files) -> None:  # noqa: ARG002
-        bucket.claim(self.writer)
+        bucket.claim(self.writer, uploads=False)
         bucket.delete_topic(self.topic_folder)
 
 

@@ -37,12 +37,16 @@ PRODUCERS = "producers.snapshot"
 
 
 class Claim(msgspec.Struct, frozen=True):
-    """The owner of the prefix. `generation` rises at each takeover; `replaces` is the token of the previous claim."""
+    """The owner of the prefix. `generation` rises at each takeover; `replaces` is the token of the previous claim.
+
+    `key_checks` has an unused data key for each master key that was used, which only that key can unwrap.
+    """
 
     cluster_id: str
     generation: int
     replaces: str
     encrypted: bool
+    key_checks: tuple[str, ...] = ()
 
     @property
     def token(self) -> str:
@@ -115,6 +119,7 @@ class Manifest(msgspec.Struct, frozen=True):
     segments: tuple[RemoteSegment, ...] = ()
     kept: tuple[str, ...] = ()
     stream_indexes: tuple[IndexCopy, ...] = ()
+    tenant: str = ""  # whose topic it is
 
     @property
     def runs(self) -> list[RemoteRun]:

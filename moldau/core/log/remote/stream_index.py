@@ -16,7 +16,7 @@ from moldau.core.log.remote.manifest import IndexCopy, Manifest, RemoteRun
 def describes(copy: IndexCopy, log: PartitionLog) -> bool:
     """Whether the log has the records that the copy was made from, and some of them are not deleted."""
     return (
-        copy.topic_id == uuid_text(log.topic_id)
+        copy.topic_id == uuid_text(log.index_id)
         and log.earliest_offset < copy.end_offset <= log.written_offset
         and log.leader_epochs.epoch_at(copy.end_offset - 1) == copy.leader_epoch
     )
@@ -46,5 +46,5 @@ def runs_to_upload(manifest: Manifest, log: PartitionLog) -> list[str]:
 
 
 def with_copy(manifest: Manifest, runs: tuple[RemoteRun, ...], log: PartitionLog) -> Manifest:
-    copy = IndexCopy(uuid_text(log.topic_id), log.leader_epochs.epoch_at(runs[-1].end_offset - 1), runs)
+    copy = IndexCopy(uuid_text(log.index_id), log.leader_epochs.epoch_at(runs[-1].end_offset - 1), runs)
     return replace(manifest, stream_indexes=(*manifest.stream_indexes, copy))

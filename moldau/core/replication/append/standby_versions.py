@@ -56,7 +56,7 @@ class StandbyVersions:
         self._begin()
 
     def _begin(self) -> None:
-        self.index = VersionIndex(self.log.partition, self._partitions, salt=self.log.topic_id)
+        self.index = VersionIndex(self.log.partition, self._partitions, salt=self.log.index_id)
         self.keeper = VersionIndexStore(self.log, self.index, self._in_background, self._memory)
         self._slices: Iterator[None] | None = None  # of a replay that is under way
         self.log.replica.reset_truncation()

@@ -20,6 +20,7 @@ from moldau.core.server.remote.open_bucket import check_remote_storage
 from moldau.core.server.remote.ownership import Ownership
 from moldau.core.server.remote.partition_task import PartitionTask, TaskContext
 from moldau.core.server.remote.topic_purge import TopicPurge
+from moldau.security.tenants.tenant import owner_of
 
 if TYPE_CHECKING:
     from moldau.core.metadata.controller.quorum_controller import QuorumController
@@ -122,7 +123,8 @@ class RemoteLogManager:
     def _describe(self, name: str) -> Manifest:
         configs = self._image.config(ResourceType.TOPIC, name)
         kept = {key: value for key, value in sorted(configs.items()) if key not in (RESTORE_ID, RESTORE_EPOCH)}
-        return Manifest(name, len(self._image.topics_by_name[name].partitions), kept)
+        partitions, tenant = self._image.topics_by_name[name].partitions, owner_of(self._image.tenants, name)
+        return Manifest(name, len(partitions), kept, tenant="" if tenant is None else tenant.name)
 
     def tick(self, now_ms: int) -> None:
         if not self._is_running:

@@ -353,7 +353,7 @@ class PartitionTask:
 
     def _described(self, manifest: Manifest) -> Manifest:
         described = self._context.describe(self._log.topic)
-        return replace(manifest, partitions=described.partitions, configs=described.configs)
+        return replace(manifest, partitions=described.partitions, configs=described.configs, tenant=described.tenant)
 
     def _upload(self, offsets: tuple[int, int], version: str, claim: Claim) -> Generator[Job, Any, RemoteSegment]:
         log, context = self._log, self._context
