@@ -462,7 +462,10 @@ class LogDirectory:
 
         Raises OSError.
         """
-        self._forget((log.topic, log.partition))
+        key = (log.topic, log.partition)
+        pointed = self.checkpoints.recovery_points.get(key, 0) > 0
+        self._forget(key)
+        self.erase_offsets(log, pointed=pointed)
         if not self.files.exists(log.directory):
             return
         target = f"{self.path}/{file_names.stray_directory(log.topic, log.partition, self.random(16))}"
