@@ -108,7 +108,7 @@ class TieredLedger(Ledger):
             batch = RecordBatch(content)
             if not batch.base_offset <= offset < batch.next_offset:
                 raise Broken(f"a fetch continues at offset {batch.base_offset} instead of {offset}")
-            if self.batches.get(batch.base_offset) != content:
+            if self.batches.get(batch.base_offset, content if self.is_deleted else None) != content:
                 raise Broken(f"the batch that was fetched at offset {batch.base_offset} was not committed")
             offset = batch.next_offset
             for record in batch.records() if batch.is_transactional and not batch.is_control else ():

@@ -255,10 +255,11 @@ class TieredWorld(World):
         return client
 
     def delete_topic(self) -> None:
+        """The model may miss the last batches: one sync round can commit both them and the deletion."""
+        self.ledger.check_acknowledged()
         self.ledger.is_deleted = True
         request = DeleteTopicsRequest([DeleteTopicState(None, self.ledger.topic_id)], timeout_ms=TIMEOUT_MS)
         self._order(request, lambda image: TOPIC not in image.topics_by_name)
-        self.ledger.check_acknowledged()
 
     def configure(self, name: str, value: object, resource: tuple[int, str] = (ResourceType.TOPIC, TOPIC)) -> None:
         change = AlterConfigsResource(*resource, [AlterableConfig(name, 0, str(value))])
