@@ -1,3 +1,5 @@
+"""The proxy that gives the benchmark's object store its latency."""
+
 from contextlib import closing
 from http.client import HTTPConnection
 from urllib.parse import urlsplit

@@ -38,7 +38,6 @@ from moldau.core.log.write_path.pending_write import PendingWrite, SegmentWrite,
 from moldau.core.protocol.batch import APPEND_TIME, CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC, NO_TIMESTAMP
 
 if TYPE_CHECKING:
-    from moldau.core.log.remote.local_start import LocalStart
     from moldau.core.log.remote.remote_log import RemoteLog
 
 T = TypeVar("T")
@@ -90,6 +89,13 @@ class RunningTruncation(Protocol):
 
     def finish(self) -> None:
         """Complete or cancel it now."""
+
+
+class StartPreparer(Protocol):
+    """The part of a tiered log's `LocalStart` that retention uses."""
+
+    def prepare(self, offset: int, retry: Callable[[], None]) -> int:
+        """The offset up to which local segments may be deleted now. `retry` is called once more may be."""
 
 
 class StreamIndex(Protocol):
@@ -209,7 +215,7 @@ class PartitionLog(LogReader):
         self.listener: LogListener | None = None
         self.stream_index: StreamIndex | None = None
         self.remote: RemoteLog | None = None  # set by the task of a tiered replica
-        self.local_start: LocalStart | None = None  # set with `remote`
+        self.local_start: StartPreparer | None = None  # set with `remote`
         self.has_remote_start = False  # its file stores `earliest_offset`
         self._hold: Refusal | None = None
         self.offline = False

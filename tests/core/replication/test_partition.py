@@ -35,6 +35,10 @@ class Log:
         self.refuses: Refusal | None = None
         self.writes, self.replica = WriteState(), ReplicaState()
 
+    @property
+    def earliest_offset(self) -> int:
+        return self.start_offset
+
     def listen(self, listener: Any) -> None:
         self.listener = listener
 

@@ -9,7 +9,7 @@ import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from moldau.core.base.files import OsFiles, opened_directory, writing
+from moldau.core.base.files import OsFiles, writing
 from moldau.core.log.remote.config import URL
 from moldau.core.log.remote.object_store import Conflict, RemoteError, StoredObject
 
@@ -73,8 +73,7 @@ class FolderStore:
         if not os.path.isdir(path):
             self._make_folder(parent := os.path.dirname(path))
             os.makedirs(path, exist_ok=True)
-            with opened_directory(parent) as handle:
-                os.fsync(handle)
+            self._files.sync_directory(parent)
 
     @contextmanager
     def _request(self, verb: str, key: str) -> Iterator[str]:

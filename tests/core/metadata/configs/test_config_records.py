@@ -49,11 +49,6 @@ def test_valid_topic_configs_are_accepted(settings: dict[str, str]) -> None:
             {"min.compaction.lag.ms": "100", "max.compaction.lag.ms": "5"},
             "conflict topic config setting min.compaction.lag.ms (100) > max.compaction.lag.ms (5)",
         ),
-        (
-            {"remote.storage.enable": "true"},
-            "Tiered Storage functionality is disabled in the broker. "
-            "Topic cannot be configured with remote log storage.",
-        ),
     ],
 )
 def test_invalid_configs_are_rejected_in_the_wording_of_kafka(settings: dict[str, str], problem: str) -> None:

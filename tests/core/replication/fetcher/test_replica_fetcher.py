@@ -291,7 +291,7 @@ def test_a_leader_that_begins_later_has_the_log_begin_anew() -> None:
     copies = Copies()
     follower = copies.follow()
     copies.answer(data(code=ErrorCode.OFFSET_OUT_OF_RANGE))
-    for timestamp, offset in ((-1, 90), (-4, 30)):
+    for timestamp, offset in ((-1, 90), (-2, 30)):
         request, then = copies.sent.popleft()
         assert isinstance(request, ListOffsetsRequest)
         assert (request.replica_id, request.topics[0].partitions[0].timestamp) == (3, timestamp)

@@ -28,7 +28,7 @@ def test_every_setting_is_on_it() -> None:
 def test_the_families_without_effect_contain_no_working_setting() -> None:
     page = reference_page.page().partition("## Settings of Kafka without effect")[2]
     beginnings = [part[:-1] for part in page.split("`") if part.endswith(".*")]
-    assert "remote." in beginnings
+    assert "zookeeper." in beginnings
     assert [key for key in options() if key.startswith(tuple(beginnings))] == []
     idle = kafka_keys.PUBLIC - set(options()) - set(kafka_keys.ALIASES) - {kafka_keys.PROVIDERS}
     assert [key for key in idle if f"`{key}`" not in page and not key.startswith(tuple(beginnings))] == []

@@ -1,3 +1,5 @@
+"""The pipes between a broker and its child processes."""
+
 import sys
 
 import pytest
