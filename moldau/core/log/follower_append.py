@@ -50,6 +50,18 @@ def first_offsets(records: Buffer) -> tuple[int, int] | None:
     return header[0], header[0] + header[6]
 
 
+def lacks_offsets(records: Buffer, next_offset: int) -> bool:
+    """Whether an offset from `next_offset` to the end of the last batch has no record, as after compaction."""
+    position = 0
+    while len(records) - position >= HEADER_SIZE:
+        base, length, _, _, _, _, delta, _, _, _, _, _, count = HEADER.unpack_from(records, position)
+        if base > next_offset or count <= delta:
+            return True
+        next_offset = base + delta + 1
+        position += max(length + LENGTH_FROM, HEADER_SIZE)
+    return False
+
+
 def _corrupt(log: PartitionLog, offset: int, why: str) -> Refusal:
     text = f"{log.topic}-{log.partition}: the batch at offset {offset} cannot be appended: {why}"
     return Refusal(ErrorCode.CORRUPT_MESSAGE, text)

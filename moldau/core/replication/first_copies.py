@@ -24,6 +24,7 @@ class FirstCopies:
     def __init__(self, directories: LogManager) -> None:
         self._directories = directories
         self.keys: set[Key] = set()
+        self.resumed: set[Key] = set()  # not compacted now, so they continue under a new leader
 
     def load(self, key: Key, stored: PartitionLog) -> None:
         """Take over what an earlier run has noted of a compacted log."""
@@ -38,8 +39,14 @@ class FirstCopies:
         if is_new and home is not None and stored.config.compacted:
             home.in_background(partial(_mark, stored.fencing.files, stored.directory), _warn_on_failure)
 
+    def forget(self, key: Key) -> None:
+        """Note that a log is deleted, and its file with it."""
+        self.keys.discard(key)
+        self.resumed.discard(key)
+
     def end(self, key: Key, topic: str) -> None:
         """Note that a replica is in sync."""
+        self.resumed.discard(key)
         if key not in self.keys:
             return
         self.keys.remove(key)

@@ -277,14 +277,12 @@ class ReplicaManager:
                 old = earlier[index] if index < len(earlier) else None
                 if old is None or old.leader != state.leader or (is_added and not self._is_same_move(old, state)):
                     stored = self.directories.get(topic.name, index)
-                    if (
-                        stored is not None
-                        and stored.size
-                        and (
-                            self._config_of(image, topic.name).compacted or (is_added and _predates_move(stored, state))
-                        )
-                    ):
+                    if stored is None or not stored.size:
+                        continue
+                    if self._config_of(image, topic.name).compacted or (is_added and _predates_move(stored, state)):
                         self._outdated.add((topic.id, index))
+                    else:
+                        self._first_copies.resumed.add((topic.id, index))
 
     def _is_same_move(self, old: PartitionImage, state: PartitionImage) -> bool:
         """One image may include the cancellation of a move and the start of another."""
@@ -294,7 +292,7 @@ class ReplicaManager:
     def _delete_log_of(self, key: tuple[bytes, int], name: str) -> None:
         """Delete a partition's log, unless it belongs to a newer topic of the same name."""
         topic_id, index = key
-        self._first_copies.keys.discard(key)
+        self._first_copies.forget(key)
         partition_log = self.directories.get(name, index)
         if partition_log is not None and partition_log.topic_id == topic_id:
             self.directories.delete_log(name, index)
@@ -351,7 +349,7 @@ class ReplicaManager:
         """Pass on what compaction, repairs and throttles need to know of a partition."""
         if self.peers is not None:
             self.peers.move_throttle.note((topic.id, index), state)
-        if self._first_copies.keys and self.node_id in state.isr:
+        if self.node_id in state.isr:
             self._first_copies.end((topic.id, index), topic.name)
         partition_log = self.directories.get(topic.name, index)
         if partition_log is not None:
@@ -446,6 +444,7 @@ class ReplicaManager:
             committed=partition_log.replica.last_watermark,
             renew=self._renew,
         )
+        follower.is_resumed = key in self._first_copies.resumed and self.node_id not in state.isr
         if partition_log.config.conditional and key not in self._standbys:
             in_background = partial(self.in_background, topic.name, index)
             self._standbys[key] = StandbyVersions(
@@ -466,7 +465,7 @@ class ReplicaManager:
         """Replace the log of a follower by an empty one that begins at `offset`."""
         fresh = self._replace_log(follower.log, offset)
         fresh.make_file()
-        self._first_copies.keys.discard((fresh.topic_id, fresh.partition))  # its file is gone with the old log
+        self._first_copies.forget((fresh.topic_id, fresh.partition))
         self._first_copies.begin((fresh.topic_id, fresh.partition), fresh)
         return fresh
 
@@ -639,7 +638,7 @@ class ReplicaManager:
         for index in range(len(topic.partitions)):
             if self.peers is not None:
                 self.peers.move_throttle.note((topic.id, index), None)
-            self._first_copies.keys.discard((topic.id, index))
+            self._first_copies.forget((topic.id, index))
             self._outdated.discard((topic.id, index))
             if self._removed_replicas.pop((topic.id, index), None) is not None:
                 self._delete_log_of((topic.id, index), topic.name)

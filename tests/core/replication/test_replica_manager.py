@@ -397,6 +397,20 @@ def test_the_first_copy_of_a_compacted_log_comes_from_one_leader(node, adding, l
     assert node.replicas.directories.get("orders", 0).end_offset == is_kept
 
 
+@pytest.mark.parametrize(("leader", "is_resumed"), [(8, True), (9, False)])
+def test_a_follower_knows_that_its_first_copy_began_under_another_leader(node, leader, is_resumed):
+    image = with_topics(NewTopic("orders", 1))
+    topic = image.topics_by_name["orders"]
+    state = topic.partitions[0]._replace(leader=9, replicas=(9, 8, NODE), isr=(9, 8), directories=())
+    node.replicas.peers = MagicMock(config=ReplicationConfig(), now_ms=0)
+    node.apply(changed(image, "orders", state))
+    append(node.replicas.directories.get("orders", 0), [b"deleted while the topic was compacted"])
+    node.rig.settle()
+    for epoch in (1, 2):
+        node.apply(changed(image, "orders", state._replace(leader=leader, leader_epoch=epoch)))
+        assert node.replicas.followed[topic.id, 0].is_resumed == is_resumed
+
+
 @pytest.mark.parametrize("was_in_sync", [False, True])
 def test_a_first_copy_is_remembered_across_a_restart(node, was_in_sync):
     image = with_topics(NewTopic("orders", 1))

@@ -20,6 +20,7 @@ from moldau.core.base.options import INT_MAX, LONG_MAX
 from moldau.core.log.cleaner.segment_swap import complete_interrupted_swaps
 from moldau.core.log.file_names import (
     EPOCHS_FILE,
+    FIRST_COPY_FILE,
     INDEX_SUFFIX,
     LOG_SUFFIX,
     METADATA_TOPIC,
@@ -176,7 +177,9 @@ class LogLoader:
         log.replica.mark_recovered(-1 if self._clean else log.end_offset)
         if log.end_offset < self._synced:
             log.mark_missing(missing_records(DamageKind.TAIL, log.end_offset, self._synced))
-        if log.end_offset > self._settled and (doubt := self._headers.damage(log.end_offset)) is not None:
+        doubt = self._headers.damage(log.end_offset) if log.end_offset > self._settled else None
+        # An unfinished copy of a compacted log has gaps, and is copied again anyway.
+        if doubt is not None and not self._files.exists(f"{log.directory}/{FIRST_COPY_FILE}"):
             log.mark_missing(doubt)
         if expected_start < log.start_offset:
             log.mark_missing(missing_records(DamageKind.HEAD, expected_start, log.start_offset))

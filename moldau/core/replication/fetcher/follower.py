@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.log.config import LogConfig
-from moldau.core.log.follower_append import append_replicated, first_offsets
+from moldau.core.log.follower_append import append_replicated, first_offsets, lacks_offsets
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.protocol.messages.fetch import FetchPartition, PartitionData
 from moldau.core.replication.fetcher.truncation import truncation_offset
@@ -32,6 +32,7 @@ class Follower(LocalReplica):
         "directory_id",
         "failed",
         "is_moving",
+        "is_resumed",
         "leader",
         "on_log_start_moved",
         "on_settled",
@@ -60,6 +61,7 @@ class Follower(LocalReplica):
         self.failed = False  # a write failed since the fetcher last checked
         self.backoff_ms = 0
         self.is_moving = False  # the balancer is adding it
+        self.is_resumed = False  # its first copy began under another leader
         self.retry_at_ms = 0
         self.directory_id = bytes(16)
         partition_log.listen(self)
@@ -132,6 +134,14 @@ class Follower(LocalReplica):
 
     def _append(self, answer: PartitionData) -> Refusal | None:
         records, own = answer.records, self.log
+        if self.is_resumed:
+            if own.end_offset >= answer.high_watermark:
+                self.is_resumed = False  # nothing later has been compacted
+            elif lacks_offsets(records, own.end_offset):
+                # The topic was compacted once, and tombstones of values that the old leader has sent may be gone.
+                log.info("%s-%d is copied again: its new leader has compacted it", self.topic, self.index)
+                self.reset(answer.log_start_offset)
+                return None
         found = first_offsets(records)
         if found is not None and found[0] < own.end_offset <= found[1] and own.start_offset == own.end_offset:
             # The leader's log starts inside this batch, and the local records before it were deleted.
@@ -168,7 +178,7 @@ class Follower(LocalReplica):
         self.log.listen(None)
         self.log = self._renew(self, offset)
         self.log.listen(self)
-        self._heard = False
+        self._heard = self.is_resumed = False
         self.high_watermark = self._committed = offset
         self.log.replica.mark_replicated(self.high_watermark)
         self.notify_fetchers()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from moldau.core.base.errors import ErrorCode
 from moldau.core.log.config import LogConfig
 from moldau.core.log.partition_log import PartitionLog
@@ -97,6 +99,19 @@ def test_records_that_the_leader_lacks_are_truncated() -> None:
     assert (copy.follower.log.end_offset, copy.follower.high_watermark) == (4, 2)
     copy.follower.truncate_to(0)
     assert (copy.follower.log.end_offset, copy.follower.high_watermark) == (0, 0)
+
+
+@pytest.mark.parametrize(("is_resumed", "first", "end"), [(True, 2, 0), (True, 1, 8), (False, 2, 8)])
+def test_a_copy_under_a_new_leader_begins_again_at_a_compacted_range(is_resumed, first, end) -> None:
+    copy, given = Copy(), batches(4)
+    copy.follower.take(data(given[0], committed=8))
+    copy.rig.settle()
+    copy.follower.is_resumed = is_resumed
+    assert copy.follower.take(data(b"".join(given[first:]), committed=8)) is None
+    copy.rig.settle()
+    assert copy.follower.log.end_offset == end
+    assert copy.follower.take(data(b"".join(given[2:]) if end == 0 else b"", committed=8)) is None
+    assert copy.follower.log.end_offset == 8
 
 
 def test_a_log_begins_anew_within_a_batch() -> None:
