@@ -137,7 +137,8 @@ def restore(
     """Create TOPIC in a running cluster from the bucket alone.
 
     The topic gets the partitions, configs and offsets that the bucket has. Nothing is copied, so the cluster's brokers
-    must use this bucket. Records that were never uploaded and the offsets of consumer groups are not restored.
+    must use this bucket. Records that were never uploaded and the offsets of consumer groups are not restored. For a
+    tenant's topic, create the tenant first, and restore TENANT.TOPIC with an operator's login.
 
     A new cluster only reads the bucket until it takes the prefix over; this command prints how. After that, retention
     and the deletion of the topic delete its objects. If the command is interrupted, repeat it.

@@ -12,6 +12,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.metadata import cluster_state
 from moldau.client.admin.offsets import partition_offsets
 from moldau.client.admin.propagation import read_until
+from moldau.client.admin.tenancy import own_tenant, visible_tenants
 from moldau.client.config import Connection
 from moldau.client.diagnostics.remote_health import remote_problems
 from moldau.client.errors import NotFound, Unreachable, raise_for_error
@@ -40,6 +41,7 @@ def restore_topic(
     output: str,
 ) -> Exit:
     """All manifests of `topic` must be intact. -1 replicas means the broker's default."""
+    _check_tenants(connection, topic)
     cluster, owner = Admin(connection), catalog.owner()
     takeover = "" if owner is None or owner.cluster_id == cluster.description().id else owner.takeover
     if _is_restored(cluster, topic):
@@ -69,6 +71,26 @@ def restore_topic(
     is_complete = _print_offsets(connection, topic, offsets, output)
     _print_limits(takeover)
     return Exit.OK if _is_readable(connection, topic) and is_complete else Exit.CHECK_FAILED
+
+
+def _check_tenants(connection: Connection, topic: StoredTopic) -> None:
+    """Raises CliError if the topic would get another name, or lack its tenant, which cannot be created afterwards."""
+    with BrokerPool(connection) as brokers:
+        own, tenants = own_tenant(brokers), visible_tenants(brokers)
+    hint = "use an operator's login with --command-config FILE. Nothing was changed"
+    if own:
+        raise CliError(f"a user of tenant {own} cannot restore a topic", hint=hint, code=Exit.DENIED)
+    owner = max(manifest.tenant for manifest in topic.manifests.values())  # some may name none
+    if not owner or owner in (tenants or ()):
+        return
+    belongs = printable(f"topic {topic.name} belongs to tenant {owner}")
+    if tenants is None:
+        raise CliError(f"{belongs}, and this user may not check that it exists", hint=hint, code=Exit.DENIED)
+    raise CliError(
+        f"{belongs}, which this cluster does not have",
+        hint=printable(f"run `moldau tenant create {owner}`, and repeat this command. Nothing was changed"),
+        code=Exit.NOT_FOUND,
+    )
 
 
 def _is_restored(cluster: Admin, topic: StoredTopic) -> bool:

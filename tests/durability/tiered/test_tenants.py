@@ -108,3 +108,15 @@ def test_deleting_a_tenant_removes_its_objects_unless_its_data_is_kept(tenants, 
         assert tenants.log.read() == list(range(200))
     else:
         wait_until("nothing is left", lambda: not objects(folder), PATIENCE_S)
+
+
+def test_a_restore_needs_the_tenant_and_an_operator(tenants, tmp_path, folder):
+    tenants.site.server.stop()
+    restore = f"remote restore red.logs --wait 30 -X moldau.remote.storage.url=file://{folder}"
+    with tenant_process(tmp_path / "new", tiered_settings(folder), []) as tenants.site:
+        assert "`moldau tenant create red`" in tenants.moldau(restore, expected=Exit.NOT_FOUND)
+        tenants.site.add_tenant("red")
+        assert "an operator's login" in tenants.moldau(restore, "red/admin", Exit.DENIED)
+        assert "logs" not in tenants.moldau("topic list")
+        tenants.moldau(restore)
+        assert tenants.read("logs", "red/admin") == list(range(200))
