@@ -117,6 +117,14 @@ def test_an_outage_is_reported_once_and_fails_no_probe(broker, topic, folder, mo
     assert metric(f"{TOPIC}remotecopylagsegments") == 0
 
 
+def test_a_start_during_an_outage_reports_the_lag_but_no_remote_size(broker, topic, folder, metric, port):
+    with outage(folder):
+        broker.restart()
+        topic.write(range(200, 400))
+        assert metric(f"{TOPIC}remotecopylagsegments", topic="logs") >= 3
+        assert f"\n{TOPIC}remotelogsizebytes" not in ask("127.0.0.1", port, "/metrics").body
+
+
 @pytest.mark.parametrize("victim", ["0000.log", "manifest.json"])
 def test_unreadable_records_are_reported(broker, topic, folder, moldau, metric, victim):
     broker.stop()

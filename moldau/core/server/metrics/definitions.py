@@ -344,7 +344,8 @@ CLEAN_FAILURES = counter("moldau_compaction_failures_total", "Rounds of compacti
 
 REMOTE_BYTES = gauge(
     "kafka_server_brokertopicmetrics_remotelogsizebytes",
-    "Bytes in remote storage of the partitions led by this broker, including segments that are also local.",
+    "Bytes in remote storage of the partitions led by this broker, including segments that are also local. "
+    "Absent while a manifest is not loaded.",
     _T,
 )
 REMOTE_LAG_BYTES = gauge(

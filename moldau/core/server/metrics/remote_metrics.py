@@ -26,12 +26,13 @@ BY_BROKER = (
 
 
 def pieces(manager: RemoteStatus | None, hidden: Collection[str]) -> Iterator[str]:
-    """`hidden` topics count only in the totals."""
+    """`hidden` topics count only in the totals. An unknown size has no sample, nor has its total."""
     if manager is None:
         yield "".join(metric.head() for metric in BY_TOPIC + BY_BROKER)
         return
     by_topic: dict[Metric, Counter[str]] = {metric: Counter() for metric in BY_TOPIC}
     blocked = unreadable = 0
+    unsized: set[str] = set()  # topics with a manifest that is not loaded
     for tasks in batched(list(manager.tasks.values()), PER_PIECE):
         for task in (task for task in tasks if task.is_current):
             log = task.replica.log
@@ -39,15 +40,19 @@ def pieces(manager: RemoteStatus | None, hidden: Collection[str]) -> Iterator[st
             unreadable += bool(read_problem(log))
             if isinstance(task.replica, Partition):  # so that a sum over the brokers counts each object once
                 waiting = waiting_for_upload(log)
+                if task.remote.manifest is None:
+                    unsized.add(log.topic)
                 by_topic[names.REMOTE_BYTES][log.topic] += task.remote.size
                 by_topic[names.REMOTE_LAG_BYTES][log.topic] += sum(waiting)
                 by_topic[names.REMOTE_LAG_SEGMENTS][log.topic] += len(waiting)
         yield ""
     for metric, values in by_topic.items():
+        unknown = unsized if metric is names.REMOTE_BYTES else ()
         yield metric.head()
-        for some in batched(values.items(), PER_PIECE):
+        for some in batched((entry for entry in values.items() if entry[0] not in unknown), PER_PIECE):
             yield "".join(metric.line(value, topic) for topic, value in some if topic not in hidden)
-        yield f"{metric.name} {values.total()}\n"
+        if not unknown:
+            yield f"{metric.name} {values.total()}\n"
     yield names.REMOTE_UPLOADED.alone(manager.context.uploaded_bytes)
     yield names.REMOTE_DOWNLOADED.alone(manager.cache.downloaded_bytes)
     yield names.REMOTE_FAILURES.alone(manager.context.failures)
