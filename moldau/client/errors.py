@@ -23,6 +23,12 @@ DENIED_RESOURCES: dict[int, str] = {
     ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED: "transactional id",
     ErrorCode.DELEGATION_TOKEN_AUTHORIZATION_FAILED: "delegation token",
 }
+DAMAGED_RECORDS = "its segment or remote object is damaged or missing; the leader's log has the details"
+STORAGE_UNAVAILABLE = "its leader's disk or remote storage is unavailable"
+_READ_FAILURES: dict[int, str] = {
+    ErrorCode.CORRUPT_MESSAGE: DAMAGED_RECORDS,
+    ErrorCode.KAFKA_STORAGE_ERROR: STORAGE_UNAVAILABLE,
+}
 
 
 class LocalCode(IntEnum):
@@ -72,6 +78,18 @@ class AdvertisedUntrusted(AdvertisedUnreachable):
 
 class OffsetsUnknown(Unreachable):
     """Some partitions have no leader, or their leader has not reported their offsets."""
+
+
+class TimeSearchFailed(OffsetsUnknown):
+    """A search by timestamp has no result. It may need records that are only in remote storage."""
+
+    def __init__(self, partitions: Iterable[tuple[str, int]]) -> None:
+        names = some_of([f"{topic}-{partition}" for topic, partition in partitions])
+        super().__init__(f"the search by time failed: a leader waits for remote storage, or does not respond: {names}")
+
+
+class ReadStalled(Unreachable):
+    """A partition has more records, but they do not arrive."""
 
 
 class NotFound(MoldauError):
@@ -130,6 +148,17 @@ def raise_for_error(code: int, message: str | None = None, *, resource: str = ""
     if code:
         error = ErrorCode(code)
         raise KafkaError(error, f"{resource}: {message or error.name}" if resource else message)
+
+
+def read_failure(code: int) -> str:
+    """The cause of an error in a Fetch or ListOffsets response; empty if its code is not about storage."""
+    return _READ_FAILURES.get(code, "")
+
+
+def require_time_offsets(partitions: Iterable[tuple[str, int]], known: Container[tuple[str, int]]) -> None:
+    """As `require_offsets`, for the result of a search by timestamp. Raises TimeSearchFailed."""
+    if unknown := [key for key in partitions if key not in known]:
+        raise TimeSearchFailed(unknown)
 
 
 def require_offsets(partitions: Iterable[tuple[str, int]], *known: Container[tuple[str, int]]) -> None:

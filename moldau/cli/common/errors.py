@@ -20,7 +20,9 @@ from moldau.client.errors import (
     NotFound,
     NotListening,
     OffsetsUnknown,
+    ReadStalled,
     ServerUnresponsive,
+    TimeSearchFailed,
     TlsFailed,
     Unreachable,
     kafka_error,
@@ -71,6 +73,8 @@ _HINT_TLS_OR_LOGIN = (
     "the port is open; if the listener requires TLS or SASL, pass client settings with --command-config FILE"
 )
 _HINT_LONGER_TIMEOUT = "--timeout SECONDS waits longer; `moldau doctor -b HOST:PORT` diagnoses the cluster"
+_HINT_HEALTH = "`moldau cluster health` shows brokers that are down, and problems of disks and remote storage"
+_HINT_STALLED = f"{_HINT_HEALTH}; --timeout SECONDS waits for a slow store"
 _HINT_ADVERTISED = (
     "start that broker if it is down, or set its advertised.listeners to an address that its clients can reach. "
     "`moldau doctor -b HOST:PORT` checks all brokers"
@@ -109,6 +113,8 @@ _BY_CLASS: dict[type[Exception], tuple[Exit, str | None]] = {
     NoQuorum: (Exit.TIMEOUT, _HINT_QUORUM),
     InvalidAddress: (Exit.USAGE, "a port alone means localhost:PORT"),
     ServerUnresponsive: (Exit.TIMEOUT, _HINT_TLS_OR_LOGIN),
+    ReadStalled: (Exit.TIMEOUT, _HINT_STALLED),
+    TimeSearchFailed: (Exit.TIMEOUT, _HINT_STALLED),
     OffsetsUnknown: (Exit.TIMEOUT, _HINT_PARTITIONS),
     Unreachable: (Exit.TIMEOUT, _HINT_START_BROKER),
     NotFound: (Exit.NOT_FOUND, _HINT_LIST),
@@ -130,6 +136,8 @@ _BY_CODE: dict[int, tuple[Exit, str | None]] = {
     **dict.fromkeys(_NOT_REACHED, (Exit.TIMEOUT, _HINT_TLS_OR_LOGIN)),
     **dict.fromkeys(_TIMED_OUT, (Exit.TIMEOUT, _HINT_LONGER_TIMEOUT)),
     ErrorCode.SASL_AUTHENTICATION_FAILED: (Exit.DENIED, _HINT_CREDENTIALS),
+    ErrorCode.CORRUPT_MESSAGE: (Exit.ERROR, _HINT_HEALTH),
+    ErrorCode.KAFKA_STORAGE_ERROR: (Exit.ERROR, _HINT_HEALTH),
     ErrorCode.MESSAGE_TOO_LARGE: (Exit.ERROR, _HINT_RECORD_SIZE),
     ErrorCode.INVALID_TOPIC_EXCEPTION: (Exit.ERROR, _HINT_TOPIC_NAME),
     ErrorCode.NON_EMPTY_GROUP: (Exit.ERROR, _HINT_STOP_MEMBERS),

@@ -10,11 +10,12 @@ import threading
 import time
 from collections.abc import Sequence
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Message, TopicPartition
 
 from moldau.cli.quickstart.line_counts import LineCounts, LineRecord
 from moldau.client.config import Connection
 from moldau.client.consumer.headers import headers_of
+from moldau.client.diagnostics.read_errors import consumer_error
 from moldau.connect.files.positions import HEADER
 
 GROUP = "quickstart"
@@ -97,7 +98,7 @@ class LineCounter:
                 elif error.code() == KafkaError._PARTITION_EOF:
                     self.counts.skip_to(partition, offset)
                 else:
-                    raise KafkaException(error)
+                    raise consumer_error(message)
 
 
 def _line_record(message: Message) -> LineRecord:

@@ -11,9 +11,10 @@ from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
+from confluent_kafka import Consumer, KafkaError, TopicPartition
 
 from moldau.cli.common.consumer_errors import affects_groupless_consumer, stalled_read
+from moldau.client.diagnostics.read_errors import consumer_error
 
 Key = tuple[str, int]
 
@@ -99,7 +100,7 @@ def _read_ranges(consumer: Consumer, searches: Mapping[Key, _TailSearch], timeou
             error = message.error()
             if error is not None and error.code() != KafkaError._PARTITION_EOF:
                 if affects_groupless_consumer(error):
-                    raise KafkaException(error)
+                    raise consumer_error(message)
                 continue
             if key in unread and (error is not None or not searches[key].take(message.offset() or 0)):
                 unread.discard(key)

@@ -27,7 +27,8 @@ from moldau.client.consumer.group_consumer import rebalances_incrementally
 from moldau.client.consumer.start_offset import StartKind, StartOffset, parse_start
 from moldau.client.consumer.topic_ids import TopicIdWatch
 from moldau.client.diagnostics.connectivity import FailureWatch
-from moldau.client.errors import COORDINATOR_NOT_READY, UNKNOWN_TOPIC, LogDirUnwritable, NotFound
+from moldau.client.diagnostics.read_errors import consumer_error, read_error
+from moldau.client.errors import COORDINATOR_NOT_READY, UNKNOWN_TOPIC, LogDirUnwritable, NotFound, TimeSearchFailed
 from moldau.client.groups.group_admin import find_share_group
 from moldau.client.net.authentication import can_log_in
 from moldau.client.net.broker_pool import BrokerPool
@@ -294,7 +295,15 @@ class CliConsumer:
         if self._start.kind is not StartKind.TIME:
             return {key: self._start.offset(*bound) for key, bound in bounds.items()}
         asked = [TopicPartition(topic, partition, self._start.number) for topic, partition in bounds]
-        found = self._consumer.offsets_for_times(asked, timeout=self._connection.timeout_s)
+        try:
+            found = self._consumer.offsets_for_times(asked, timeout=self._connection.timeout_s)
+        except KafkaException as error:
+            if error.args[0].code() in (KafkaError._TIMED_OUT, KafkaError.REQUEST_TIMED_OUT):
+                raise TimeSearchFailed(bounds) from None
+            raise read_error(error.args[0], f"searching {', '.join(self._topics)} by time") from None
+        for at in found:
+            if at.error is not None:
+                raise read_error(at.error, f"{at.topic}-{at.partition}")
         # The broker returns -1 if no record is at or after that time.
         ats = {(at.topic, at.partition): at.offset for at in found}
         return {key: ats[key] if ats[key] >= 0 else bounds[key][1] for key in bounds}
@@ -345,7 +354,7 @@ class CliConsumer:
             self._warnings(error)
             return
         if error.code() != KafkaError._PARTITION_EOF:
-            raise KafkaException(error)
+            raise consumer_error(event)
         # Ignore the EOF of a finished partition: it lies after newer records that were not printed.
         if not self._stop or (self._open is not None and key in self._open):
             self._ended[key] = event.offset() or 0

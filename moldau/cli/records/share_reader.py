@@ -25,6 +25,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.topic_ids import TopicIdWatch
 from moldau.client.diagnostics.connectivity import FailureWatch
+from moldau.client.diagnostics.read_errors import consumer_error
 from moldau.client.errors import COORDINATOR_NOT_READY, LogDirUnwritable, NotFound, error_text, kafka_error
 from moldau.client.groups.group_configs import OFFSET_RESET
 from moldau.client.groups.share_offsets import require_share_groups
@@ -103,7 +104,7 @@ class CliShareConsumer:
                 printed += len(batch)
             for record in polled:
                 if record.error() is not None:
-                    raise KafkaException(record.error())
+                    raise consumer_error(record)
         if printed > self._count:
             message(f"note: {printed} records were printed and accepted, because the broker delivers whole batches")
 

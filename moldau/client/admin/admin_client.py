@@ -41,7 +41,15 @@ from moldau.client.admin.topic_bounds import within_bound
 from moldau.client.config import Connection
 from moldau.client.diagnostics.authorization_errors import CLUSTER, GROUP, TOPIC, explain_authorization
 from moldau.client.diagnostics.connectivity import FailureWatch
-from moldau.client.errors import COORDINATOR_NOT_READY, UNKNOWN_TOPIC, NotFound, OffsetsUnknown, require_offsets
+from moldau.client.diagnostics.read_errors import read_error
+from moldau.client.errors import (
+    COORDINATOR_NOT_READY,
+    UNKNOWN_TOPIC,
+    NotFound,
+    OffsetsUnknown,
+    require_offsets,
+    require_time_offsets,
+)
 from moldau.client.groups import group_admin
 from moldau.client.groups.committed_offsets import fetch_committed
 from moldau.client.groups.group_configs import describe_group_configs
@@ -370,7 +378,7 @@ class Admin:
         Raises OffsetsUnknown.
         """
         offsets = self._list_offsets({key: OffsetSpec.for_timestamp(ms) for key, ms in times.items()})
-        require_offsets(times, offsets)
+        require_time_offsets(times, offsets)
         return offsets
 
     def commit(
@@ -412,7 +420,7 @@ class Admin:
                 offset = self._result(future).offset
             except KafkaException as error:
                 if error.args[0].code() not in _NO_LEADER:
-                    raise
+                    raise read_error(error.args[0], f"{key.topic}-{key.partition}") from None
             else:
                 if offset != OFFSET_INVALID:  # librdkafka's result, without an error, if the request to a leader fails
                     offsets[key.topic, key.partition] = offset

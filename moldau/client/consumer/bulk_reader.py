@@ -15,7 +15,14 @@ from typing import NamedTuple
 
 from moldau.client.config import Connection
 from moldau.client.consumer.read_committed import committed_batches
-from moldau.client.errors import Unreachable, raise_for_error
+from moldau.client.errors import (
+    DAMAGED_RECORDS,
+    STORAGE_UNAVAILABLE,
+    ReadStalled,
+    Unreachable,
+    raise_for_error,
+    read_failure,
+)
 from moldau.client.model import EARLIEST, LATEST, Address, PartitionKey
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.client_protocol import PendingResponse
@@ -218,10 +225,11 @@ class BulkReader:
                 request.timeout_ms = int(min(_SEARCH_SHARE * self._timeout_s * 1000, INT_MAX))
             for response in self._leaders.link(address).ask(request, ListOffsetsResponse).topics:
                 for each in response.partitions:
+                    name = f"{response.name}-{each.partition_index}"
                     if timestamp >= 0 and each.error_code in _SEARCH_FAILED:
-                        code, name = ErrorCode(each.error_code), f"{response.name}-{each.partition_index}"
+                        code = ErrorCode(each.error_code)
                         raise KafkaError(code, f"{name} cannot be searched by time ({code.name}): {_REMOTE_HINT}")
-                    raise_for_error(each.error_code, resource=f"{response.name}-{each.partition_index}")
+                    raise_for_error(each.error_code, read_failure(each.error_code), resource=name)
                     found[response.name, each.partition_index] = each.offset
         return found
 
@@ -261,7 +269,7 @@ class BulkReader:
         while self.forget_finished(ends):
             if time.monotonic() > deadline:
                 guess = _TRANSACTION_OPEN if with_open else "its leader is slow"
-                raise Unreachable(f"{topic} cannot be read to its end: {self.problem or guess}")
+                raise ReadStalled(f"{topic} cannot be read to its end: {self.problem or guess}")
             for part in self.read(1.0):
                 for record in part.records():
                     yield part.partition, record
@@ -378,14 +386,13 @@ class BulkReader:
         if data.error_code in _LEADER_CHANGED:
             self.problem = f"{key[0]}-{key[1]}: {ErrorCode(data.error_code).name}"
             if data.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
-                self.problem += "; its leader's disk or remote storage is unavailable"
+                self.problem += f"; {STORAGE_UNAVAILABLE}"
             self._retry_later()
             return None
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
             raise OffsetOutOfRange(key, position)
         if data.error_code == ErrorCode.CORRUPT_MESSAGE:
-            reason = "its segment or remote object is damaged or missing; the leader's log has the details"
-            raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"{key[0]}-{key[1]}, offset {position}: {reason}")
+            raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"{key[0]}-{key[1]}, offset {position}: {DAMAGED_RECORDS}")
         raise_for_error(data.error_code, resource=f"{key[0]}-{key[1]}")
         end = self._ends[key] = data.last_stable_offset if self._isolation else data.high_watermark
         if not data.records and position >= data.high_watermark:

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from moldau.client.config import Connection, split_address
 from moldau.client.consumer.read_committed import committed_batches
-from moldau.client.errors import NotFound, Unreachable
+from moldau.client.errors import NotFound, Unreachable, raise_for_error, read_failure
 from moldau.client.events.produce_errors import produce_error
 from moldau.client.model import EARLIEST, LATEST, Address
 from moldau.client.net.async_broker_connection import AsyncBrokerConnection
@@ -330,7 +330,7 @@ class AsyncTopic:
         code = answer.error_code or answer.responses[0].partitions[0].error_code
         if code:
             self._failed(partition, code)
-            raise KafkaError(ErrorCode(code), f"{self.name}-{partition}, offset {offset}")
+            raise_for_error(code, read_failure(code), resource=f"{self.name}-{partition}, offset {offset}")
         data = answer.responses[0].partitions[0]
         batches = [batch for batch in read_batches(data.records or b"", cut_tail=True) if batch.next_offset > offset]
         next_offset = batches[-1].next_offset if batches else offset
@@ -396,7 +396,7 @@ class AsyncTopic:
         part = answer.topics[0].partitions[0]
         if part.error_code:
             self._failed(partition, part.error_code)
-            raise KafkaError(ErrorCode(part.error_code), f"{self.name}-{partition}")
+            raise_for_error(part.error_code, read_failure(part.error_code), resource=f"{self.name}-{partition}")
         await self.open()  # ListOffsets has no topic id: check that the name still means this topic
         return part.offset
 

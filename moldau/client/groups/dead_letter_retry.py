@@ -17,6 +17,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.consumer.headers import headers_of
+from moldau.client.diagnostics.read_errors import consumer_error
 from moldau.client.errors import NotFound, error_text
 from moldau.client.groups.original_records import ABORTED, RECORD_BYTES_MAX, OriginalRecords, Unrecoverable
 from moldau.client.groups.retry_progress import RetryProgress, end_of_epoch
@@ -264,7 +265,7 @@ class DeadLetterRetry(ExitStack):
             if (error := record.error()) is not None:
                 if error.code() == KafkaError._PARTITION_EOF:
                     return
-                raise KafkaException(error)
+                raise consumer_error(record)
             offset = record.offset() or 0
             if start <= offset < end:
                 yield record

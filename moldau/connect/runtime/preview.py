@@ -16,10 +16,11 @@ from dataclasses import replace
 from itertools import islice
 from typing import NamedTuple
 
-from confluent_kafka import OFFSET_BEGINNING, KafkaError, KafkaException, Message, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, KafkaError, Message, TopicPartition
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
+from moldau.client.diagnostics.read_errors import consumer_error
 from moldau.connect.connector import SourceConnector, stop_unstarted
 from moldau.connect.records import Positions
 from moldau.connect.runtime.config import MAX_POLL_RECORDS, ConnectorConfig, SinkSettings, SourceSettings
@@ -157,6 +158,6 @@ def _messages(config: ConnectorConfig, connection: Connection, timeout_s: float)
             elif error.code() == KafkaError._PARTITION_EOF:
                 unread.discard((message.topic(), message.partition()))
             else:
-                raise KafkaException(error)
+                raise consumer_error(message)
     if unread:
         logger.warning("%s: %s-%d was not read to its end in %g s: raise --wait", config.name, *min(unread), timeout_s)

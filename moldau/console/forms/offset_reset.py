@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 
 from moldau.client.admin.metadata import cluster_state
 from moldau.client.admin.offsets import partition_offsets
-from moldau.client.errors import NotFound, require_offsets
+from moldau.client.errors import NotFound, require_offsets, require_time_offsets
 from moldau.client.groups.group_admin import commit, find_share_group, one_group
 from moldau.client.groups.offset_reset import (
     OffsetBounds,
@@ -136,7 +136,7 @@ def plan_reset(
     at_time = {}
     if target.kind is ResetStrategy.TIME:
         at_time = partition_offsets(brokers, state.leaders, keys, target.number)
-        require_offsets(keys, at_time)
+        require_time_offsets(keys, at_time)
     bounds = {key: OffsetBounds(starts[key], ends[key], at_time.get(key, -1)) for key in keys}
     with input_errors():
         return plan(target, committed, bounds)

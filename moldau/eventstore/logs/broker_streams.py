@@ -36,7 +36,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from moldau.client.config import Connection
-from moldau.client.errors import Unreachable
+from moldau.client.errors import ReadStalled, Unreachable
 from moldau.client.events.async_topic import AsyncTopic, FetchedStreams, LeaderAndEpoch
 from moldau.client.events.event_batches import read_events
 from moldau.core.base.errors import ErrorCode, KafkaError
@@ -57,7 +57,7 @@ POLL_S = 0.02
 _REMOTE = (ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE, ErrorCode.KAFKA_STORAGE_ERROR)  # a download runs, or has failed
 
 
-class StreamBlocked(StoreError, Unreachable):
+class StreamBlocked(StoreError, ReadStalled):
     """A stream stayed unreadable until the timeout. Like any outage, it passes: the read may be repeated."""
 
 

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 
 from sqlalchemy import Connection
 
-from moldau.client.errors import Unreachable
+from moldau.client.errors import ReadStalled
 from moldau.client.pipeline.model import RecordPosition
 from moldau.core.base.backoff import Backoff
 from moldau.core.base.errors import MoldauError
@@ -243,7 +243,7 @@ class ProjectionRunner:
                         position = self.view.lineage.sources[topic_id].position
                         chunks += await self._inputs[topic_id].chunks(position, live[topic_id])
             except TimeoutError:
-                raise Unreachable("the events up to the live version's position could not be read") from None
+                raise ReadStalled("the events up to the live version's position could not be read") from None
             return chunks
 
         chunks = self.bridge.wait(read)

@@ -25,7 +25,7 @@ import asyncio
 import time
 from typing import Protocol
 
-from moldau.client.errors import Unreachable
+from moldau.client.errors import ReadStalled
 from moldau.eventstore.errors import EventsLost
 from moldau.eventstore.logs.deletions import had_record
 from moldau.eventstore.logs.log import Deletions, EventPage, StoredEvent
@@ -94,7 +94,7 @@ async def fetch_past(log: Pages, partition: int, offset: int) -> EventPage:
     deadline_s, pause_s = time.monotonic() + OPEN_TRANSACTION_WAIT_S, 0.001
     while (page := await log.fetch(partition, offset)).next_offset <= offset:
         if time.monotonic() > deadline_s:
-            raise Unreachable(
+            raise ReadStalled(
                 f"partition {partition} has been blocked at offset {offset} for {OPEN_TRANSACTION_WAIT_S:g} s by an "
                 "open transaction: end or abort it"
             )

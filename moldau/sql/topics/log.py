@@ -15,7 +15,7 @@ import numpy as np
 from moldau.client.admin.configs import TOPIC_RESOURCE, describe_configs
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition, OffsetOutOfRange
-from moldau.client.errors import UNKNOWN_TOPIC, OffsetsUnknown, Unreachable
+from moldau.client.errors import UNKNOWN_TOPIC, OffsetsUnknown, ReadStalled, Unreachable
 from moldau.client.model import EARLIEST, LATEST
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError
@@ -238,7 +238,7 @@ class TopicLog:
             if parts:
                 self._require_same_topic(reader)
                 return parts
-        raise Unreachable(f"topic {self.name} cannot be read to its end: {reader.problem or 'no leader responds'}")
+        raise ReadStalled(f"topic {self.name} cannot be read to its end: {reader.problem or 'no leader responds'}")
 
     def _require_same_topic(self, reader: BulkReader) -> None:
         current = reader.topic_id(self.name)

@@ -9,6 +9,7 @@ import msgspec
 import pytest
 from sqlalchemy import Column, Integer, MetaData, NullPool, String, Table, create_engine, select
 
+from moldau.cli.common.errors import Exit
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
 from moldau.client.reassignment.reassignments import list_reassignments, reassign
@@ -19,6 +20,7 @@ from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.cli.commands import Commands
 from tests.support.clients.group_members import wait_until
+from tests.support.console.asgi_client import Web
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.tiered_topic import (
     LATEST_TIERED,
@@ -191,6 +193,22 @@ def test_a_damaged_chunk_fails_the_load_and_not_the_local_log(broker, model, fol
         with pytest.raises(StoreError, match="damaged or missing"):
             store.load(NUMBERS, "a")
         store.append("a", [Noted(90)], expected=30)
+
+
+def test_commands_and_the_console_name_remote_storage_as_the_cause(broker, model, folder, capsys):
+    moldau = Commands(broker.bootstrap, capsys)
+    model.archive(60)
+    broker.stop()
+    min((path for path in objects(folder) if path.suffix == ".log"), key=lambda path: path.name).unlink()
+    broker.start()
+    assert "damaged or missing" in moldau("eventstore read events --timeout 2", Exit.ERROR)
+    with Web({"here": broker.bootstrap}) as web:
+        assert "the search by time failed" in web.get("/topics/events/correlation?id=a&at=1").text
+    broker.stop()
+    folder.rename(folder.with_name("away"))
+    folder.write_text("not a folder")
+    broker.start()
+    assert "`moldau cluster health`" in moldau("eventstore read events a --timeout 2", Exit.TIMEOUT)
 
 
 def test_during_an_outage_only_what_needs_the_store_fails(broker, model, folder):

@@ -1,6 +1,7 @@
 """Moldau's own readers with a slow store, a missing object and an outage: a whole result, or an error."""
 
 import json
+import re
 from contextlib import contextmanager
 from dataclasses import dataclass
 
@@ -30,6 +31,7 @@ COUNT = 50
 KEY = ("logs", 0)
 FETCH_RATE = "remote.log.manager.fetch.max.bytes.per.second"
 SUM = 'sql "SELECT count(*), sum(number) FROM logs" --output csv'
+TIME_SEARCHES = (f"consume logs --offset @{FIRST_MS} -n 1", f"topic trim logs --before @{FIRST_MS} --dry-run")
 
 
 @dataclass
@@ -59,8 +61,8 @@ class Archive:
         self.broker.configs[FETCH_RATE] = "2000"
         self.broker.restart()
 
-    def lose_an_object(self):
-        sorted(path for path in objects(self._folder) if path.suffix == ".log")[2].unlink()
+    def lose_an_object(self, index=2):
+        sorted(path for path in objects(self._folder) if path.suffix == ".log")[index].unlink()
 
     @contextmanager
     def outage(self):
@@ -106,9 +108,25 @@ def test_a_stream_program_and_its_rebuild_wait_for_a_slow_store(archive):
 def test_a_missing_object_stops_its_readers(archive):
     archive.lose_an_object()
     assert "damaged or missing" in archive.moldau(SUM, Exit.ERROR)
-    archive.moldau("consume logs --offset start --exit", Exit.ERROR)
+    for command in ("consume logs --offset start --exit", f"topic trim logs --before -{COUNT - 1} --dry-run"):
+        assert re.search(r"logs-0, offset \d+: .* damaged or missing", archive.moldau(command, Exit.ERROR))
     with pytest.raises(Exception, match="damaged or missing"):
         archive.run_counter(0)
+
+
+def test_a_search_by_time_names_a_missing_object(archive):
+    archive.lose_an_object(0)
+    for command in TIME_SEARCHES:
+        assert re.search("logs.* damaged or missing", archive.moldau(command, Exit.ERROR))
+
+
+def test_hints_during_an_outage_do_not_blame_the_broker(archive):
+    with archive.outage():
+        archive.broker.restart()
+        for command in (SUM, *TIME_SEARCHES):
+            printed = archive.moldau(f"{command} --timeout 2", Exit.TIMEOUT)
+            assert "remote storage" in printed.partition("hint:")[0]
+            assert "`moldau cluster health`" in printed
 
 
 def test_commands_fail_during_an_outage(archive):

@@ -21,6 +21,7 @@ from confluent_kafka import TopicPartition as KafkaPartition
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics.authorization_errors import GROUP, authorization_error
+from moldau.client.diagnostics.read_errors import consumer_error
 from moldau.client.errors import NotFound, Unreachable
 from moldau.client.net.tls_renewal import TlsErrorLog, TlsWatch
 from moldau.connect.batching import BatchingSink, TargetUnavailable
@@ -429,7 +430,7 @@ class SinkTask:
             # librdkafka reports each missing topic or pattern once. The name may be mistyped.
             logger.warning("%s: topic %s does not exist yet; waiting for it", self._config.name, message.topic())
         else:
-            raise authorization_error(error, "read", GROUP, group_of(self._config.name)) or KafkaException(error)
+            raise authorization_error(error, "read", GROUP, group_of(self._config.name)) or consumer_error(message)
         return False
 
     def _put(self, messages: Sequence[Message]) -> None:

@@ -15,6 +15,7 @@ from __future__ import annotations
 from starlette.responses import Response
 
 from moldau.client.admin.offsets import topic_offsets
+from moldau.client.errors import require_time_offsets
 from moldau.client.model import TopicDescription
 from moldau.console.errors import PageError
 from moldau.console.events import timelines
@@ -99,7 +100,9 @@ def show_correlation(context: PageContext) -> Response:
     offsets = {}
     if at is not None:
         with context.login.brokers() as brokers:
-            offsets = {key[1]: offset for key, offset in topic_offsets(brokers, [topic], at).items() if offset >= 0}
+            at_time = topic_offsets(brokers, [topic], at)
+        require_time_offsets(topic.keys, at_time)
+        offsets = {key[1]: offset for key, offset in at_time.items() if offset >= 0}
 
     def is_wanted(event: StoredEvent) -> bool:
         return not event.stream.startswith(RECEIPT_PREFIX) and display.correlation_of(event) == wanted

@@ -14,7 +14,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.diagnostics.permission_check import TOPIC, RequiredAcl, is_authorization_error, require_permissions
-from moldau.client.errors import Unreachable
+from moldau.client.errors import ReadStalled
 from moldau.client.model import EARLIEST, LATEST
 from moldau.client.producer.batch_limit import batch_settings
 from moldau.streams.columnar.records import columns
@@ -116,7 +116,7 @@ class ClusterStorage:
             while reader.forget_finished(ends):
                 self.check_stop()
                 if time.monotonic() - read_s > _STALLED_S:
-                    raise Unreachable(f"the rebuild cannot read: {reader.problem or 'a transaction is open'}")
+                    raise ReadStalled(f"the rebuild cannot read: {reader.problem or 'a transaction is open'}")
                 for part in (piece for each in reader.read(_READ_S) for piece in pieces(each, _CHUNK_RECORDS)):
                     if part.position >= (end := ends[part[:2]]):
                         continue
