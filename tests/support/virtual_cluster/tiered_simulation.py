@@ -65,6 +65,7 @@ log = logging.getLogger("simulation")
 C = TypeVar("C", bound=Client)
 
 CLOCK_ERROR_MS = 300
+RECORDS_MAX = 2000  # then the clients stop: a long manifest only makes a schedule slow
 AWAY_MS = (0, 300, 1500, 4000)  # how long a node or the store is unavailable
 
 TIERED_SETTINGS = {
@@ -190,6 +191,7 @@ class TieredWorld(World):
             if committed > ledger.end_offset:
                 for batch in own.batches(max(ledger.end_offset, own.start_offset), committed):
                     ledger.note_committed(batch)
+                ledger.stopping |= ledger.end_offset > RECORDS_MAX
             if self._offsets.get(id) != (offsets := (own.earliest_offset, own.start_offset)):
                 self._offsets[id] = offsets
                 ledger.check_start(id, own.earliest_offset, node.clock.wall_ms() + CLOCK_ERROR_MS)
