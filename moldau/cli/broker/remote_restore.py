@@ -183,6 +183,11 @@ def _print_limits(takeover: str) -> None:
         "note: records that were never uploaded are not included, and new records reuse their offsets. The offsets of "
         "consumer groups are not included either: set them with `moldau group reset`"
     )
+    message(
+        "warning: the topic has a new id, so sinks read it from its start and may write every record again. Before "
+        "you start them: set the offsets of sinks (`moldau connector offsets`), rebuild projections, and delete the "
+        "state.dir of stream programs. Subscriptions handle all events again"
+    )
     message("note: a transaction at the end of a partition may be incomplete")
     if takeover:
         message(

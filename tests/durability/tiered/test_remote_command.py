@@ -109,7 +109,7 @@ def test_a_new_cluster_restores_a_topic_and_writes_only_after_a_takeover(tmp_pat
         moldau, topic = Commands(cluster.bootstrap, capsys), TieredTopic(cluster.bootstrap)
         rows = moldau.json(f"remote restore logs -r 3 {bucket}")
         assert [(row["start"], row["end"]) for row in rows] == [(50, 300), (0, 0)]
-        assert "warning" not in moldau.err
+        assert (moldau.err.count("warning"), "has a new id, so sinks" in moldau.err) == (1, True)
         takeover = moldau.err.rpartition("`moldau ")[2].partition("`")[0]
         assert "already created" in moldau(f"remote restore logs {bucket}")
         described = moldau.json("topic describe logs")
