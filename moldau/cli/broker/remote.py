@@ -37,9 +37,9 @@ def remote() -> None:
 def list_partitions(output: str, topic: str | None, **given: Any) -> int:
     """List the partitions in the bucket, or those of TOPIC.
 
-    KEYS are the names of the encryption keys that a partition needs. KEPT counts the segments that were abandoned after
-    a takeover or the loss of a manifest: they are not part of the log, and stay until the topic is deleted. Exits with
-    6 if a manifest is missing or damaged.
+    KEYS are the names of the encryption keys that a partition needs, and PLAIN counts its segments that are not
+    encrypted. KEPT counts the segments that were abandoned after a takeover or the loss of a manifest: they are not
+    part of the log, and stay until the topic is deleted. Exits with 6 if a manifest is missing or damaged.
 
     \b
     Example:
@@ -55,9 +55,10 @@ def list_partitions(output: str, topic: str | None, **given: Any) -> int:
             manifest = stored.manifests.get(partition)
             keys, kept = (None, None) if manifest is None else (key_names(manifest), len(manifest.kept))
             details = {"keys": keys, "kept": kept, "cluster_id": cluster_id, "problem": stored.problems.get(partition)}
-            rows.append(_row(stored, partition) | details)
+            plain = None if manifest is None else sum(not segment.key for segment in manifest.segments)
+            rows.append(_row(stored, partition) | details | {"plain": plain})
     message(printable(f"{catalog.config.url} belongs to cluster {cluster_id or '(unknown)'}"))
-    emit_rows(output, (*_COLUMNS, "keys", "kept"), rows)
+    emit_rows(output, (*_COLUMNS, "keys", "plain", "kept"), rows)
     return _report(problems)
 
 

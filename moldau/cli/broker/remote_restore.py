@@ -14,11 +14,12 @@ from moldau.client.admin.offsets import partition_offsets
 from moldau.client.admin.propagation import read_until
 from moldau.client.admin.tenancy import own_tenant, visible_tenants
 from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader, OffsetOutOfRange
 from moldau.client.diagnostics.remote_health import remote_problems
 from moldau.client.errors import NotFound, Unreachable, raise_for_error
-from moldau.client.model import EARLIEST, LATEST
+from moldau.client.model import EARLIEST, LATEST, PartitionKey
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.core.base.errors import some_of
+from moldau.core.base.errors import KafkaError, some_of
 from moldau.core.offline.remote.catalog import Catalog, StoredTopic
 from moldau.core.offline.remote.restore_plan import ID_CONFIG, expiring_offsets, restore_configs
 from moldau.core.protocol.messages.create_topics import (
@@ -69,8 +70,9 @@ def restore_topic(
             code=Exit.TIMEOUT,
         )
     is_complete = _print_offsets(connection, topic, offsets, output)
+    _check_readable(connection, topic)
     _print_limits(takeover)
-    return Exit.OK if _is_readable(connection, topic) and is_complete else Exit.CHECK_FAILED
+    return Exit.OK if is_complete else Exit.CHECK_FAILED
 
 
 def _check_tenants(connection: Connection, topic: StoredTopic) -> None:
@@ -131,9 +133,9 @@ def _expiry(topic: StoredTopic, configs: Mapping[str, str]) -> str:
     return f"retention.ms={age_ms} and retention.bytes={size} delete up to {count} records" if count else ""
 
 
-def _offsets(connection: Connection, topic: StoredTopic, timestamp: int, only: int | None = None) -> dict[int, int]:
+def _offsets(connection: Connection, topic: StoredTopic, timestamp: int) -> dict[int, int]:
     """By partition, without those that have no leader or respond with an error."""
-    keys = [(topic.name, partition) for partition in topic.manifests if only in (None, partition)]
+    keys = [(topic.name, partition) for partition in topic.manifests]
     with suppress(Unreachable), BrokerPool(connection) as brokers:
         offsets = partition_offsets(brokers, cluster_state(brokers).leaders, keys, timestamp)
         return {partition: offset for (_, partition), offset in offsets.items()}
@@ -162,14 +164,35 @@ def _print_offsets(connection: Connection, topic: StoredTopic, ends: Mapping[int
     return len(starts) == len(ends)
 
 
-def _is_readable(connection: Connection, topic: StoredTopic) -> bool:
-    """Look up the oldest record of one partition, for which its leader must download and decrypt an object."""
-    partition = next((index for index, manifest in topic.manifests.items() if manifest.segments), None)
-    if partition is None or read_until(lambda: _offsets(connection, topic, 0, partition), bool, connection.timeout_s):
-        return True
-    _print_problems(connection, topic)
-    message(f"error: the cluster cannot read {topic.name}-{partition}: check its keys, and run `moldau remote verify`")
-    return False
+def _check_readable(connection: Connection, topic: StoredTopic) -> None:
+    """Read from one segment for each key, which its leader must download and decrypt. Raises CliError."""
+    samples = {
+        segment.key.partition(":")[0]: (partition, max(segment.base_offset, manifest.start_offset))
+        for partition, manifest in topic.manifests.items()
+        for segment in manifest.segments
+    }
+    for key_name, (partition, offset) in samples.items():
+        if problem := _read_problem(connection, (topic.name, partition), offset):
+            _print_problems(connection, topic)
+            records = f"records that are encrypted with {key_name}" if key_name else "remote records"
+            raise CliError(
+                printable(f"the cluster cannot read {records}: {problem}"),
+                hint="give its nodes the original cluster's keys, run `moldau remote verify`, and repeat this command. "
+                "Do not take the prefix over before that: without a key, new segments are uploaded unencrypted",
+                code=Exit.CHECK_FAILED,
+            )
+
+
+def _read_problem(connection: Connection, partition: PartitionKey, offset: int) -> str:
+    """Empty if the offset can be read, or was deleted by retention."""
+    with BulkReader(connection, read_committed=False, partition_max_bytes=1) as reader:
+        reader.seek({partition: offset})
+        try:
+            return "" if reader.read(connection.timeout_s) else reader.problem or "its leader does not respond"
+        except OffsetOutOfRange:
+            return ""
+        except KafkaError as error:
+            return str(error)
 
 
 def _print_problems(connection: Connection, topic: StoredTopic) -> None:

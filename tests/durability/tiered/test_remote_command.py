@@ -182,3 +182,23 @@ def test_offline_tools_leave_the_files_of_tiered_storage_alone(tmp_path, origina
     for line in (f"log verify {data}", f"log repair {data} --yes", f"storage info --data-dir {data}"):
         assert "remote-log" not in "".join(offline(line))
     assert all((data / name).exists() for name in (*names, "logs-0/moldau-remote-start"))
+
+
+def test_a_topic_that_was_encrypted_later_shows_plain_segments_and_needs_its_key(tmp_path, capsys, offline):
+    settings = tiered_settings(tmp_path / "archive")
+    bucket = f"-X moldau.remote.storage.url={settings['moldau.remote.storage.url']}"
+    with MoldauBroker(tmp_path / "old", settings) as broker:
+        make_topic(broker.bootstrap, "logs", configs=TIERED)
+        topic = TieredTopic(broker.bootstrap)
+        topic.write(range(100))
+        topic.wait_remote(100)
+        broker.configs.update(KEYS)
+        broker.restart()
+        topic.write(range(100, 200))
+        topic.wait_remote(200)
+    (row,) = json.loads(offline(f"remote list {bucket} --output json").out)
+    assert 0 < row["plain"] < row["segments"]
+    with MoldauBroker(tmp_path / "new", settings) as broker:
+        printed = Commands(broker.bootstrap, capsys)(f"remote restore logs {bucket} --timeout 3", Exit.CHECK_FAILED)
+    assert "cannot read records that are encrypted with first" in printed
+    assert "takeover=" not in printed.partition("error:")[2]
