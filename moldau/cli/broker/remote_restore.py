@@ -98,16 +98,22 @@ def _check_tenants(connection: Connection, topic: StoredTopic) -> None:
 def _is_restored(cluster: Admin, topic: StoredTopic) -> bool:
     """Whether an earlier call has created the topic. Raises CliError if the name is taken by another one."""
     try:
-        cluster.topics([topic.name])
+        (existing,) = cluster.topics([topic.name])
     except NotFound:
         return False
-    if not any(config.name == ID_CONFIG and config.value == topic.id for config in cluster.topic_configs(topic.name)):
+    if any(config.name == ID_CONFIG and config.value == topic.id for config in cluster.topic_configs(topic.name)):
+        return True
+    if existing.id == topic.id:
         raise CliError(
-            f"the cluster already has a topic {topic.name}",
-            hint="restore it into another cluster. A restored topic keeps its name, and deleting a tiered topic also "
-            "deletes its remote records",
+            f"the cluster already has a topic {topic.name}, the original of the bucket's",
+            hint="restore it into another cluster. A restored topic keeps its name, and deleting this one also deletes "
+            "its remote records",
         )
-    return True
+    raise CliError(
+        f"the cluster already has a topic {topic.name} with another id, perhaps created by a client",
+        hint=f"if its own records are not needed, stop its clients, run `moldau topic delete {topic.name}`, and repeat "
+        "this command. The objects that you want to restore stay in the bucket",
+    )
 
 
 def _effective_configs(

@@ -132,7 +132,10 @@ def test_a_restore_stops_for_a_manifest_that_is_missing_or_an_ambiguous_name(tmp
         assert "--id" in moldau(f"remote restore logs {bucket}", Exit.USAGE)
         assert "1/manifest.json is missing" in moldau(f"remote restore logs --id {'A' * 22} {bucket}", Exit.ERROR)
         moldau("topic create logs")
-        assert "already has a topic" in moldau(f"remote restore logs --id={stored.name} {bucket}", Exit.ERROR)
+        restore = f"remote restore logs --id={stored.name} {bucket}"
+        assert "`moldau topic delete logs`" in moldau(restore, Exit.ERROR)
+        moldau("topic delete logs --yes")
+        assert moldau.json(restore)[0]["end"] == 300
 
 
 def test_a_restore_warns_of_the_new_clusters_retention_and_asks_if_it_applies_at_once(tmp_path, folder, bucket, capsys):
@@ -142,7 +145,12 @@ def test_a_restore_warns_of_the_new_clusters_retention_and_asks_if_it_applies_at
         assert "delete up to 250 records right after a takeover" in warning
         moldau("topic delete logs --yes")
         wait_until("the objects are left alone", lambda: "stay in the store" in broker.log_tail(200))
-        (folder / "cluster.json").unlink()  # the next cluster that writes owns the prefix
+        claim = folder / "cluster.json"
+        owner = json.loads(claim.read_text())["content"]
+        moldau(
+            f"cluster alter --default --set moldau.remote.storage.takeover={owner['cluster_id']}.{owner['generation']}"
+        )
+        wait_until("the prefix is taken over", lambda: json.loads(claim.read_text())["content"]["replaces"])
         assert "250 records at once" in moldau(f"remote restore logs {bucket}", Exit.USAGE)
         moldau(f"remote restore logs --set retention.ms=-1 {bucket}")
         assert TieredTopic(broker.bootstrap).read() == list(range(50, 300))

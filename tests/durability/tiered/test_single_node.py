@@ -1,6 +1,7 @@
 """Tiered storage in a folder, with one real broker and real clients."""
 
 import base64
+import json
 import shutil
 
 import pytest
@@ -175,6 +176,49 @@ def test_a_lost_partition_continues_after_its_remote_records(broker, topic):
     topic.write(range(200, 300))
     topic.wait_remote(300)
     assert topic.read() == list(range(300))
+
+
+def test_a_lost_partition_takes_no_records_during_an_outage(broker, topic, folder):
+    topic.write(range(200))
+    topic.wait_remote(200)
+    broker.stop()
+    shutil.rmtree(broker.data_dir / "logs-0")
+    away = folder.rename(folder.with_name("away"))
+    broker.start()
+    wait_for_log(broker, "it takes no records until")
+    (producer := topic.producer(**{"message.timeout.ms": 1000})).produce("logs", value_of(999))
+    producer.flush(PATIENCE_S)
+    away.rename(folder)
+    topic.write(range(200, 300))
+    assert topic.read() == list(range(300))
+
+
+def test_an_empty_mount_point_is_used_only_on_request(broker, topic, folder, moldau):
+    topic.write(range(1))
+    wait_until("the claim is confirmed", lambda: objects(folder) and is_confirmed(folder), PATIENCE_S)
+    broker.restart()
+    folder.rename(folder.with_name("unmounted"))
+    folder.mkdir()
+    topic.write(range(1, 200))
+    wait_for_log(broker, "a folder is mounted and shared")
+    assert not objects(folder)
+    moldau(f"cluster alter --default --set {takeover_setting(broker)}")
+    topic.wait_remote(200)
+    assert topic.read() == list(range(200))
+
+
+def is_confirmed(folder):
+    return json.loads((folder / "cluster.json").read_text())["content"]["confirmed"]
+
+
+def test_the_maximum_timestamp_is_found_after_a_trim(topic, moldau):
+    producer = topic.producer()
+    for number in range(200):
+        producer.produce("logs", value_of(number), timestamp=FIRST_MS + {41: 900, 90: 800}.get(number, number))
+        producer.flush(PATIENCE_S)
+    topic.wait_remote(200)
+    moldau("topic trim logs:0 --before 42 --yes")
+    assert topic.offset(MAX_TIMESTAMP) in (41, 90)
 
 
 def test_a_second_cluster_does_not_write_to_the_prefix(tmp_path, broker, topic, folder):

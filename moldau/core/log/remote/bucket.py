@@ -15,7 +15,7 @@ from google_crc32c import value as crc32c
 from msgspec.structs import replace
 
 from moldau.core.base.clock import Clock
-from moldau.core.log.remote.config import KEY_FILE, KEYS, TAKEOVER
+from moldau.core.log.remote.config import KEY_FILE, KEYS, TAKEOVER, URL
 from moldau.core.log.remote.manifest import (
     CLAIM,
     INDEX,
@@ -41,11 +41,15 @@ from moldau.core.log.remote.object_store import (
 
 
 class Writer(NamedTuple):
-    """A cluster that wants to write. `is_restored`: from a backup, and it has not taken the prefix over since."""
+    """A cluster that wants to write.
+
+    `is_restored`: from a backup, and it has not taken the prefix over since. `has_seen_claim`: since its last takeover.
+    """
 
     cluster_id: str
     takeover: str
     is_restored: bool
+    has_seen_claim: bool = False
 
 
 class StoredManifest(NamedTuple):
@@ -74,16 +78,28 @@ class Bucket:
     def claim(self, writer: Writer, *, uploads: bool = True) -> Claim:
         """The cluster's claim, which is written if the prefix is new or is being taken over. Raises NotOwner.
 
-        A node that `uploads` must also have the cluster's keys.
+        A node that `uploads` must also have the cluster's keys. Any other is the active controller, and confirms it.
         """
         try:
             return self._claim(writer, uploads)
         except Conflict:  # another node of the cluster was faster
             return self._claim(writer, uploads)
 
-    def _claim(self, writer: Writer, uploads: bool) -> Claim:
+    def stored_claim(self, writer: Writer) -> tuple[Claim | None, str | None]:
+        """The claim and its version; None in a new prefix. Raises RemoteError if this is not the cluster's store."""
         stored = self.store.get(CLAIM)
-        claim = known = None if stored is None else decode(stored.content, Claim, CLAIM)
+        claim = None if stored is None else decode(stored.content, Claim, CLAIM)
+        if writer.has_seen_claim and (claim is None or (claim.cluster_id == writer.cluster_id and not claim.confirmed)):
+            token = f"new-{crc32c(writer.takeover.encode()):08x}" if claim is None else claim.token
+            raise RemoteError(
+                f"this store lacks the {CLAIM} that the controller has seen. Check that {URL} is the same on all "
+                f"nodes, and that a folder is mounted and shared. To use it anyway, run {takeover_hint(token)}"
+            )
+        return claim, None if stored is None else stored.version
+
+    def _claim(self, writer: Writer, uploads: bool) -> Claim:
+        known, version = self.stored_claim(writer)
+        claim = known
         if claim is None or (claim.token == writer.takeover and not writer.is_restored):
             # The time, so that the generation rises even if the file was lost.
             generation = max(self.clock.wall_ms() // 1000, 0 if claim is None else claim.generation + 1)
@@ -93,8 +109,10 @@ class Bucket:
             _require_owner(claim, writer, lacks_keys=uploads and self._keys is None)
         if uploads and self._keys is not None:
             claim = _with_key_check(claim, self._keys)
+        if not uploads:
+            claim = replace(claim, confirmed=True)
         if claim != known:
-            self.store.replace(CLAIM, encode(claim), None if stored is None else stored.version)
+            self.store.replace(CLAIM, encode(claim), version)
         self._require_conditional_writes(claim)
         return claim
 
@@ -206,14 +224,16 @@ def _with_key_check(claim: Claim, ring: KeyRing) -> Claim:
 
 
 def _require_owner(claim: Claim, writer: Writer, *, lacks_keys: bool) -> None:
-    if claim.cluster_id != writer.cluster_id:
+    if claim.encrypted and lacks_keys:
+        why = f"the objects are encrypted, but this node has no keys. Set {KEYS} or {KEY_FILE}. To end encryption,"
+        if claim.cluster_id != writer.cluster_id or writer.is_restored or claim.replaces != writer.takeover:
+            why += " and only if the cluster that has written them is gone,"
+    elif claim.cluster_id != writer.cluster_id:
         why = f"the prefix belongs to cluster {claim.cluster_id}. Choose another one or, if that cluster is gone,"
     elif writer.is_restored:
         why = "this cluster was restored from a backup, so it only reads its objects. If the original is gone,"
     elif claim.replaces != writer.takeover:
         why = "another copy of this cluster has taken the prefix over. If that one is gone,"
-    elif claim.encrypted and lacks_keys:
-        why = f"the objects are encrypted, but this node has no keys. Set {KEYS} or {KEY_FILE}. To end encryption,"
     else:
         return
     raise NotOwner(f"{why} take the prefix over with {takeover_hint(claim.token)}")

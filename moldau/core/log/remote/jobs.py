@@ -41,11 +41,16 @@ class LoadedManifest(NamedTuple):
 class LoadManifest(Job, frozen=True):
     result = LoadedManifest
     path: str
-    writer: Writer | None
+    writer: Writer
+    is_leader: bool
 
     def run(self, bucket: Bucket, files: Files) -> LoadedManifest:  # noqa: ARG002
+        if not self.is_leader:
+            if (stored := bucket.manifest(self.path)) is None:
+                bucket.stored_claim(self.writer)
+            return LoadedManifest(stored)
         try:
-            claim = None if self.writer is None else bucket.claim(self.writer)
+            claim = bucket.claim(self.writer)
         except NotOwner as error:
             return LoadedManifest(bucket.manifest(self.path), refusal=str(error))
         return LoadedManifest(bucket.manifest(self.path), claim)
@@ -104,6 +109,14 @@ def _current_manifest(bucket: Bucket, path: str, version: str) -> Manifest:
     if stored is None or stored.version != version:
         raise Conflict("the manifest was changed by another leader")
     return stored.manifest
+
+
+class ClaimPrefix(Job, frozen=True):
+    writes = True
+    writer: Writer
+
+    def run(self, bucket: Bucket, files: Files) -> None:  # noqa: ARG002
+        bucket.claim(self.writer, uploads=False)
 
 
 class DeleteTopic(Job, frozen=True):
@@ -165,6 +178,7 @@ AnyJob = (
     | CommitManifest
     | UploadSegment
     | UploadRuns
+    | ClaimPrefix
     | DeleteTopic
     | LoadIndex
     | LoadProducers

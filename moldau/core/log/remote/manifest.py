@@ -40,6 +40,7 @@ class Claim(msgspec.Struct, frozen=True):
     """The owner of the prefix. `generation` rises at each takeover; `replaces` is the token of the previous claim.
 
     `key_checks` has an unused data key for each master key that was used, which only that key can unwrap.
+    `confirmed`: the owner's active controller has seen it, so this is the cluster's store and not one node's.
     """
 
     cluster_id: str
@@ -47,6 +48,7 @@ class Claim(msgspec.Struct, frozen=True):
     replaces: str
     encrypted: bool
     key_checks: tuple[str, ...] = ()
+    confirmed: bool = False
 
     @property
     def token(self) -> str:

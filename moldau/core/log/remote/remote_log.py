@@ -188,13 +188,17 @@ class RemoteLog:
 
     # -- by time
 
-    def offset_for_timestamp(self, timestamp: int) -> TimestampAndOffset | None:
-        """The first remote record that is not older than `timestamp`. Raises NotCached, KafkaError."""
+    def offset_for_timestamp(self, timestamp: int, *, is_maximum: bool = False) -> TimestampAndOffset | None:
+        """The first remote record that is not older than `timestamp`. Raises NotCached, KafkaError.
+
+        As in a local log, the maximum may be a trimmed record, while its chunk has others.
+        """
         earliest = self._log.earliest_offset
+        since = 0 if is_maximum else earliest
         for place in self._places(earliest, timestamp):
             chunk = self._cached(place)
             try:
-                found = timestamp_lookup.find_by_timestamp(chunk, timestamp, self._end_of(place), earliest)
+                found = timestamp_lookup.find_by_timestamp(chunk, timestamp, self._end_of(place), since)
             except (OSError, CorruptData) as error:
                 raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, f"the cache cannot be read: {error}") from error
             if found is not None:
@@ -202,9 +206,13 @@ class RemoteLog:
         return None
 
     def max_timestamp(self) -> int:
-        """The largest timestamp of the segments with remote records. Raises NotCached, KafkaError."""
-        segments = self._segments(self._log.earliest_offset)
-        return max((segment.max_timestamp for segment in segments), default=NO_TIMESTAMP)
+        """The largest timestamp of the chunks with remote records. Raises NotCached, KafkaError."""
+        earliest = self._log.earliest_offset
+        parts: list[RemoteSegment | Chunk] = list(self._segments(earliest))
+        if parts and isinstance(first := parts[0], RemoteSegment) and first.base_offset < earliest:
+            index = self._cache.index(self.path, first, self._notifier(first))
+            parts[:1] = index.chunks[index.position_of(earliest) :]
+        return max((part.max_timestamp for part in parts), default=NO_TIMESTAMP)
 
     # -- finding and downloading
 

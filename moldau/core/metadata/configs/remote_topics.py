@@ -25,6 +25,7 @@ ENABLE = "remote.storage.enable"
 REMOTE_RESOURCE = 125  # like `TENANT_RESOURCE`, a type that Apache Kafka does not use; no request can name it
 DELETIONS = (REMOTE_RESOURCE, "deletions")  # the keys are folders
 RESTORED = (REMOTE_RESOURCE, "restored")  # see `server/remote/ownership.py`
+CLAIMED = (REMOTE_RESOURCE, "claimed")  # likewise
 NAMED = 5
 
 
@@ -49,7 +50,7 @@ def creation_problem(
         return f"{RESTORE_ID} needs {ENABLE}=true" if settings.keys() & {RESTORE_ID, RESTORE_EPOCH} else None
     if RESTORE_ID in settings and topic_folder(name, b"", settings) in image.config(*DELETIONS):
         return "That topic was deleted, and so are its remote segments."
-    return _cluster_problem(image) or _topic_problem(name, parse(LogConfig, settings, defaults))
+    return cluster_problem(image) or _topic_problem(name, parse(LogConfig, settings, defaults))
 
 
 def change_problem(image: MetadataImage, name: str, after: Mapping[str, str], defaults: LogConfig | None) -> str | None:
@@ -70,13 +71,13 @@ def change_problem(image: MetadataImage, name: str, after: Mapping[str, str], de
             return (
                 "Its earlier remote segments are still being deleted: try again after moldau.remote.storage.purge.ms."
             )
-        if problem := _cluster_problem(image):
+        if problem := cluster_problem(image):
             return problem
     return _topic_problem(name, parse(LogConfig, after, defaults))
 
 
-def _cluster_problem(image: MetadataImage) -> str | None:
-    """Stopped brokers count, because they can return."""
+def cluster_problem(image: MetadataImage) -> str | None:
+    """Why the cluster cannot have tiered topics, or None. Stopped brokers count, because they can return."""
     lacking = [broker for _, broker in sorted(image.brokers.items()) if REMOTE_STORAGE_VERSION not in broker.features]
     if foreign := [str(broker.id) for broker in lacking if not is_moldau_broker(broker)]:
         return (

@@ -204,7 +204,8 @@ class ListOffsetsQuery(NamedTuple):
             wanted = remote.max_timestamp() if timestamp == MAX_TIMESTAMP else timestamp
             local_max = max(segment.max_timestamp for segment in partition.log.segments)
             is_local = timestamp == MAX_TIMESTAMP and (wanted < local_max or wanted < 0)
-            if is_local or (found := remote.offset_for_timestamp(wanted)) is None:
+            found = None if is_local else remote.offset_for_timestamp(wanted, is_maximum=timestamp == MAX_TIMESTAMP)
+            if found is None:
                 self._search_local(partition, timestamp, answer)
             else:
                 answer.offset, answer.timestamp = found.offset, found.timestamp

@@ -43,7 +43,7 @@ class RemoteLogManager:
         self._controller = controller
         self._replicas = replicas
         self._runner = env.remote_jobs(config)
-        self.ownership = Ownership(controller, env.files, directories.metadata.path)
+        self.ownership = Ownership(controller, self._runner.run, env.files, directories.metadata.path)
         self.purge = TopicPurge(controller, self._runner.run, self.ownership)
         home = f"{(directories.online or [directories.metadata])[0].path}/{REMOTE_CACHE_DIRECTORY}"
         if config.cache_directory:  # the folder is emptied, so it must be this node's own
@@ -134,6 +134,7 @@ class RemoteLogManager:
             self._scan_ms = now_ms + min(SCAN_MS, config.task_interval_ms)
             self._unchecked = list(self.tasks | dict.fromkeys(self._assigned()))
             self.ownership.publish()
+            self.ownership.claim(now_ms, config.task_interval_ms)
             self.purge.tick(now_ms, config)
         keys, self._unchecked = self._unchecked[:SCAN_SLICE], self._unchecked[SCAN_SLICE:]
         for key in keys:

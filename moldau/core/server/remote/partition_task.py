@@ -47,7 +47,6 @@ from moldau.core.replication.replica_manager import ReplicaManager
 logger = logging.getLogger("moldau.server")
 
 FIRST_RETRY_MS = 500
-HOLD_MS = 5000  # how long an empty log waits to learn whether the bucket has its records
 _HELD = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, "The leader is looking for this partition in remote storage")
 _SWAPPED = "a local segment is being replaced or deleted, so the upload is repeated"
 
@@ -88,10 +87,9 @@ class PartitionTask:
         self._job_deadline_ms = 0
         self._is_unsettled = True  # a round is needed whatever the log looks like
         self._leader_start = -1  # for a follower that must continue in the bucket
-        self._hold_until_ms = 0
         # After a lost disk or in a restored topic, new records must not take the offsets of remote ones.
-        if self._is_leader and self._epoch and not log.end_offset and log.damage is None:
-            self._hold_until_ms = context.clock.monotonic_ms() + HOLD_MS
+        self.is_urgent = bool(self._is_leader and self._epoch and not log.end_offset and log.damage is None)
+        if self.is_urgent:
             log.hold_appends(_HELD)
             self.remote.is_searching = True
 
@@ -100,15 +98,6 @@ class PartitionTask:
         replica, log = self.replica, self._log
         is_same = replica.log is log and replica.leader_epoch == self._epoch and not replica.closed
         return is_same and not log.offline and log.remote is self.remote
-
-    @property
-    def is_urgent(self) -> bool:
-        return bool(self._hold_until_ms)
-
-    @property
-    def _may_write_blindly(self) -> bool:
-        """Whether an empty log takes records during an outage. An event topic would take its streams for new ones."""
-        return not (self._log.config.remote_restore_id or self._log.config.conditional)
 
     def close(self) -> None:
         self._release_appends()
@@ -124,8 +113,6 @@ class PartitionTask:
         if self.remote.read_problem and now_ms >= self._reread_ms:
             self._reread_ms = now_ms + self._context.config.task_interval_ms
             self.remote.retry_failed_read()
-        if 0 < self._hold_until_ms <= now_ms and self._may_write_blindly:
-            self._release_appends()
         if self._round is not None:
             if now_ms > self._job_deadline_ms:
                 self._report(RemoteError("the store does not respond"))
@@ -201,13 +188,13 @@ class PartitionTask:
             self._log.mark_damaged(str(error))
         if self.remote.manifest is None:
             self.remote.manifest_failure = error
-        if self._may_write_blindly:
-            self._release_appends()
         self._report(error)
         self.remote.wake()
 
     def _report(self, error: BaseException | None) -> None:
         problem, log = "" if error is None else str(error), self._log
+        if problem and self.is_urgent:
+            problem += ". The log is empty, so it takes no records until the store shows whether it has earlier ones"
         if problem and not self.remote.problem:
             logger.warning("%s-%d: nothing is uploaded or deleted: %s", log.topic, log.partition, problem)
         elif self.remote.problem and not problem:
@@ -215,8 +202,8 @@ class PartitionTask:
         self.remote.problem = problem
 
     def _release_appends(self) -> None:
-        if self._hold_until_ms:
-            self._hold_until_ms = 0
+        if self.is_urgent:
+            self.is_urgent = False
             self._log.hold_appends(None)
             self.remote.is_searching = False
 
@@ -224,7 +211,7 @@ class PartitionTask:
 
     def _run_round(self) -> Round:
         log, path = self._log, self.remote.path
-        loaded: LoadedManifest = yield LoadManifest(path, self._context.writer() if self._is_leader else None)
+        loaded: LoadedManifest = yield LoadManifest(path, self._context.writer(), self._is_leader)
         if loaded.stored is None:
             manifest = replace(self._context.describe(log.topic), start_offset=0)
         else:

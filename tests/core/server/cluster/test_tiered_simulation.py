@@ -87,7 +87,7 @@ def _start_replicas_without_producers(patch: pytest.MonkeyPatch) -> None:
 
 
 def _search_only_local_times(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(RemoteLog, "offset_for_timestamp", lambda _self, _timestamp: None)
+    patch.setattr(RemoteLog, "offset_for_timestamp", lambda *_, **__: None)
 
 
 def _never_sweep(patch: pytest.MonkeyPatch) -> None:
@@ -114,7 +114,7 @@ def _write_manifests_unconditionally(patch: pytest.MonkeyPatch) -> None:
         (_start_replicas_without_producers, "does not recognise the retry"),
         (_search_only_local_times, "the search for time"),
         (_never_sweep, "unlisted objects"),
-        (_write_manifests_unconditionally, "manifest"),
+        (_write_manifests_unconditionally, "manifest|as damaged"),
     ],
 )
 def test_a_planted_bug_breaks_its_rule(

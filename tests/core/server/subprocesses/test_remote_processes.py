@@ -19,7 +19,7 @@ from moldau.core.server.subprocesses.remote_processes import RemoteProcesses
 pytestmark = pytest.mark.slow
 
 THREADS = 3
-LOAD = LoadManifest("topics/logs/id/0", None)
+LOAD = LoadManifest("topics/logs/id/0", Writer("cluster", "", False), False)
 
 
 def commit(partition, size=0):
