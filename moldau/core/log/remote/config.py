@@ -168,7 +168,7 @@ class RemoteConfig:
         "moldau.remote.cache.bytes", 256 * MIB, at_least=KIB, doc="The disk space for downloaded objects."
     )
     index_memory_bytes: int = option(
-        "moldau.remote.index.memory.bytes", 16 * MIB, at_least=KIB, doc="The memory for the indexes of remote segments."
+        "moldau.remote.index.memory.bytes", 16 * MIB, at_least=MIB, doc="The memory for the indexes of remote segments."
     )
     read_ahead_chunks: int = int32_option(
         "moldau.remote.read.ahead.chunks",

@@ -12,7 +12,7 @@ from moldau.core.log.remote import download, run_transfer, upload
 from moldau.core.log.remote.bucket import Bucket, StoredManifest, Writer
 from moldau.core.log.remote.download import ChunkFile
 from moldau.core.log.remote.manifest import PRODUCERS, Chunk, Claim, Manifest, RemoteRun, RemoteSegment, SegmentIndex
-from moldau.core.log.remote.object_store import Conflict, NotOwner
+from moldau.core.log.remote.object_store import Conflict, RemoteError
 
 
 class Job(msgspec.Struct, frozen=True, tag=True):
@@ -51,7 +51,8 @@ class LoadManifest(Job, frozen=True):
             return LoadedManifest(stored)
         try:
             claim = bucket.claim(self.writer)
-        except NotOwner as error:
+        except RemoteError as error:  # a store that is full or another's can still be read
+            bucket.stored_claim(self.writer)
             return LoadedManifest(bucket.manifest(self.path), refusal=str(error))
         return LoadedManifest(bucket.manifest(self.path), claim)
 

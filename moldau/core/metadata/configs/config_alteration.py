@@ -163,7 +163,7 @@ def _alter(
     lists = {ResourceType.TOPIC: topic_options(), ResourceType.BROKER: brokers}.get(ResourceType(kind), {})
     after = apply_alteration(before, alteration, lists)
     if kind == ResourceType.TOPIC and not isinstance(after, Refusal):
-        after = policy.bound_settings(name, after, before)
+        after = policy.bound_settings(name, remote_topics.origin(before) | after if alteration.whole else after, before)
     if isinstance(after, Refusal):
         return after
     problem = group_problem(name, after, group_limits) if kind == ResourceType.GROUP else None

@@ -42,21 +42,29 @@ def topic_folder(name: str, topic_id: bytes, settings: Mapping[str, str]) -> str
     return f"{name}/{settings.get(RESTORE_ID, '').strip() or uuid_text(topic_id)}"
 
 
+def origin(settings: Mapping[str, str]) -> dict[str, str]:
+    """The configs that a restore has set. They are not the user's, so AlterConfigs need not repeat them."""
+    return {key: settings[key] for key in (RESTORE_ID, RESTORE_EPOCH) if key in settings}
+
+
 def creation_problem(
     image: MetadataImage, name: str, settings: Mapping[str, str], defaults: LogConfig | None
 ) -> str | None:
     """Why a topic cannot be created with these valid settings, or None."""
     if not is_tiered(settings):
-        return f"{RESTORE_ID} needs {ENABLE}=true" if settings.keys() & {RESTORE_ID, RESTORE_EPOCH} else None
+        return f"{RESTORE_ID} needs {ENABLE}=true" if origin(settings) else None
     if RESTORE_ID in settings and topic_folder(name, b"", settings) in image.config(*DELETIONS):
-        return "That topic was deleted, and so are its remote segments."
+        return (
+            "That topic was deleted, and so are its remote segments. "
+            f"For a new one, leave out {RESTORE_ID} and {RESTORE_EPOCH}."
+        )
     return cluster_problem(image) or _topic_problem(name, parse(LogConfig, settings, defaults))
 
 
 def change_problem(image: MetadataImage, name: str, after: Mapping[str, str], defaults: LogConfig | None) -> str | None:
     """Why an existing topic cannot get these valid settings, or None."""
     before = image.config(ResourceType.TOPIC, name)
-    if any(before.get(key) != after.get(key) for key in (RESTORE_ID, RESTORE_EPOCH)):
+    if origin(before) != origin(after):
         return f"{RESTORE_ID} and {RESTORE_EPOCH} are set when a topic is restored, and cannot be changed."
     if not is_tiered(after):
         if is_tiered(before) and not parse(LogConfig, after).remote_log_delete_on_disable:

@@ -108,6 +108,13 @@ def test_the_settings_of_a_restore_need_tiering_and_cannot_be_added_later(settin
     assert "cannot be changed" in altered(with_topic(TIERED), setting)[1]
 
 
+def test_replacing_all_configs_keeps_those_of_a_restore() -> None:
+    image = with_topic(TIERED | {RESTORE_ID: ORIGINAL, "retention.ms": "5"})
+    whole = ConfigAlteration(ResourceType.TOPIC, "t", [ConfigChange(ENABLE, AlterConfigOp.SET, "true")], whole=True)
+    after = replayed(image, decide_alterations(image, [whole], {}).records)
+    assert after.config(ResourceType.TOPIC, "t") == TIERED | {RESTORE_ID: ORIGINAL}
+
+
 def test_turning_tiering_off_needs_consent_and_turning_it_on_again_waits_for_the_purge() -> None:
     image = with_topic(TIERED)
     assert "loses its remote records" in altered(image, {ENABLE: "false"})[1]

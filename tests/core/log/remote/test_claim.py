@@ -1,0 +1,43 @@
+"""Which store a node may read and write, as the claim decides."""
+
+from __future__ import annotations
+
+import pytest
+
+from moldau.core.base.clock import SystemClock
+from moldau.core.base.executors import do_nothing
+from moldau.core.log.remote.bucket import Bucket, Writer
+from moldau.core.log.remote.jobs import ClaimPrefix, CommitManifest, LoadManifest
+from moldau.core.log.remote.manifest import Manifest
+from moldau.core.log.remote.object_store import RemoteError
+from tests.support.virtual_cluster.object_store import MemoryStore
+
+PATH = "topics/logs/id/0"
+NEW, SETTLED = Writer("cluster", "", False), Writer("cluster", "", False, has_seen_claim=True)
+
+
+def run(job, store):
+    return job.run(Bucket(store, None, SystemClock(), do_nothing), None)
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+def test_only_the_store_that_the_controller_has_confirmed_is_used(is_leader):
+    shared, private, load = MemoryStore(), MemoryStore(), LoadManifest(PATH, SETTLED, is_leader)
+    run(LoadManifest(PATH, NEW, True), private)  # a broker was faster than the controller
+    run(ClaimPrefix(NEW), shared)
+    assert run(load, shared).refusal == ""
+    for store in (private, MemoryStore()):
+        with pytest.raises(RemoteError, match="mounted and shared"):
+            run(load, store)
+
+
+def test_a_store_that_rejects_writes_is_still_read(monkeypatch):
+    store = MemoryStore()
+    run(ClaimPrefix(NEW), store)
+    stored = run(CommitManifest(PATH, SETTLED, Manifest("logs", 1, {}), None), store)
+
+    def reject(*_):
+        raise RemoteError("the store is full")
+
+    monkeypatch.setattr(store, "replace", reject)
+    assert run(LoadManifest(PATH, SETTLED, True), store) == (stored, None, "the store is full")
