@@ -61,7 +61,7 @@ class StreamBlocked(StoreError, ReadStalled):
     """A stream stayed unreadable until the timeout. Like any outage, it passes: the read may be repeated."""
 
 
-class NoConfirmedLeader(KafkaError, Unreachable):
+class NoConfirmedLeader(KafkaError, ReadStalled):
     """An outage. It is also a KafkaError, as which earlier releases have raised it."""
 
 
@@ -220,7 +220,8 @@ class BrokerStreams:
             raise NoConfirmedLeader(
                 error.code,
                 f"no leader of {topic.name}-{partition} has answered in {self._connection.timeout_s:g} s: it is cut "
-                "off from the other nodes, or still loads its index. Check the cluster, and try again",
+                "off from the other nodes, or still loads its index, for which a tiered topic needs remote storage. "
+                "Check the cluster, and try again",
             ) from None
         if fetched is None:
             self._earlier_release[partition] = topic.leaders[partition]

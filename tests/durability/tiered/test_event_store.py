@@ -11,7 +11,7 @@ from sqlalchemy import Column, Integer, MetaData, NullPool, String, Table, creat
 
 from moldau.cli.common.errors import Exit
 from moldau.client.config import Connection
-from moldau.client.errors import Unreachable
+from moldau.client.errors import ReadStalled, Unreachable
 from moldau.client.reassignment.reassignments import list_reassignments, reassign
 from moldau.core.log.config import RESTORE_EPOCH, RESTORE_ID
 from moldau.core.log.remote.manifest import Manifest, decode
@@ -224,7 +224,7 @@ def test_during_an_outage_only_what_needs_the_store_fails(broker, model, folder)
             store.load(NUMBERS, "a")
     lose_index(broker)
     broker.start()
-    with model.store() as store, pytest.raises(Unreachable, match="loads its index"):
+    with model.store() as store, pytest.raises(ReadStalled, match=r"loads its index.*remote storage"):
         store.load(NUMBERS, "b")
     folder.unlink()
     away.rename(folder)
