@@ -74,7 +74,7 @@ _HINT_TLS_OR_LOGIN = (
 )
 _HINT_LONGER_TIMEOUT = "--timeout SECONDS waits longer; `moldau doctor -b HOST:PORT` diagnoses the cluster"
 _HINT_HEALTH = "`moldau cluster health` shows brokers that are down, and problems of disks and remote storage"
-_HINT_STALLED = f"{_HINT_HEALTH}; --timeout SECONDS waits for a slow store"
+_HINT_STALLED = f"--timeout SECONDS waits longer; {_HINT_HEALTH}"
 _HINT_ADVERTISED = (
     "start that broker if it is down, or set its advertised.listeners to an address that its clients can reach. "
     "`moldau doctor -b HOST:PORT` checks all brokers"
