@@ -193,6 +193,20 @@ def test_a_lost_partition_takes_no_records_during_an_outage(broker, topic, folde
     assert topic.read() == list(range(300))
 
 
+def test_an_unused_partition_takes_records_during_an_outage(broker, topic, folder):
+    wait_until("the log is noted as unused", (broker.data_dir / "logs-0" / "moldau-remote-start").exists, PATIENCE_S)
+    broker.stop()
+    away = folder.rename(folder.with_name("away"))
+    folder.write_text("not a folder")
+    broker.start()
+    topic.write(range(100))
+    folder.unlink()
+    away.rename(folder)
+    topic.wait_remote(100)
+    broker.restart()
+    assert topic.read() == list(range(100))
+
+
 def test_an_empty_mount_point_is_used_only_on_request(broker, topic, folder, moldau):
     topic.write(range(1))
     wait_until("the claim is confirmed", lambda: objects(folder) and is_confirmed(folder), PATIENCE_S)

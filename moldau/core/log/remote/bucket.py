@@ -236,4 +236,7 @@ def _require_owner(claim: Claim, writer: Writer, *, lacks_keys: bool) -> None:
         why = "another copy of this cluster has taken the prefix over. If that one is gone,"
     else:
         return
-    raise NotOwner(f"{why} take the prefix over with {takeover_hint(claim.token)}")
+    raise NotOwner(
+        f"{why} take the prefix over with {takeover_hint(claim.token)}. Uploaded records that this cluster's logs "
+        "lack then leave those logs"
+    )

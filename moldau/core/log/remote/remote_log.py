@@ -59,6 +59,7 @@ class RemoteLog:
         self._cache = cache
         self.run = run
         self.is_searching = False  # the log is empty, and it is not known yet whether the bucket has its records
+        self.is_noted_unused = False  # its start file says that the log and the bucket were both empty
         self.manifest: Manifest | None = None  # until it is loaded
         self.manifest_failure: BaseException | None = None  # why there is none to read with
         self.size = 0  # of the remote segments, including those that are also local

@@ -2,7 +2,7 @@
 
     <partition>/moldau-remote-start, one line:   <log start offset> <local log start offset>
 
-It is written before any local segment is deleted.
+It is written before any local segment is deleted. "0 0" in an empty log says that the bucket had no records either.
 """
 
 from __future__ import annotations

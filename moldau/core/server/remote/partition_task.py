@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Generator
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -17,7 +18,9 @@ from msgspec.structs import replace
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import CorruptData, ErrorCode, MoldauError, Refusal
+from moldau.core.base.executors import do_nothing
 from moldau.core.base.ids import uuid_text
+from moldau.core.base.options import LONG_MAX
 from moldau.core.log import retention
 from moldau.core.log.file_names import LOG_SUFFIX
 from moldau.core.log.remote import planning, run_transfer, stream_index
@@ -38,6 +41,7 @@ from moldau.core.log.remote.manifest import Claim, Manifest, RemoteSegment, segm
 from moldau.core.log.remote.object_store import DamagedObject, RemoteError
 from moldau.core.log.remote.remote_log import RemoteLog
 from moldau.core.log.remote.replica_start import continue_remote
+from moldau.core.log.remote.start_file import encode_remote_start, read_remote_start
 from moldau.core.log.segments.damage import DamagedSegment
 from moldau.core.log.write_path.pending_write import PausedWrite
 from moldau.core.replication.partition import Partition
@@ -47,6 +51,7 @@ from moldau.core.replication.replica_manager import ReplicaManager
 logger = logging.getLogger("moldau.server")
 
 FIRST_RETRY_MS = 500
+HOLD_MS = 5000  # how long a log that never had a record waits for the bucket to confirm that
 _HELD = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, "The leader is looking for this partition in remote storage")
 _SWAPPED = "a local segment is being replaced or deleted, so the upload is repeated"
 
@@ -89,9 +94,12 @@ class PartitionTask:
         self._leader_start = -1  # for a follower that must continue in the bucket
         # After a lost disk or in a restored topic, new records must not take the offsets of remote ones.
         self.is_urgent = bool(self._is_leader and self._epoch and not log.end_offset and log.damage is None)
+        self._hold_until_ms = context.clock.monotonic_ms() + HOLD_MS
         if self.is_urgent:
             log.hold_appends(_HELD)
             self.remote.is_searching = True
+        elif not self._epoch and not log.config.remote_restore_id:
+            self._note_if_unused()  # a new partition has nothing in the bucket
 
     @property
     def is_current(self) -> bool:
@@ -113,6 +121,8 @@ class PartitionTask:
         if self.remote.read_problem and now_ms >= self._reread_ms:
             self._reread_ms = now_ms + self._context.config.task_interval_ms
             self.remote.retry_failed_read()
+        if self.is_urgent and now_ms >= self._hold_until_ms:
+            self._release_if_never_used()
         if self._round is not None:
             if now_ms > self._job_deadline_ms:
                 self._report(RemoteError("the store does not respond"))
@@ -188,6 +198,8 @@ class PartitionTask:
             self._log.mark_damaged(str(error))
         if self.remote.manifest is None:
             self.remote.manifest_failure = error
+        if self.is_urgent:
+            self._release_if_never_used()
         self._report(error)
         self.remote.wake()
 
@@ -200,6 +212,31 @@ class PartitionTask:
         elif self.remote.problem and not problem:
             logger.info("%s-%d: remote storage works again", log.topic, log.partition)
         self.remote.problem = problem
+
+    def _release_if_never_used(self) -> None:
+        """During an outage, only the file of `_note_if_unused` tells an unused log from a lost one."""
+        self._hold_until_ms = LONG_MAX
+        with suppress(OSError):
+            if not self._log.config.remote_restore_id and read_remote_start(self._log.files, self._log.directory) == (
+                0,
+                0,
+            ):
+                self._release_appends()
+
+    def _note_if_unused(self) -> None:
+        """Call it when the bucket has no records of the partition."""
+        log = self._log
+        if log.end_offset or log.has_remote_start or self.remote.is_noted_unused:
+            return
+        self.remote.is_noted_unused = True
+        files, start = log.fencing.files, encode_remote_start(log.directory, 0, 0)
+
+        def write() -> None:
+            files.make_directory(log.directory)
+            files.write_file(*start)
+
+        # After a failure the log merely waits out an outage.
+        self._context.replicas.in_background(log.topic, log.partition, write, do_nothing)
 
     def _release_appends(self) -> None:
         if self.is_urgent:
@@ -224,6 +261,8 @@ class PartitionTask:
                 raise RemoteError("the bucket has records of a later leader epoch: restore the topic from it again")
             yield from self._continue_remote(manifest, manifest.end_offset)
             return
+        if not manifest.end_offset:
+            self._note_if_unused()
         self._release_appends()
         self._use(manifest)
         if self._is_leader:
