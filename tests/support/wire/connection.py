@@ -77,7 +77,7 @@ class Wire:
         """Block until the other end's kernel has all that was sent, where this one's can tell; 5 s at most."""
         deadline = time.monotonic() + 5.0
         left = bytearray(4)
-        with contextlib.suppress(OSError):  # closed, or a system that cannot tell
+        with contextlib.suppress(OSError, ValueError):  # closed, or a system that cannot tell
             while fcntl.ioctl(self.socket, termios.TIOCOUTQ, left) == 0 and any(left) and time.monotonic() < deadline:
                 time.sleep(0.0005)
 

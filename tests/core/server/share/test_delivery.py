@@ -15,6 +15,7 @@ from moldau.core.protocol.messages import delete_share_group_offsets as delete_o
 from moldau.core.protocol.messages import initialize_share_group_state as initialize
 from moldau.core.protocol.messages.delete_groups import DeleteGroupsRequest
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
+from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest
 from moldau.core.protocol.messages.share_acknowledge import ShareAcknowledgeResponse
 from moldau.core.protocol.messages.share_fetch import ShareFetchResponse
 from moldau.core.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
@@ -183,7 +184,9 @@ def test_an_idle_group_notices_lost_records_and_keeps_its_earlier_acknowledgemen
 def test_a_topic_that_is_created_after_a_member_has_joined_is_read_from_its_start(queue):
     queue.configure({"share.auto.offset.reset": "latest"})
     call(queue.wire, DeleteTopicsRequest([DeleteTopicState(queue.topic.name)], timeout_ms=30_000))
-    call(queue.wire, ShareGroupHeartbeatRequest(queue.group, "early", 0, None, [queue.topic.name]))
+    call(queue.wire, FindCoordinatorRequest(coordinator_keys=[queue.group]))
+    join = ShareGroupHeartbeatRequest(queue.group, "early", 0, None, [queue.topic.name])
+    wait_until("the member has joined", lambda: call(queue.wire, join).error_code == 0)
     queue.topic = new_topic(queue.wire, name=queue.topic.name)
     queue.produce(3)
     assert queue.member().fetch() == [(0, 2, 1)]
