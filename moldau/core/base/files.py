@@ -112,7 +112,7 @@ class Files(Protocol):
     def modified_ms(self, path: str) -> int: ...
 
     def space(self, path: str) -> tuple[int, int]:
-        """Total and available bytes of the file system that holds `path`."""
+        """Total and available bytes of the file system that holds `path`, both without its reserved blocks."""
 
     def lock(self, path: str) -> int:
         """Open `path` (created if absent) and lock it against every other process, JVMs included.
@@ -270,8 +270,9 @@ class OsFiles:
         return os.stat(path).st_mtime_ns // 1_000_000
 
     def space(self, path: str) -> tuple[int, int]:
+        # As in df's percentage, reserved blocks are left out: they would make an empty disk look partly full.
         state = os.statvfs(path)
-        return state.f_blocks * state.f_frsize, state.f_bavail * state.f_frsize
+        return (state.f_blocks - state.f_bfree + state.f_bavail) * state.f_frsize, state.f_bavail * state.f_frsize
 
     def lock(self, path: str) -> int:
         _refuse_second_lock(path)

@@ -118,6 +118,12 @@ def test_directories_are_created_renamed_and_removed(disk: Disk) -> None:
     assert files.list(f"{root}/c") == []
 
 
+def test_reserved_blocks_do_not_count_as_used(monkeypatch: pytest.MonkeyPatch) -> None:
+    blocks, free, available = 250, 220, 60
+    monkeypatch.setattr(os, "statvfs", lambda _: os.statvfs_result((10, 10, blocks, free, available, 0, 0, 0, 0, 255)))
+    assert OsFiles().space("/") == (900, 600)
+
+
 def test_space_reports_total_and_free_bytes(disk: Disk) -> None:
     files, root = disk
     total, free = files.space(root)

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
+from moldau.core.base.files import OsFiles
 from moldau.core.base.prometheus import Histogram, Metric
 from moldau.core.server.metrics import definitions as names
 
@@ -50,10 +50,9 @@ def disk_space(paths: list[str]) -> Iterator[str]:
     sizes: dict[str, tuple[int, int]] = {}
     for path in paths:
         try:
-            found = os.statvfs(path)
+            sizes[path] = OsFiles().space(path)
         except OSError:
             continue
-        sizes[path] = (found.f_blocks * found.f_frsize, found.f_bavail * found.f_frsize)
     both: tuple[tuple[Metric, int], ...] = ((names.DIRECTORY_SIZE, 0), (names.DIRECTORY_FREE, 1))
     for metric, which in both:
         yield metric.head() + "".join(metric.line(values[which], path) for path, values in sizes.items())
