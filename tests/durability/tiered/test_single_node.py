@@ -1,7 +1,6 @@
 """Tiered storage in a folder, with one real broker and real clients."""
 
 import base64
-import json
 import shutil
 
 import pytest
@@ -195,6 +194,7 @@ def test_a_lost_partition_takes_no_records_during_an_outage(broker, topic, folde
 
 def test_an_unused_partition_takes_records_during_an_outage(broker, topic, folder):
     wait_until("the log is noted as unused", (broker.data_dir / "logs-0" / "moldau-remote-start").exists, PATIENCE_S)
+    wait_until("the manifest is written", lambda: objects(folder), PATIENCE_S)
     broker.stop()
     away = folder.rename(folder.with_name("away"))
     folder.write_text("not a folder")
@@ -209,7 +209,7 @@ def test_an_unused_partition_takes_records_during_an_outage(broker, topic, folde
 
 def test_an_empty_mount_point_is_used_only_on_request(broker, topic, folder, moldau):
     topic.write(range(1))
-    wait_until("the claim is confirmed", lambda: objects(folder) and is_confirmed(folder), PATIENCE_S)
+    wait_until("the claim is confirmed", lambda: objects(folder) and has_seen_claim(broker), PATIENCE_S)
     broker.restart()
     folder.rename(folder.with_name("unmounted"))
     folder.mkdir()
@@ -221,8 +221,8 @@ def test_an_empty_mount_point_is_used_only_on_request(broker, topic, folder, mol
     assert topic.read() == list(range(200))
 
 
-def is_confirmed(folder):
-    return json.loads((folder / "cluster.json").read_text())["content"]["confirmed"]
+def has_seen_claim(broker):
+    return any(b"claimed" in path.read_bytes() for path in broker.data_dir.glob("__cluster_metadata-0/*.log"))
 
 
 def test_the_maximum_timestamp_is_found_after_a_trim(topic, moldau):
