@@ -515,6 +515,15 @@ class PartitionLog(LogReader):
         """Delete the `count` oldest segments, which are closed. Their records stay part of the log, as remote ones."""
         self._drop(self._begin_at(self.segments[count].base_offset))
 
+    def attach_remote(self, remote: RemoteLog) -> RemoteLog:
+        """Give the log a remote part, unless it has one. Returns the one that it has now."""
+        self.remote = self.remote or remote
+        return self.remote
+
+    def prepare_starts_with(self, preparer: StartPreparer) -> None:
+        """Have retention ask `preparer` before it deletes local copies."""
+        self.local_start = preparer
+
     def extend_to_remote(self, earliest_offset: int, *, is_stored: bool) -> None:
         """The records from this offset to the local ones are in remote storage. `is_stored`: its file says so."""
         self.earliest_offset = min(earliest_offset, self.start_offset)

@@ -38,6 +38,8 @@ GROUP = """[groups.mailers.config]
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory):
     with share_broker(tmp_path_factory.mktemp("broker"), QUICK) as running:
+        with Queue(running) as first:
+            first.member()  # creates the internal topics, so that no test depends on an earlier one
         yield running
 
 

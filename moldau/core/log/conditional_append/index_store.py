@@ -191,7 +191,7 @@ class VersionIndexStore:
                 return
             self.awaits_remote = True
             if self._log.remote is not None:
-                self._log.remote.waiters[self._wake] = None
+                self._log.remote.wait(self._wake)
             yield
 
     def _wake(self) -> None:

@@ -89,6 +89,10 @@ class RemoteLog:
         """For the name of a file that a job writes."""
         return next(_numbers)
 
+    def wait(self, waiter: Callable[[], None]) -> None:
+        """Call `waiter` once, when a download may have arrived."""
+        self.waiters[waiter] = None
+
     def wake(self) -> None:
         """Call the waiters. Also call it every second, because room in the cache notifies nobody."""
         waiters, self.waiters = self.waiters, {}

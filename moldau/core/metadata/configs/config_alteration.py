@@ -217,5 +217,7 @@ def _topic_problem(image: MetadataImage, name: str, settings: Mapping[str, str])
     if problem is not None:
         return Refusal(ErrorCode.INVALID_CONFIG, problem)
     if name not in image.topics_by_name:
+        if remote_topics.is_tiered(settings) and (problem := remote_topics.cluster_problem(image)):
+            return Refusal(ErrorCode.INVALID_CONFIG, problem)  # Kafka checks that first
         return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{name}' does not exist.")
     return None

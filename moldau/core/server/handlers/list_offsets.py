@@ -212,7 +212,7 @@ class ListOffsetsQuery(NamedTuple):
                 answer.leader_epoch = _epoch(found.leader_epoch, self.version)
         except NotCached:
             if remote is not None and self.ctx.replicas.now_ms < self.pending.deadline_ms and not self.pending.done:
-                remote.waiters[partial(self._search_remote, partition, timestamp, answer)] = None
+                remote.wait(partial(self._search_remote, partition, timestamp, answer))
                 return
             code = ErrorCode.REQUEST_TIMED_OUT
         except KafkaError as error:

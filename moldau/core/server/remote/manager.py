@@ -116,7 +116,7 @@ class RemoteLogManager:
             task = self.tasks[topic.id, index] = PartitionTask(self.context, replica, partition_path(folder, index))
             if replica.log.local_start is None:
                 in_background = partial(self._replicas.in_background, topic.name, index)
-                replica.log.local_start = LocalStart(replica.log, in_background)
+                replica.log.prepare_starts_with(LocalStart(replica.log, in_background))
             if task.is_urgent:
                 self._queue(task)
 

@@ -82,7 +82,7 @@ class PartitionTask:
         self._log = log = replica.log
         self._epoch = replica.leader_epoch
         self._is_leader = isinstance(replica, Partition)
-        self.remote = log.remote = log.remote or RemoteLog(log, path, context.cache, context.run)
+        self.remote = log.attach_remote(RemoteLog(log, path, context.cache, context.run))
         self.remote.problem = ""
         self.remote.on_manifest_wanted = self._hurry
         self.remote.on_offset_moved = self._offset_moved

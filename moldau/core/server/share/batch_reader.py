@@ -157,7 +157,7 @@ class BatchReader:
         try:
             return remote.read(first, max_bytes, at_least_one=True)
         except NotCached:
-            remote.waiters[self._on_warm] = None
+            remote.wait(self._on_warm)
             raise
 
     def _read(self, first: int, last: int, max_bytes: int, committed: bool) -> Batches | None:

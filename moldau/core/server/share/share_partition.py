@@ -386,7 +386,7 @@ class SharePartition:
         try:
             found = partition_log.remote.offset_for_timestamp(since_ms)
         except NotCached:
-            partition_log.remote.waiters[self._schedule] = None
+            partition_log.remote.wait(self._schedule)
             raise
         return None if found is None else found.offset
 

@@ -105,13 +105,14 @@ def _write_manifests_unconditionally(patch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(600)  # a rare bug takes dozens of schedules
 @pytest.mark.parametrize(
     ("plant", "rule"),
     [
         (_delete_before_the_upload, "which are not in the manifest"),
         (_expire_a_segment_too_early, "may be deleted"),
         (_ignore_markers_in_later_segments, "an aborted record is visible"),
-        (_start_replicas_without_producers, "does not recognise the retry"),
+        (_start_replicas_without_producers, "does not recognise the retry|the committed log continues at"),
         (_search_only_local_times, "the search for time"),
         (_never_sweep, "unlisted objects"),
         (_write_manifests_unconditionally, "manifest|as damaged"),

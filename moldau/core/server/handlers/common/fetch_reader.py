@@ -315,7 +315,7 @@ class FetchReader:
         try:
             found = remote.read(offset, bytes_max, at_least_one=not self.size)
         except NotCached:
-            remote.waiters[partition.notify_fetchers] = None
+            remote.wait(partition.notify_fetchers)
             self.syncing = True
             return answer
         except KafkaError as error:

@@ -243,7 +243,7 @@ class StreamFetch(Pending[FetchResponse]):
             return False
         if self._timer is None:
             self._wait()
-        remote.waiters[partition.notify_fetchers] = None
+        remote.wait(partition.notify_fetchers)
         return True
 
     def _expire(self) -> None:
