@@ -104,18 +104,21 @@ def _write_manifests_unconditionally(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(MemoryStore, "replace", overwrite)
 
 
+# Earlier seeds break another rule first, or take long to show the bug.
+FIRST_SEEDS = {_start_replicas_without_producers: 4, _write_manifests_unconditionally: 27}
+
+
 @pytest.mark.slow
-@pytest.mark.timeout(600)  # a rare bug takes dozens of schedules
 @pytest.mark.parametrize(
     ("plant", "rule"),
     [
         (_delete_before_the_upload, "which are not in the manifest"),
         (_expire_a_segment_too_early, "may be deleted"),
         (_ignore_markers_in_later_segments, "an aborted record is visible"),
-        (_start_replicas_without_producers, "does not recognise the retry|the committed log continues at"),
+        (_start_replicas_without_producers, "does not recognise the retry"),
         (_search_only_local_times, "the search for time"),
         (_never_sweep, "unlisted objects"),
-        (_write_manifests_unconditionally, "manifest|as damaged"),
+        (_write_manifests_unconditionally, "manifest"),
     ],
 )
 def test_a_planted_bug_breaks_its_rule(
@@ -123,5 +126,5 @@ def test_a_planted_bug_breaks_its_rule(
 ) -> None:
     plant(monkeypatch)
     with pytest.raises(Broken, match=rule):  # noqa: PT012
-        for seed in range(BUG_SEEDS):
+        for seed in range(FIRST_SEEDS.get(plant, 0), BUG_SEEDS):
             run(seed)
