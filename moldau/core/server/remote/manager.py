@@ -117,7 +117,7 @@ class RemoteLogManager:
             if replica.log.local_start is None:
                 in_background = partial(self._replicas.in_background, topic.name, index)
                 replica.log.prepare_starts_with(LocalStart(replica.log, in_background))
-            if task.is_urgent:
+            if task.holds_appends:
                 self._queue(task)
 
     def _describe(self, name: str) -> Manifest:
@@ -156,7 +156,7 @@ class RemoteLogManager:
     def _queue(self, task: PartitionTask) -> None:
         if task not in self._queued:
             self._queued.add(task)
-            (self._due.appendleft if task.is_urgent else self._due.append)(task)
+            (self._due.appendleft if task.holds_appends else self._due.append)(task)
 
     def _start_rounds(self) -> None:
         self._loading = {task for task in self._loading if task.is_loading}

@@ -93,9 +93,9 @@ class PartitionTask:
         self._is_unsettled = True  # a round is needed whatever the log looks like
         self._leader_start = -1  # for a follower that must continue in the bucket
         # After a lost disk or in a restored topic, new records must not take the offsets of remote ones.
-        self.is_urgent = bool(self._is_leader and self._epoch and not log.end_offset and log.damage is None)
+        self.holds_appends = bool(self._is_leader and self._epoch and not log.end_offset and log.damage is None)
         self._hold_until_ms = context.clock.monotonic_ms() + HOLD_MS
-        if self.is_urgent:
+        if self.holds_appends:
             log.hold_appends(_HELD)
             self.remote.is_searching = True
         elif not self._epoch and not log.config.remote_restore_id:
@@ -121,7 +121,7 @@ class PartitionTask:
         if self.remote.read_problem and now_ms >= self._reread_ms:
             self._reread_ms = now_ms + self._context.config.task_interval_ms
             self.remote.retry_failed_read()
-        if self.is_urgent and now_ms >= self._hold_until_ms:
+        if self.holds_appends and now_ms >= self._hold_until_ms:
             self._release_if_never_used()
         if self._round is not None:
             if now_ms > self._job_deadline_ms:
@@ -198,14 +198,14 @@ class PartitionTask:
             self._log.mark_damaged(str(error))
         if self.remote.manifest is None:
             self.remote.manifest_failure = error
-        if self.is_urgent:
+        if self.holds_appends:
             self._release_if_never_used()
         self._report(error)
         self.remote.wake()
 
     def _report(self, error: BaseException | None) -> None:
         problem, log = "" if error is None else str(error), self._log
-        if problem and self.is_urgent:
+        if problem and self.holds_appends:
             problem += ". The log is empty, so it takes no records until the store shows whether it has earlier ones"
         if problem and not self.remote.problem:
             logger.warning("%s-%d: nothing is uploaded or deleted: %s", log.topic, log.partition, problem)
@@ -215,12 +215,9 @@ class PartitionTask:
 
     def _release_if_never_used(self) -> None:
         """During an outage, only the file of `_note_if_unused` tells an unused log from a lost one."""
-        self._hold_until_ms = LONG_MAX
+        log, self._hold_until_ms = self._log, LONG_MAX
         with suppress(OSError):
-            if not self._log.config.remote_restore_id and read_remote_start(self._log.files, self._log.directory) == (
-                0,
-                0,
-            ):
+            if not log.config.remote_restore_id and read_remote_start(log.files, log.directory) == (0, 0):
                 self._release_appends()
 
     def _note_if_unused(self) -> None:
@@ -239,8 +236,8 @@ class PartitionTask:
         self._context.replicas.in_background(log.topic, log.partition, write, do_nothing)
 
     def _release_appends(self) -> None:
-        if self.is_urgent:
-            self.is_urgent = False
+        if self.holds_appends:
+            self.holds_appends = False
             self._log.hold_appends(None)
             self.remote.is_searching = False
 
