@@ -6,7 +6,8 @@ from moldau.cli.main import run
 from tests.support.brokers.in_process import InProcessBroker
 
 
-def test_consume_names_an_open_transaction(tmp_path, capfd):
+def test_consume_names_an_open_transaction(tmp_path, capfd, monkeypatch):
+    monkeypatch.setattr("moldau.cli.records.record_reader._LOOKUP_S", 60.0)  # a slow lookup leaves the note out
     with InProcessBroker(tmp_path / "data") as broker:
         address = f"127.0.0.1:{broker.port}"
         consume = ["consume", "t", "-o", "-5", "--exit", "-b", address]

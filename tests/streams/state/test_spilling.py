@@ -185,10 +185,12 @@ def test_a_full_disk_is_a_clear_error(tmp_path: Path) -> None:
 
 
 def test_a_snapshot_that_cannot_be_written_leaves_no_links(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def fail(*_: object) -> None:
-        raise OSError("No space left on device")
+    class FullDisk(OsFiles):
+        def pwrite(self, *_: object) -> None:
+            raise OSError("No space left on device")
 
-    monkeypatch.setattr(OsFiles, "pwrite", fail)
+    # Not on OsFiles itself: a broker that other tests share runs in this process.
+    monkeypatch.setattr("moldau.streams.state.snapshot_manager.OsFiles", FullDisk)
     spilled = Spilled(tmp_path)
     spilled.save(b"a")
     spilled.budget.close()
