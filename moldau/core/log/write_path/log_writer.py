@@ -186,7 +186,8 @@ class LogWriter:
         elsewhere: dict[PartitionLog, PendingWrite] = {}
         written_logs: list[PartitionLog] = []
         for log in dirty:
-            if log.writes.in_flight is not None or log.deleted or log.writer is not self:
+            # A log can be listed twice, as after `make_file` and an append. Its second write would replace the first.
+            if log.writes.in_flight is not None or log.deleted or log.writer is not self or log in elsewhere:
                 continue  # it is marked again after that write, or by its new writer
             if (exposed > self._tight or durable.unsynced_bytes > self._unsynced_max) and self._has_to_wait(
                 log, exposed

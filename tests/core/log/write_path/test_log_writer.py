@@ -373,7 +373,9 @@ def test_a_log_deleted_during_a_write_leaves_no_file_or_handle() -> None:
     rig.turn()
     rig.directory.delete_log("orders", 0)
     rig.settle()
-    assert rig.disk.list("/data") == [".lock"]
+    checkpoints = ["log-start-offset-checkpoint", "replication-offset-checkpoint"]
+    assert rig.disk.list("/data") == [".lock", *checkpoints]
+    assert not any(b"orders" in rig.disk.read_file(f"/data/{name}") for name in checkpoints)
     assert [path for path in rig.disk.open_handles() if "orders" in path] == []
 
 
