@@ -133,6 +133,7 @@ class LogDirectory:
         self._retention_due_ms = self._checkpointed_ms + config.initial_task_delay_ms
         self._moved: list[tuple[PartitionLog, list[LogSegment]]] = []  # start offset changes still to be persisted
         self._start_waits: list[SavedCallback] = []
+        self._has_stale_watermarks = False  # their file has that of a departed log
         self._erasing: dict[Key, int] = {}  # deleted partitions: checkpoint files that still list them
         self._newcomers: dict[Key, list[PartitionLog]] = {}  # new logs of these names, paused until then
 
@@ -418,11 +419,12 @@ class LogDirectory:
     def erase_offsets(self, log: PartitionLog, *, pointed: bool) -> None:
         """Remove a departed log from the checkpoint files, pausing any new log of its name until that is durable.
 
-        Otherwise the new log would inherit its start offset or recovery point after a crash. `pointed`: it has a
-        recovery point on the disk.
+        Otherwise the new log would inherit its start offset, high watermark or recovery point after a crash.
+        `pointed`: it has a recovery point on the disk.
         """
         key = (log.topic, log.partition)
-        if log.start_offset:
+        if log.end_offset or log.replica.last_watermark:
+            self._has_stale_watermarks = True
             self._erasing[key] = self._erasing.get(key, 0) + 1
             self.when_start_offsets_saved(lambda _saved: self._erased(key))
         if pointed:
@@ -511,6 +513,10 @@ class LogDirectory:
             for then in waits:
                 then(False)
             return
+        if self._has_stale_watermarks:
+            self._has_stale_watermarks = False
+            write = partial(self.files.write_file, f"{self.path}/{file_names.HIGH_WATERMARKS_FILE}", self._offsets()[1])
+            self._workers.files.submit(write, partial(_written, self.path))
         what = [LogStartChange.of(log, gone) for log, gone in moved if not log.deleted]
         work = partial(persist_start_offsets, self.files, self.path, self._starts(), what)
         self._workers.files.submit(work, partial(self._start_offsets_persisted, waits))

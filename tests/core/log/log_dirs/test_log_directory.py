@@ -244,6 +244,19 @@ def test_a_recreated_log_does_not_inherit_the_start_offset() -> None:
     assert (rig.log().start_offset, rig.log().end_offset) == (0, 1)
 
 
+def test_a_recreated_log_does_not_inherit_the_high_watermark() -> None:
+    rig = LogRig()
+    append(rig.log(), [b"old"] * 5)
+    rig.settle()
+    rig.directory.write_checkpoints()
+    rig.settle()
+    rig.directory.delete_log("orders", 0)
+    append(rig.log(), [b"new"] * 9)
+    rig.settle()
+    rig.kill()
+    assert (rig.log().replica.last_watermark, rig.log().end_offset) == (0, 9)
+
+
 def test_checkpoints_store_start_offsets_and_high_watermarks() -> None:
     rig = LogRig()
     log = rig.log()
