@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
+import socket
 import subprocess
 import threading
 from collections.abc import Callable
@@ -12,24 +12,12 @@ from moldau.core.base.executors import do_nothing
 from moldau.core.server.subprocesses.recompression_pool import child_environment
 
 
-class _Backpressure(asyncio.BaseProtocol):
-    def __init__(self, on_drained: Callable[[], None]) -> None:
-        self._on_drained = on_drained
-        self.is_full = False
-
-    def pause_writing(self) -> None:
-        self.is_full = True
-
-    def resume_writing(self) -> None:
-        self.is_full = False
-        self._on_drained()
-
-
 class ChildPipes(asyncio.Protocol):
-    """The child process and its two pipes; delivers complete lines.
+    """The child process and its stdin and stdout; delivers complete lines.
 
     Uses `subprocess`, not the loop: uvloop forks the whole broker (45 ms or more at 800 MB), while this takes 3 ms at
-    any size.
+    any size. Both streams are one socket, because uvloop closes a pipe's descriptor twice, and another thread may have
+    opened a file with that number in between.
     """
 
     def __init__(
@@ -40,20 +28,25 @@ class ChildPipes(asyncio.Protocol):
         on_drained: Callable[[], None] = do_nothing,
     ) -> None:
         """`on_drained` is called when `is_full` has ended. Raises OSError when it cannot be started."""
-        self._backpressure = _Backpressure(on_drained)
+        self.is_full = False  # whether sent lines wait in this process's memory
+        self._on_drained = on_drained
         self._on_line = on_line
         self._on_end = on_end
         self._partial: list[bytes] = []  # a manifest is a line of megabytes
-        self._stdin: asyncio.WriteTransport | None = None
-        self._stdout: asyncio.ReadTransport | None = None
+        self._transport: asyncio.Transport | None = None
         environment = {**child_environment(), "PYTHONHASHSEED": "random"}  # record keys are told apart by hashes
-        self.popen = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment)
+        self._socket, theirs = socket.socketpair()
+        try:
+            with theirs:
+                self.popen = subprocess.Popen(command, stdin=theirs.fileno(), stdout=theirs.fileno(), env=environment)
+        except OSError:
+            self._socket.close()
+            raise
 
     async def connect(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Attach the pipes to the loop. Raises OSError."""
+        """Attach the socket to the loop. Raises OSError."""
         try:
-            self._stdin, _ = await loop.connect_write_pipe(lambda: self._backpressure, self.popen.stdin)
-            self._stdout, _ = await loop.connect_read_pipe(lambda: self, self.popen.stdout)
+            self._transport, _ = await loop.create_unix_connection(lambda: self, sock=self._socket)
         except BaseException:
             self.popen.kill()
             raise
@@ -69,14 +62,16 @@ class ChildPipes(asyncio.Protocol):
     def connection_lost(self, _: Exception | None) -> None:
         self._on_end(self)
 
-    @property
-    def is_full(self) -> bool:
-        """Whether sent lines wait in this process's memory."""
-        return self._backpressure.is_full
+    def pause_writing(self) -> None:
+        self.is_full = True
+
+    def resume_writing(self) -> None:
+        self.is_full = False
+        self._on_drained()
 
     def send(self, line: bytes) -> None:
-        if self._stdin is not None:
-            self._stdin.write(line)
+        if self._transport is not None and not self._transport.is_closing():
+            self._transport.write(line)
 
     def end(self) -> None:
         """Kill the process. A thread collects it, because a hung disk can keep it alive."""
@@ -85,10 +80,7 @@ class ChildPipes(asyncio.Protocol):
         threading.Thread(target=self.popen.wait, name="child-exit", daemon=True).start()
 
     def close(self) -> None:
-        for transport in (self._stdin, self._stdout):
-            if transport is not None:
-                transport.close()
-        for pipe in (self.popen.stdin, self.popen.stdout):
-            if pipe is not None:
-                with contextlib.suppress(OSError):
-                    pipe.close()
+        if self._transport is not None:
+            self._transport.abort()
+        else:
+            self._socket.close()
