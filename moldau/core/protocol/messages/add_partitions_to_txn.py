@@ -2,13 +2,25 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import array, boolean, int16, int32, int64, message, string, struct
+from moldau.core.protocol.schema import (
+    EXTENSION_TAGS_FROM,
+    array,
+    boolean,
+    int16,
+    int32,
+    int64,
+    message,
+    string,
+    struct,
+    uuid,
+)
 
 
 @struct
 class AddPartitionsToTxnTopic:
     name: str = string(entity="topicName")
     partitions: list[int] = array(int32())
+    topic_id: bytes = uuid("4+", tag=EXTENSION_TAGS_FROM, ignorable=True)  # Apache Kafka skips the field
 
 
 @struct

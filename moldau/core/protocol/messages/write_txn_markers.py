@@ -2,13 +2,26 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import array, boolean, int8, int16, int32, int64, message, string, struct
+from moldau.core.protocol.schema import (
+    EXTENSION_TAGS_FROM,
+    array,
+    boolean,
+    int8,
+    int16,
+    int32,
+    int64,
+    message,
+    string,
+    struct,
+    uuid,
+)
 
 
 @struct
 class WritableTxnMarkerTopic:
     name: str = string(entity="topicName")
     partition_indexes: list[int] = array(int32())
+    topic_id: bytes = uuid(tag=EXTENSION_TAGS_FROM)  # Apache Kafka skips the field
 
 
 @struct

@@ -3,7 +3,8 @@
 v0-3: one transaction, from a client. All partitions are added or none: if one does not exist, the others get
 OPERATION_NOT_ATTEMPTED. v2: PRODUCER_FENCED where older versions say INVALID_PRODUCER_EPOCH. v4-5: several
 transactions, from a broker, which can also just verify that partitions are in them.
-Deviations: none known.
+Deviations: a broker may send a topic's id in a tagged field. If the topic of that name has another id here, its
+partitions get UNKNOWN_TOPIC_OR_PARTITION, which producers retry.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from __future__ import annotations
 from functools import partial
 
 from moldau.core.base.errors import ErrorCode
+from moldau.core.base.ids import ZERO_UUID
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.pending_results import gather_pending, map_pending
 from moldau.core.coordinators.transaction.state_machine import TV1, TV2, ProducerIdAndEpoch, TopicPartition
@@ -57,8 +59,9 @@ def add_partitions_to_txn(
 def _result(
     ctx: RequestContext, asked: AddPartitionsToTxnTransaction, version: int
 ) -> AddPartitionsToTxnResult | Pending[AddPartitionsToTxnResult]:
-    partitions = frozenset((topic.name, index) for topic in asked.topics for index in topic.partitions)
-    problems = {each: problem_of(ctx, each, of_client=version < SEVERAL_SINCE) for each in partitions}
+    topic_ids = {(topic.name, index): topic.topic_id for topic in asked.topics for index in topic.partitions}
+    partitions = frozenset(topic_ids)
+    problems = {each: problem_of(ctx, each, topic_ids[each], of_client=version < SEVERAL_SINCE) for each in partitions}
     respond = partial(_respond, asked)
     if any(problems.values()):
         return respond({each: problem or ErrorCode.OPERATION_NOT_ATTEMPTED for each, problem in problems.items()})
@@ -74,12 +77,16 @@ def _result(
     return map_pending(transactions.add(asked.transactional_id, caller, partitions, protocol), refused)
 
 
-def problem_of(ctx: RequestContext, partition: TopicPartition, *, of_client: bool) -> ErrorCode:
+def problem_of(
+    ctx: RequestContext, partition: TopicPartition, topic_id: bytes = ZERO_UUID, *, of_client: bool
+) -> ErrorCode:
     """The error if a partition cannot be added to any transaction, else NONE."""
     name, index = partition
     if of_client and name in INTERNAL_TOPICS:
         return ErrorCode.TOPIC_AUTHORIZATION_FAILED  # groups are added by AddOffsetsToTxn
-    return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if ctx.image.partition(name, index) is None else ErrorCode.NONE
+    topic = ctx.image.topics_by_name.get(name)
+    exists = topic is not None and topic_id in (topic.id, ZERO_UUID) and 0 <= index < len(topic.partitions)
+    return ErrorCode.NONE if exists else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
 
 def _respond(asked: AddPartitionsToTxnTransaction, errors: Errors) -> AddPartitionsToTxnResult:

@@ -2,7 +2,8 @@
 
 Coordinators send it, and `kafka-transactions abort` does for a hanging transaction. v2: the transaction version; a
 KIP-890 marker must have a newer epoch than the transaction.
-Deviations: none known.
+Deviations: a coordinator may send a topic's id in a tagged field. If the topic of that name has another id here, its
+partitions get NOT_LEADER_OR_FOLLOWER.
 """
 
 from __future__ import annotations
@@ -40,7 +41,8 @@ def write_txn_markers(
             asked.coordinator_epoch,
             asked.transaction_version,
         )
-        written += [write((topic.name, index), marker) for topic in asked.topics for index in topic.partition_indexes]
+        for topic in asked.topics:
+            written += [write((topic.name, index), marker, topic.topic_id) for index in topic.partition_indexes]
     return map_pending(gather_pending(written), partial(markers_response, request.markers))
 
 

@@ -1,10 +1,16 @@
-"""Adds partitions to a transaction, or verifies them, at its coordinator: locally or by AddPartitionsToTxn."""
+"""Adds partitions to a transaction, or verifies them, at its coordinator: locally or by AddPartitionsToTxn.
+
+A transaction stores only topic names. So a request has the topics' ids too, and the coordinator rejects it while its
+metadata has a deleted topic of that name: it would send the marker there, or drop it after replaying the deletion. A
+later coordinator knows the topic as well, because its election comes later in the metadata log.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
 from moldau.core.base.errors import ErrorCode
+from moldau.core.base.ids import ZERO_UUID
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.runtime import CoordinatorReply
 from moldau.core.coordinators.transaction.config import TRANSACTIONS_TOPIC
@@ -72,8 +78,11 @@ class AddPartitionsToTxnManager:
         self, broker: int, name: str, caller: ProducerIdAndEpoch, partitions: frozenset[TopicPartition], *, verify: bool
     ) -> Pending[PartitionErrors | ErrorCode]:
         topics: dict[str, AddPartitionsToTxnTopic] = {}
+        known = self._image().topics_by_name
         for topic, index in sorted(partitions):
-            topics.setdefault(topic, AddPartitionsToTxnTopic(topic)).partitions.append(index)
+            if topic not in topics:
+                topics[topic] = AddPartitionsToTxnTopic(topic, [], known[topic].id if topic in known else ZERO_UUID)
+            topics[topic].partitions.append(index)
         transaction = AddPartitionsToTxnTransaction(
             name, caller.producer_id, caller.epoch, verify_only=verify, topics=list(topics.values())
         )

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.base.ids import ZERO_UUID
 from moldau.core.base.pending import Pending, completed
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC
 from moldau.core.coordinators.group.coordinator import GroupCoordinator
@@ -40,6 +41,7 @@ class _RemoteMarker(NamedTuple):
     """A marker for a partition that another broker leads."""
 
     where: TopicPartition
+    topic_id: bytes
     marker: TxnMarker
     written: Pending[ErrorCode]
 
@@ -61,10 +63,11 @@ class TxnMarkerWriter:
 
     def write(self, where: TopicPartition, marker: TxnMarker) -> Pending[ErrorCode]:
         """Write a marker to a partition on any broker. Completes with NONE once it is committed."""
-        partition = self._image().partition(*where)
+        image = self._image()
+        partition = image.partition(*where)
         if self._replicas.peers is None or partition is None or partition.leader in (NO_LEADER, self._replicas.node_id):
             return self.write_local(where, marker)
-        sent = _RemoteMarker(where, marker, Pending())
+        sent = _RemoteMarker(where, image.topics_by_name[where[0]].id, marker, Pending())
         self._waiting.setdefault(partition.leader, []).append(sent)
         self._send(partition.leader)
         return sent.written
@@ -80,7 +83,7 @@ class TxnMarkerWriter:
         def answered(outcome: WriteTxnMarkersResponse | RequestFailure) -> None:
             self._sending.discard(broker)
             errors = {} if isinstance(outcome, RequestFailure) else _errors(outcome)
-            for where, marker, written in waiting:
+            for where, _, marker, written in waiting:
                 # Without a response the marker is retried. The producer's next transaction waits until then.
                 error = errors.get((marker.producer_id, where), ErrorCode.NOT_LEADER_OR_FOLLOWER)
                 # Apache Kafka also returns this just before it hosts the partition; our own metadata decides.
@@ -90,13 +93,17 @@ class TxnMarkerWriter:
 
         peers.send(broker, PURPOSE, request, answered, TIMEOUT_MS)
 
-    def write_local(self, where: TopicPartition, marker: TxnMarker) -> Pending[ErrorCode]:
+    def write_local(self, where: TopicPartition, marker: TxnMarker, topic_id: bytes = ZERO_UUID) -> Pending[ErrorCode]:
+        """Write a marker to a partition that this broker leads. `topic_id` is from a remote coordinator's metadata."""
         topic, index = where
         partition = self._replicas.get(topic, index)
         if partition is None or partition.closed:
             # A coordinator may load before this partition has a leader: only the metadata knows whether it exists.
             there = self._image().partition(topic, index) is not None
             return completed(ErrorCode.NOT_LEADER_OR_FOLLOWER if there else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        if topic_id not in (partition.topic_id, ZERO_UUID):
+            # The topic was recreated, and one of the two brokers does not know yet. The coordinator retries.
+            return completed(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         known = partition.log.producers.transactions.get(marker.producer_id)
         is_late = known is not None and known.first_offset >= 0 and marker.epoch <= known.epoch < EPOCH_MAX
         if marker.version >= TV2 and is_late:
@@ -124,12 +131,12 @@ def _as_partition_error(error: ErrorCode) -> ErrorCode:
 
 
 def _to_request_marker(each: _RemoteMarker) -> WritableTxnMarker:
-    (topic, index), marker, _ = each
+    (topic, index), topic_id, marker, _ = each
     return WritableTxnMarker(
         marker.producer_id,
         marker.epoch,
         marker.commit,
-        [WritableTxnMarkerTopic(topic, [index])],
+        [WritableTxnMarkerTopic(topic, [index], topic_id)],
         marker.coordinator_epoch,
         marker.version,
     )

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Coroutine, Iterator
-from typing import Any
+from collections.abc import Iterator
 
 import pytest
 
@@ -13,14 +12,8 @@ from moldau.core.base.pending import Pending
 from moldau.core.coordinators.transaction.config import TRANSACTIONS_TOPIC
 from moldau.core.coordinators.transaction.markers import TxnMarker
 from moldau.core.coordinators.transaction.state_machine import TopicPartition
-from moldau.core.protocol.messages.alter_partition_reassignments import (
-    AlterPartitionReassignmentsRequest,
-    ReassignablePartition,
-    ReassignableTopic,
-)
-from moldau.core.protocol.messages.elect_leaders import ElectLeadersRequest
-from tests.support.virtual_cluster.clients import TIMEOUT_MS, TOPIC, TransactionalProducer
-from tests.support.virtual_cluster.cluster_simulation import World
+from tests.support.virtual_cluster.calm_cluster import CalmCluster
+from tests.support.virtual_cluster.clients import TOPIC
 
 
 @pytest.fixture(autouse=True)
@@ -30,57 +23,8 @@ def _quiet() -> Iterator[None]:
     logging.disable(logging.NOTSET)
 
 
-class Cluster:
-    """Three nodes without faults, but for those that a test makes."""
-
-    def __init__(self) -> None:
-        self.world = World(1)
-        self.world.network.heal()
-        for machine in self.world.machines.values():
-            machine.start()
-        self.client = TransactionalProducer(101, 3, self.world.network, self.world.ledger)
-        self.until(lambda: all(machine.process.serving for machine in self.world.machines.values()))
-        self.do(self.client.create_topic(1, 3, {}))
-
-    def until(self, what: Callable[[], Any]) -> None:
-        for _ in range(2000):
-            if what():
-                return
-            self.world.run(5)
-        raise AssertionError("it does not come")
-
-    def do(self, work: Coroutine[Any, Any, Any]) -> Any:
-        """What a client gets from its work."""
-        done: list[Any] = []
-
-        async def live() -> None:
-            done.append(await work)
-
-        self.client.loop.call_soon(lambda: self.client.loop.spawn(live()))
-        self.until(lambda: done)
-        return done[0]
-
-    def broker(self, node: int) -> Any:
-        return self.world.machines[node].broker
-
-    def leader(self, topic: str, seen_by: int) -> int:
-        return int(self.broker(seen_by).controller.image.partition(topic, 0).leader)
-
-    def lead(self, topic: str, node: int, controller: int) -> None:
-        """Have another node lead a partition whose replicas are all in sync."""
-        others = [each for each in self.world.machines if each != node]
-        moved = ReassignableTopic(topic, [ReassignablePartition(0, [node, *others])])
-        orders = (
-            AlterPartitionReassignmentsRequest(TIMEOUT_MS, topics=[moved]),
-            ElectLeadersRequest(topic_partitions=None, timeout_ms=TIMEOUT_MS),
-        )
-        for order in orders:
-            self.do(self.client.ask(controller, order))
-        self.until(lambda: self.leader(topic, controller) == node)
-
-
 def test_a_coordinator_that_was_replaced_for_a_moment_ends_its_transaction() -> None:
-    cluster = Cluster()
+    cluster = CalmCluster()
     controller = next(id for id in (1, 2, 3) if cluster.broker(id).controller.writer.active)
     first, second = (id for id in (1, 2, 3) if id != controller)
     producer = None

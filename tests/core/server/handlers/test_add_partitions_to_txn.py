@@ -38,6 +38,18 @@ def test_an_unknown_partition_keeps_the_others_out(wire: Wire) -> None:
     assert me.describe().transaction_state == "Empty"
 
 
+@pytest.mark.parametrize("verify_only", [False, True])
+def test_a_topic_with_another_id_is_unknown(wire: Wire, verify_only: bool) -> None:
+    topic, me = new_topic(wire), Producer(wire.call, new_name())
+    me.begin()
+    me.add(topic.name)
+    for topic_id, error in ((new_topic(wire).id, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION), (topic.id, ErrorCode.NONE)):
+        topics = [AddPartitionsToTxnTopic(topic.name, [0], topic_id)]
+        asked = AddPartitionsToTxnTransaction(me.name, me.id, me.epoch, verify_only, topics)
+        (result,) = wire.call(AddPartitionsToTxnRequest([asked]), AddPartitionsToTxnResponse, 5).results_by_transaction
+        assert result.topic_results[0].results_by_partition[0].partition_error_code == error
+
+
 def test_verify_only_reports_partitions_outside_the_transaction(wire: Wire) -> None:
     topic, me = new_topic(wire, 2), Producer(wire.call, new_name())
     me.begin()
