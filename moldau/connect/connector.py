@@ -325,6 +325,8 @@ class SinkConnector(Connector, ABC):
     has_dead_letter_topic = False  # whether the records that it skips are kept
     reads_one_topic = False  # whether a partition and an offset identify a record
     topic_ids: Mapping[str, str] = {}
+    # Called with a stored offset that has another topic's id. It raises if this topic has the same records.
+    require_new_topic: Callable[[TopicPartition, int], None] = staticmethod(lambda _place, _offset: None)
 
     @abstractmethod
     def start(self) -> None:

@@ -25,6 +25,7 @@ class FingerprintingSink(SinkConnector, ABC):
 
     stores_offsets = True
     last_records: Mapping[TopicPartition, LastRecord] = {}  # set by the worker before each `put`
+    last_read: Mapping[TopicPartition, LastRecord] = {}  # the latest that the worker has read, even if it dropped them
     origins = Origins()  # set by the worker before `open`
 
     @abstractmethod

@@ -29,11 +29,17 @@ OutageListener = Callable[[PipelineError | None], None]
 
 @contextmanager
 def watching_cluster(parts: StoreParts, reader: str, report: OutageListener | None) -> Iterator[None]:
-    """Log outages while the block runs. `report` gets an error when one begins, and None when it ends."""
+    """Log outages while the block runs. `report` gets an error while one lasts or events are unreadable."""
     if not isinstance(parts.log, TopicLog):
         yield
         return
-    task = asyncio.create_task(watch(parts.log, parts.topic, reader, report or (lambda _: None)))
+
+    def report_any(outage: PipelineError | None) -> None:
+        unreadable = next(iter(parts.unreadable.values()), None)
+        if report is not None:
+            report(outage or (None if unreadable is None else reported_error(unreadable)))
+
+    task = asyncio.create_task(watch(parts.log, parts.topic, reader, report_any))
     try:
         yield
     finally:

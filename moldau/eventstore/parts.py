@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from moldau.eventstore.errors import ForeignPosition
@@ -26,6 +26,7 @@ class StoreParts:
     privacy: FieldEncryption | None = None
     tracer: Tracer | None = None
     is_open: bool = False
+    unreadable: dict[object, str] = field(default_factory=dict)  # why a reader keeps retrying, by reader
 
     def require_open(self) -> None:
         if not self.is_open:

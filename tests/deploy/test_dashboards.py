@@ -26,6 +26,7 @@ from tests.support.deploy.deploy_files import DEPLOY, ROOT
 from tests.support.deploy.prometheus import Prometheus
 from tests.support.security.certificates import Site
 from tests.support.tenants import tenant_process
+from tests.support.workloads.tiered_topic import tiered_settings
 
 BOARDS = {path.name: json.loads(path.read_text()) for path in (DEPLOY / "grafana" / "dashboards").glob("*.json")}
 EXPRESSIONS = [
@@ -121,7 +122,10 @@ def command(directory: Path, *arguments: str) -> Iterator[None]:
 
 def make_topics(bootstrap: str) -> None:
     admin = AdminClient({"bootstrap.servers": bootstrap})
-    made = admin.create_topics([NewTopic(name, 3, replicas) for name, replicas in TOPICS.items()])
+    configs = {"alone": {"remote.storage.enable": "true"}}
+    made = admin.create_topics(
+        [NewTopic(name, 3, count, config=configs.get(name, {})) for name, count in TOPICS.items()]
+    )
     for each in made.values():
         each.result(60)
     (refused,) = admin.delete_topics(["nothing"]).values()
@@ -135,7 +139,7 @@ def make_topics(bootstrap: str) -> None:
 def monitored(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]:
     directory = tmp_path_factory.mktemp("monitored")
     site = Site(directory / "site")
-    cluster = Cluster(directory, {"offsets.topic.num.partitions": "3"})
+    cluster = Cluster(directory, {"offsets.topic.num.partitions": "3", **tiered_settings(directory / "archive")})
     brokers = []
     for node in cluster.nodes.values():
         brokers.append(f"127.0.0.1:{free_port()}")

@@ -208,12 +208,12 @@ def restore(source: str, **given: Any) -> None:
     _warn_if_unaligned(manifest, "Reset such a share group to the time of the first backup with `moldau group reset`")
     _note_tiered(
         manifest,
-        "The node reads them from the bucket. It uploads and deletes nothing until you take the prefix over: "
-        "`moldau cluster health` shows the command",
+        "The node reads them from the bucket, so those deleted since are lost. It uploads and deletes nothing "
+        "until you take the prefix over: `moldau cluster health` shows the command",
     )
     message("in a cluster, restore all nodes before you start any of them, so that all go back to the same state")
     message(
         "warning: new records will reuse the offsets of the lost ones, so whatever keeps offsets outside the cluster "
         "would skip or repeat records. Before you start them: delete the state.dir of stream programs, rebuild "
-        "projections, and set the offsets of SQL sinks back (`moldau connector offsets`)"
+        "projections, and set the offsets of SQL and S3 sinks back (`moldau connector offsets`)"
     )

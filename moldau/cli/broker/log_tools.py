@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Iterable
 from typing import Any
 
 import click
@@ -17,7 +18,14 @@ from moldau.core.base.errors import some_of
 from moldau.core.base.files import OsFiles
 from moldau.core.offline import verify_repair
 from moldau.core.offline.dump import dump_file
-from moldau.core.offline.topic_reader import missing_partitions, remote_offsets, stored_layout, topic_records
+from moldau.core.offline.topic_layout import TopicLayout
+from moldau.core.offline.topic_reader import (
+    OfflineMessage,
+    missing_partitions,
+    remote_offsets,
+    stored_layout,
+    topic_records,
+)
 from moldau.core.protocol.event_records import EXPECT_HEADER
 
 _LISTED_MAX = 20
@@ -62,7 +70,7 @@ def records(topic: str, paths: tuple[str, ...], as_new: bool, local_only: bool) 
     partition is used. Exits with 6 if records are missing because of damage; a script needs `set -o pipefail` to see
     that. A warning lists the partitions of other nodes. Unpack an archive first.
 
-    It stops if older records are only in remote storage: `moldau remote restore` restores those.
+    It stops if older records are only in remote storage: `moldau remote records` prints those.
 
     \b
     Example: recover a deleted topic
@@ -84,14 +92,22 @@ def records(topic: str, paths: tuple[str, ...], as_new: bool, local_only: bool) 
             f"warning: {len(missing)} of the {layout.partitions} partitions of {topic} are not in these directories "
             f"({listed}). Any records in them are missing: give all log directories of all nodes"
         )
-    restore = None if as_new else layout._asdict()
     problems: list[str] = []
 
     def complain(problem: str) -> None:
         problems.append(problem)
         message(problem)
 
-    for batch in topic_records(topic, paths, complain):
+    print_stored_records(topic_records(topic, paths, complain), None if as_new else layout)
+    if problems:
+        message(f"error: records of {topic} are missing because of damage; try another backup or another replica's")
+    return Exit.CHECK_FAILED if problems else Exit.OK
+
+
+def print_stored_records(batches: Iterable[list[OfflineMessage]], layout: TopicLayout | None) -> None:
+    """Print lines for `produce -i ndjson`. With a layout, it keeps their partitions and timestamps."""
+    restore = None if layout is None else layout._asdict()
+    for batch in batches:
         lines = []
         for record in map(as_json, batch):
             # An event's checks refer to the versions before its batch, and a copy has other batches.
@@ -100,9 +116,6 @@ def records(topic: str, paths: tuple[str, ...], as_new: bool, local_only: bool) 
             restore = restore and {"partitions": restore["partitions"]}  # the settings are needed only once
         sys.stdout.buffer.writelines(lines)
         sys.stdout.buffer.flush()
-    if problems:
-        message(f"error: records of {topic} are missing because of damage; try another backup or another replica's")
-    return Exit.CHECK_FAILED if problems else Exit.OK
 
 
 @log.command()

@@ -1,24 +1,35 @@
-"""`moldau remote`: list, verify and restore what tiered storage keeps in a bucket."""
+"""`moldau remote`: list, verify, print and restore what tiered storage keeps in a bucket."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from datetime import UTC, datetime
 from typing import Any
 
 import click
 
+from moldau.cli.broker.log_tools import print_stored_records
 from moldau.cli.broker.remote_restore import restore_topic
+from moldau.cli.broker.remote_verify import leader_logs, missing_topics, verify_partitions
 from moldau.cli.broker.storage import running_settings_of, settings_options
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import KEY_VALUE, NumberRange, connection_options_without_x, output_option
-from moldau.cli.common.output import emit_rows, message, printable
+from moldau.cli.common.output import emit_rows, message, printable, table
+from moldau.cli.common.platform_defaults import platform_use
 from moldau.client.config import Connection
 from moldau.core.base.errors import MoldauError, some_of
 from moldau.core.offline.remote.catalog import Catalog, StoredTopic, key_names
-from moldau.core.offline.remote.restore_plan import FIXED_CONFIGS
-from moldau.core.offline.remote.verification import damaged_objects
+from moldau.core.offline.remote.histories import History, kept_histories
+from moldau.core.offline.remote.records import kept_records, listed_records
+from moldau.core.offline.remote.restore_plan import FIXED_CONFIGS, restore_configs
+from moldau.core.offline.topic_layout import TopicLayout
+from moldau.core.offline.topic_reader import OfflineMessage
+from moldau.core.protocol.batch import Record
 
 _COLUMNS = ("topic", "id", "partition", "start", "end", "segments", "bytes")
+_id_option = click.option(
+    "--id", "topic_id", metavar="ID", help="The topic's id, if the bucket has several with this name."
+)
 
 
 @click.group()
@@ -39,13 +50,14 @@ def list_partitions(output: str, topic: str | None, **given: Any) -> int:
 
     KEYS are the names of the encryption keys that a partition needs, and PLAIN counts its segments that are not
     encrypted. KEPT counts the segments that were abandoned after a takeover or the loss of a manifest: they are not
-    part of the log, and stay until the topic is deleted. Exits with 6 if a manifest is missing or damaged.
+    part of the log, and stay until the topic is deleted. `moldau remote records --kept` prints them. Exits with 6 if a
+    manifest is missing or damaged.
 
     \b
     Example:
       moldau remote list -c /etc/moldau/moldau.toml
     """
-    catalog = Catalog(running_settings_of(**given))
+    catalog = _catalog(given)
     topics = _topics(catalog, topic)
     cluster_id, problems = _owner(catalog)
     rows = []
@@ -53,7 +65,10 @@ def list_partitions(output: str, topic: str | None, **given: Any) -> int:
         problems += stored.problems.values()
         for partition in range(stored.partitions):
             manifest = stored.manifests.get(partition)
-            keys, kept = (None, None) if manifest is None else (key_names(manifest), len(manifest.kept))
+            keys = kept = None
+            if manifest is not None:
+                keys = key_names(manifest, catalog.bucket.abandoned(stored.path(partition), manifest))
+                kept = len(manifest.kept)
             details = {"keys": keys, "kept": kept, "cluster_id": cluster_id, "problem": stored.problems.get(partition)}
             plain = None if manifest is None else sum(not segment.key for segment in manifest.segments)
             rows.append(_row(stored, partition) | details | {"plain": plain})
@@ -65,38 +80,99 @@ def list_partitions(output: str, topic: str | None, **given: Any) -> int:
 @remote.command()
 @click.argument("topic", required=False)
 @settings_options
+@connection_options_without_x
 @output_option
-def verify(output: str, topic: str | None, **given: Any) -> int:
+def verify(connection: Connection, output: str, topic: str | None, **given: Any) -> int:
     """Download and check every object, or those of TOPIC.
 
-    It checks that each object of a manifest exists, can be decrypted, and matches its checksum. Exits with 6 if one
-    does not. The cluster may be running. The store may charge for the downloads.
+    It checks that each object of a manifest exists, can be decrypted, and matches its checksum, and that the manifest
+    has no gaps and is not older than the segments. If the cluster responds, it also checks that the manifest lists all
+    offsets before the leader's local log. Exits with 6 if a check fails. The cluster may be running or gone. The store
+    may charge for the downloads.
+
+    Without the cluster, RESULT is `unknown` if one uploaded segment is not listed: a leader may be about to list it,
+    or the manifest is outdated.
 
     \b
     Example:
-      moldau remote verify logs -c /etc/moldau/moldau.toml
+      moldau remote verify logs -c /etc/moldau/moldau.toml -b localhost:9092
     """
-    catalog = Catalog(running_settings_of(**given))
+    catalog = _catalog(given)
+    logs = leader_logs(connection, topic)
     topics = _topics(catalog, topic)
-    code = _report(_owner(catalog)[1])
-    rows = []
+    cluster_id, problems = _owner(catalog)
+    if cluster_id == logs.cluster_id:  # another cluster may use another bucket
+        problems += missing_topics(catalog, logs)
+    code = _report(problems)
+    rows, uncompared = [], []
     for stored in topics:
-        for partition in range(stored.partitions):
-            if (manifest := stored.manifests.get(partition)) is None:
-                problems = [stored.problems[partition]]
-            else:
-                problems = damaged_objects(catalog, stored.path(partition), manifest)
+        for partition, (problems, doubt) in verify_partitions(catalog, stored, logs):
             code = _report(problems) or code  # at once, because the rest may take hours
-            rows.append(_row(stored, partition) | {"result": "failed" if problems else "ok", "problems": problems})
+            if doubt:
+                _warn(doubt)
+            if not (is_compared := partition in logs.of(stored)):
+                uncompared.append(f"{stored.name}-{partition}")
+            result = "failed" if problems else "unknown" if doubt else "ok"
+            rows.append(_row(stored, partition) | {"result": result, "problems": problems, "compared": is_compared})
     emit_rows(output, (*_COLUMNS, "result"), rows)
+    if uncompared or logs.failure:
+        message(printable(logs.note(uncompared)))
     if code:
-        message("hint: check the keys, or restore these objects from the bucket's earlier versions or from a copy")
+        message("hint: check the keys, or restore these objects from the bucket's other versions or from a copy")
     return code
 
 
 @remote.command()
 @click.argument("topic")
-@click.option("--id", "topic_id", metavar="ID", help="The topic's id, if the bucket has several with this name.")
+@_id_option
+@click.option("--kept", is_flag=True, help="Print the records that a takeover has left outside of the log instead.")
+@click.option("--history", metavar="NAME", help="The kept history to print, if there are several. Implies --kept.")
+@click.option("--as-new", is_flag=True, help="Let `produce` choose partitions by key, and set new timestamps.")
+@settings_options
+def records(topic: str, topic_id: str | None, kept: bool, history: str | None, as_new: bool, **given: Any) -> int:
+    """Print the records that the bucket has of TOPIC.
+
+    Prints the committed records as `log records` does, so that `produce -i ndjson` keeps their partitions and times.
+    Records that are only on a broker's disk are left out. Exits with 6 if records are missing because of damage.
+
+    Each takeover or lost manifest can leave a history outside of the log. If there are several, --kept lists them and
+    prints no records. A history is printed without the records that the log or a later history has too. A warning names
+    the offsets that cannot be compared, because the log has not uploaded them yet.
+
+    \b
+    Example:
+      moldau remote records logs --kept -c /etc/moldau/moldau.toml > kept.ndjson
+    """
+    catalog = _catalog(given)
+    stored = _chosen(list(_topics(catalog, topic)), topic_id)
+    code = _report(list(stored.problems.values()))
+
+    def complain(problem: str) -> None:
+        nonlocal code
+        code = _report([problem])
+
+    is_kept = kept or history is not None
+    histories = _from_chosen(kept_histories(catalog.bucket, stored), history) if is_kept else []
+
+    def read(partition: int) -> Iterable[list[Record]]:
+        if not is_kept:
+            return listed_records(catalog.bucket, stored.path(partition), stored.manifests[partition], complain)
+        return kept_records(catalog.bucket, stored, partition, histories, complain, _warn) if histories else ()
+
+    configs = restore_configs(stored).values if stored.manifests else {}
+    layout = TopicLayout(stored.partitions, {key: value for key, value in configs.items() if key not in FIXED_CONFIGS})
+    batches = (
+        [OfflineMessage(topic, partition, record) for record in batch]
+        for partition in stored.manifests
+        for batch in read(partition)
+    )
+    print_stored_records(batches, None if as_new else layout)
+    return code
+
+
+@remote.command()
+@click.argument("topic")
+@_id_option
 @click.option(
     "-r",
     "--replication-factor",
@@ -120,7 +196,7 @@ def verify(output: str, topic: str | None, **given: Any) -> int:
     metavar="SECONDS",
     help="How long to wait for the leaders.",
 )
-@click.option("-y", "--yes", is_flag=True, help="Do not ask before restoring records that would expire at once.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask if records would expire at once, or events be torn apart.")
 @settings_options
 @connection_options_without_x
 @output_option
@@ -150,7 +226,7 @@ def restore(
     """
     if fixed := [name for name, _ in configs if name in FIXED_CONFIGS]:
         raise CliError(f"--set cannot change {fixed[0]}: the restore sets it", code=Exit.USAGE)
-    catalog = Catalog(running_settings_of(**given))
+    catalog = _catalog(given)
     stored = _chosen(list(_topics(catalog, topic)), topic_id)
     if stored.problems:
         raise CliError(
@@ -160,6 +236,14 @@ def restore(
     return restore_topic(
         connection, catalog, stored, replication_factor or -1, dict(configs), wait_s=wait_s, yes=yes, output=output
     )
+
+
+def _catalog(given: dict[str, Any]) -> Catalog:
+    """The default is the store of this folder's platform."""
+    settings, platform = running_settings_of(**given), platform_use().platform
+    if platform is not None and not given["files"] and "moldau.remote.storage.url" not in settings:
+        settings = {**platform.remote_settings, **settings}
+    return Catalog(settings)
 
 
 def _topics(catalog: Catalog, name: str | None) -> Iterator[StoredTopic]:
@@ -183,6 +267,36 @@ def _chosen(topics: list[StoredTopic], topic_id: str | None) -> StoredTopic:
     raise CliError("the bucket has no topic with this name and id", hint=hint if topics else None, code=Exit.NOT_FOUND)
 
 
+def _from_chosen(histories: list[History], name: str | None) -> list[History]:
+    """The chosen history and the later ones. Lists them and raises CliError unless the choice is clear."""
+    names = [history.name for history in histories]
+    if name in names:
+        return histories[names.index(name) :]
+    if name is None and len(histories) < 2:
+        return histories
+    if not histories:
+        raise CliError("the topic has no kept records", code=Exit.NOT_FOUND)
+    rows = [row for history in histories for row in _history_rows(history)]
+    for line in table(("history", "partition", "start", "end", "last_upload"), rows):
+        message(line)
+    hint = "choose one with --history NAME. The oldest is listed first"
+    if name is None:
+        raise CliError(
+            f"the topic has {len(histories)} kept histories, whose offsets may overlap", hint=hint, code=Exit.USAGE
+        )
+    raise CliError(printable(f"the topic has no kept history {name}"), hint=hint, code=Exit.NOT_FOUND)
+
+
+def _history_rows(history: History) -> Iterator[dict[str, Any]]:
+    for partition in sorted({*history.segments, *history.problems}):
+        row: dict[str, Any] = {"history": history.name, "partition": partition}
+        if segments := history.segments.get(partition):
+            row |= {"start": segments[0].base_offset, "end": segments[-1].end_offset}
+            if (uploaded_ms := segments[-1].uploaded_ms) >= 0:
+                row["last_upload"] = datetime.fromtimestamp(uploaded_ms / 1000, UTC).isoformat(timespec="seconds")
+        yield row
+
+
 def _owner(catalog: Catalog) -> tuple[str | None, list[str]]:
     """The id of the owning cluster, and the problem if its file cannot be read."""
     try:
@@ -198,6 +312,10 @@ def _row(topic: StoredTopic, partition: int) -> dict[str, Any]:
         row |= {"start": manifest.start_offset, "end": manifest.end_offset, "segments": len(manifest.segments)}
         row["bytes"] = sum(segment.size for segment in manifest.segments)
     return row
+
+
+def _warn(text: str) -> None:
+    message(f"warning: {printable(text)}")
 
 
 def _report(problems: list[str]) -> Exit:

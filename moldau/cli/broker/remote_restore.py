@@ -59,6 +59,8 @@ def restore_topic(
             else:
                 message(f"warning: {expiry} at once. To keep them, add --set retention.ms=-1 --set retention.bytes=-1")
                 confirm("Restore the topic anyway?", yes=yes)
+        if configs.get("moldau.append.condition") == "key-version":
+            _confirm_event_store(topic, yes=yes)
         cluster.create_topic(topic.name, topic.partitions, replicas, configs)
     offsets = read_until(lambda: _offsets(connection, topic, LATEST), lambda ends: not _behind(topic, ends), wait_s)
     if behind := _behind(topic, offsets):
@@ -73,6 +75,16 @@ def restore_topic(
     _check_readable(connection, topic)
     _print_limits(takeover)
     return Exit.OK if is_complete else Exit.CHECK_FAILED
+
+
+def _confirm_event_store(topic: StoredTopic, *, yes: bool) -> None:
+    message("warning: the latest deletions of streams may not be in the bucket. Repeat them, and each `forget`")
+    if topic.partitions > 1:
+        message(
+            "warning: each partition ends at its last upload, so the latest calls of `atomically` can be stored in "
+            "some streams only, and repeating them with their ids applies those parts again. A backup has them whole"
+        )
+        confirm("Restore the topic anyway?", yes=yes)
 
 
 def _check_tenants(connection: Connection, topic: StoredTopic) -> None:
@@ -213,11 +225,11 @@ def _print_limits(takeover: str) -> None:
         "consumer groups are not included either: set them with `moldau group reset`"
     )
     message(
-        "warning: the topic has a new id, so sinks read it from its start and may write every record again. Before "
-        "you start them: set the offsets of sinks (`moldau connector offsets`), rebuild projections, and delete the "
-        "state.dir of stream programs. Subscriptions handle all events again"
+        "warning: the topic has a new id, so SQL and S3 sinks stop, and other sinks write every record again. "
+        "Before you start them: set the offsets of sinks (`moldau connector offsets`), rebuild projections, and delete "
+        "the state.dir of stream programs. Subscriptions handle all events again"
     )
-    message("note: a transaction at the end of a partition may be incomplete")
+    message("note: each partition ends at its last upload, so transactions near those times may be incomplete")
     if takeover:
         message(
             "note: this cluster only reads the bucket, and keeps new records on its disks. Once the original cluster "

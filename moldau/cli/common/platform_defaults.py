@@ -9,7 +9,7 @@
 - `moldau streams` uses the platform for each program in its file, even one that `--without` has left out. Another
   program keeps the address in its code, if it has one.
 - `backup`, `storage info`, `doctor` and `debug bundle` also use the broker's data directory. `serve`, `restore` and
-  `storage format` never do. If the platform is stopped, `backup` needs `--data-dir`.
+  `storage format` never do. If the platform is stopped, `backup` needs `--data-dir`. `remote` uses the broker's store.
 - If you choose the address of the platform's own broker, `connector` and `schema` still find its worker and registry.
 """
 

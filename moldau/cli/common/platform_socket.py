@@ -40,6 +40,7 @@ class RunningPlatform:
     data_dirs: Mapping[str, list[str]] = field(default_factory=dict)  # by the broker's setting
     metrics: str = ""  # the broker's moldau.metrics.listener
     brokers: int = 0  # `data_dirs` are those of the first
+    remote_settings: Mapping[str, str] = field(default_factory=dict, repr=False)  # the broker's, for its store
 
     @property
     def name(self) -> str:

@@ -97,6 +97,7 @@ class ControlServer:
             {"log.dirs": broker.data_dirs, "metadata.log.dir": broker.metadata_dirs},
             broker.metrics,
             broker.brokers,
+            broker.remote_settings,
         )
 
 

@@ -25,6 +25,7 @@ from moldau.client.admin.tenant_deletion import delete_tenant, tenant_contents
 from moldau.client.admin.tenant_limits import LIMITS, UNLIMITED, Limit, admins_text, parse_bound
 from moldau.client.admin.tenants import TenantDescription
 from moldau.client.config import Connection
+from moldau.client.diagnostics.tenant_limits import unapplied_limit
 from moldau.client.errors import NotFound
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.security.tenants.settings import ADMINS, EXTERNAL_LOGINS, ID, TOPIC_MAX, TOPIC_MIN
@@ -168,6 +169,7 @@ def alter(
 def list_all(connection: Connection, output: str) -> None:
     """List the tenants, with their usage and limits."""
     found = tenants.list_tenants(connection)
+    _warn_of_unapplied_limits(found)
     if output != "table":
         emit_rows(output, ["tenant"], [_row(each) for each in found])
         return
@@ -186,6 +188,7 @@ def list_all(connection: Connection, output: str) -> None:
 def describe(connection: Connection, output: str, name: str) -> None:
     """Show a tenant's limits, usage, administrators and shares. A tenant's administrator can describe its own."""
     found = tenants.describe_tenant(connection, name)
+    _warn_of_unapplied_limits([found])
     row = {**_row(found), "shared_with": _readers(connection, found)}
     emit_object(output, row, lambda: _description(found, row))
 
@@ -321,6 +324,11 @@ def _is_unfinished(
 
 
 # -- output
+
+
+def _warn_of_unapplied_limits(descriptions: Sequence[TenantDescription]) -> None:
+    for warning in filter(None, map(unapplied_limit, descriptions)):
+        message(f"warning: {warning}")
 
 
 def _row(each: TenantDescription) -> dict[str, Any]:

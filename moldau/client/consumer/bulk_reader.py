@@ -159,6 +159,16 @@ class BulkReader:
         """The next offset of each assigned partition."""
         return self._positions
 
+    @property
+    def stall(self) -> str:
+        """Names a partition whose next record has not arrived for longer than the timeout; otherwise empty."""
+        late = [
+            key
+            for key, (at, due_s) in list(self._stalls.items())
+            if due_s == math.inf and self._positions.get(key) == at
+        ]
+        return f"{late[0][0]}-{late[0][1]}: its leader has not sent the next record; {_REMOTE_HINT}" if late else ""
+
     def seek(self, positions: Mapping[PartitionKey, int]) -> None:
         """Add partitions, or move to other offsets."""
         self._stale = self._stale or any(self._leaders.of(key) is None for key in positions)

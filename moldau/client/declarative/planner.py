@@ -33,6 +33,7 @@ CREATE, CHANGE, DELETE = "+", "~", "-"
 
 # These items are deleted with the item of the same name, and are recorded under its id.
 PARENTS = {SETTING: TOPIC, TENANT_SETTING: TENANT, SHARE: TENANT}
+_TIERING = "remote.storage.enable"
 _EVERYTHING = " with all its topics, groups, users and ACLs, whoever created them"
 
 
@@ -85,6 +86,7 @@ def plan(
         gone_with_parent = parent in made and parent not in wanted
         if key in current and key not in wanted and not gone_with_parent:
             changes.append(PlannedChange(DELETE, key, None, f"{key}{_EVERYTHING if key.kind == TENANT else ''}"))
+    changes = [_with_loss(change, current) for change in changes]
     pruned = {each.key for each in changes if each.sign == DELETE}
     problems += _tenant_problems(wanted, current, pruned)
     problems += [
@@ -188,6 +190,13 @@ def _changed(
     if value == there or (key.kind in (SETTING, GROUP_SETTING) and _normalized(str(value)) == _normalized(str(there))):
         return None, ""
     return PlannedChange(CHANGE, key, value, f"{key} = {_shown(value)} (was {_shown(there)})"), ""
+
+
+def _with_loss(change: PlannedChange, current: Mapping[ItemKey, ItemValue]) -> PlannedChange:
+    """Say so if the change of a setting deletes records."""
+    key = change.key
+    is_tiering = (key.kind, key.part) == (SETTING, _TIERING) and _normalized(str(current.get(key))) == ["true"]
+    return change._replace(text=f"{change.text}; the remote records are deleted") if is_tiering else change
 
 
 def _normalized(text: str) -> list[str | Decimal]:

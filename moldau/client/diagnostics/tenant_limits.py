@@ -72,6 +72,16 @@ def with_limit_note(connection: Connection, error_text: str) -> str:
     return f"{error_text.rstrip('.')}. {note.removesuffix('.')}" if note else error_text
 
 
+def unapplied_limit(tenant: TenantDescription) -> str:
+    """A warning if the brokers cannot apply the tenant's limit on remote storage; otherwise empty."""
+    if _REMOTE_STORAGE not in tenant.settings or _REMOTE_STORAGE.removeprefix("max.") in tenant.usage:
+        return ""
+    return (
+        f"tenant {tenant.name} can exceed {_REMOTE_STORAGE}: some of its partitions are not counted until their "
+        "leaders have read their manifests from the store. `moldau cluster health` shows whether the store fails"
+    )
+
+
 def _reached(tenant: TenantDescription, suspects: Sequence[str], *, by_rejections: bool) -> list[str]:
     """`by_rejections`: if no limit is used up, name those that have rejected requests. The reported usage lags, and a
     topic is rejected below the limit if not all its partitions fit.

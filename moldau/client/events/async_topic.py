@@ -16,7 +16,7 @@ from moldau.client.config import Connection, split_address
 from moldau.client.consumer.read_committed import committed_batches
 from moldau.client.errors import NotFound, Unreachable, raise_for_error, read_failure
 from moldau.client.events.produce_errors import produce_error
-from moldau.client.model import EARLIEST, LATEST, Address
+from moldau.client.model import EARLIEST, EARLIEST_LOCAL, LATEST, Address
 from moldau.client.net.async_broker_connection import AsyncBrokerConnection
 from moldau.client.producer.transaction_steps import ACKS_ALL
 from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError, MoldauError
@@ -44,7 +44,6 @@ from moldau.core.protocol.messages.produce import (
 )
 
 READ_UNCOMMITTED, READ_COMMITTED = 0, 1
-EARLIEST_LOCAL = -4  # for ListOffsets
 PARTITION_BYTES = 1 << 20
 LEADER_CHECK_S = 0.5  # how often metadata is refreshed while requests are in flight
 NEXT_BROKER_S = 0.25  # how long a broker may be silent before the next one is asked too

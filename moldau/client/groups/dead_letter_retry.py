@@ -18,7 +18,7 @@ from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.consumer.headers import headers_of
 from moldau.client.diagnostics.read_errors import consumer_error
-from moldau.client.errors import NotFound, error_text
+from moldau.client.errors import NotFound, ReadStalled, error_text
 from moldau.client.groups.original_records import ABORTED, RECORD_BYTES_MAX, OriginalRecords, Unrecoverable
 from moldau.client.groups.retry_progress import RetryProgress, end_of_epoch
 from moldau.client.model import PartitionKey, TopicDescription
@@ -275,7 +275,7 @@ class DeadLetterRetry(ExitStack):
         deadline_s = time.monotonic() + self._connection.timeout_s
         while (record := consumer.poll(_POLL_S)) is None:
             if time.monotonic() > deadline_s:
-                raise KafkaException(KafkaError(KafkaError._TIMED_OUT))
+                raise ReadStalled("the next dead letter does not arrive: its leader or remote storage is unavailable")
         return record
 
     def _write(self, key: PartitionKey, job: Record) -> str:

@@ -182,7 +182,7 @@ class WorkerTask:
 
     def waiting(self, why: str) -> None:
         """No records move, for a reason that passes by itself. `working` ends it."""
-        if why != self._trace:
+        if why != self._trace or self.fatal_error is None:
             self._trace, self.fatal_error = why, reported_error(why)
 
     def stored(self, records: int, offsets: Offsets | None = None) -> None:

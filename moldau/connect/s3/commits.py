@@ -7,7 +7,8 @@ partition resumes at the consumer group's offset. In a versioned bucket, expire 
 - A frozen task that wakes after a rebalance cannot commit. Without conditional writes it can, if it froze between
   checking and writing the commit record. Crashes still repeat nothing.
 - An existing object is never overwritten. A different file with the same name gets the suffix `-1`.
-- A topic that was deleted and created again is read from its start, and its files get the suffix `-g1`.
+- A topic that was deleted and created again is read from its start, and its files get the suffix `-g1`. If it was
+  restored from remote storage, or has lost records that the sink has stored, the task fails until you set its offsets.
 
 Implementation:
 Stores the files of a topic partition together with its offset, so that each record is in exactly one file.
@@ -31,13 +32,14 @@ from __future__ import annotations
 import itertools
 import logging
 import uuid
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
+from moldau.connect.fingerprinting import LOST, LastRecord
 from moldau.connect.s3.errors import Conflict, StoreRejected, StoreUnavailable
 from moldau.connect.s3.workers import Workers
 from moldau.core.base.errors import MoldauError
@@ -78,6 +80,7 @@ class CommitRecord(msgspec.Struct, frozen=True):
     offset: int | None = None  # the next to read; None: the consumer group's
     altered: bool = False  # a user chose the offset, so it is valid for any topic id
     objects: tuple[StagedObject, ...] = ()
+    last_record: LastRecord | None = None  # as the topic had it; it counts only if it is the one before `offset`
 
 
 @dataclass
@@ -86,6 +89,7 @@ class Commit:
 
     files: Sequence[File]
     offset: int
+    last_record: LastRecord | None = None
     record: CommitRecord | None = None  # set after step 1
     is_recorded: bool = False
 
@@ -103,13 +107,16 @@ class PartitionCommits:
         self._has_warned = False
         self.record = CommitRecord(_VERSION)
 
-    def claim(self, topic_id: str | None) -> None:
-        """Fence other tasks, and complete their last commit."""
+    def claim(self, topic_id: str | None, check_restart: Callable[[int], None] = lambda _: None) -> None:
+        """Fence other tasks, and complete their last commit. `check_restart` gets another topic's offset."""
         found = self._bucket.get(self._key)
         self.record = record = CommitRecord(_VERSION) if found is None else self._decoded(found.content)
         if topic_id and record.topic_id not in (None, topic_id):
+            if record.offset is not None and not record.altered:
+                check_restart(record.offset)
             logger.warning("the topic of %s was created again; the new one's files get other names", self._key)
             record = replace(record, generation=record.generation + 1, offset=record.offset if record.altered else 0)
+            record = replace(record, last_record=None)
         if topic_id:
             record = replace(record, topic_id=topic_id, altered=False)
         self._write(replace(record, epoch=record.epoch + 1, token=uuid.uuid4().hex))
@@ -126,13 +133,25 @@ class PartitionCommits:
 
     def alter(self, offset: int | None) -> None:
         """Set the offset of a claimed partition."""
-        self._write(replace(self.record, token=uuid.uuid4().hex, offset=offset, altered=True, objects=()))
+        record = replace(self.record, offset=offset, altered=True, objects=(), last_record=None)
+        self._write(replace(record, token=uuid.uuid4().hex))
+
+    @property
+    def fingerprint(self) -> str | None:
+        """That of the record before the offset. A commit that ends inside a batch has none."""
+        last = self.record.last_record
+        return last.fingerprint if last is not None and last.offset + 1 == self.record.offset else None
+
+    def mark_lost(self, offset: int) -> None:
+        """Store that the topic has lost the record before this offset."""
+        self._write(replace(self.record, token=uuid.uuid4().hex, last_record=LastRecord(offset - 1, LOST)))
 
     def store(self, commit: Commit) -> None:
         """Raises Fenced."""
         if commit.record is None:
             objects = self._stage(commit.files)
-            commit.record = replace(self.record, token=uuid.uuid4().hex, offset=commit.offset, objects=objects)
+            record = replace(self.record, offset=commit.offset, objects=objects, last_record=commit.last_record)
+            commit.record = replace(record, token=uuid.uuid4().hex)
         if not commit.is_recorded:
             try:
                 self._write(commit.record)

@@ -23,6 +23,7 @@ import msgspec
 
 from moldau.connect.batching import BatchingSink
 from moldau.connect.connector import BadRecords
+from moldau.connect.fingerprinting import FingerprintingSink
 from moldau.connect.records import Offsets, SinkRecord, TopicPartition
 from moldau.connect.s3.commits import RECORD, Commit, PartitionCommits
 from moldau.connect.s3.formats import Bytes, FileFormat, JsonLines
@@ -43,11 +44,10 @@ logger = logging.getLogger("moldau.connect")
 _TOMBSTONE = "it is a tombstone; set behavior.on.null.values to ignore or write"
 
 
-class S3Sink(S3Settings, BatchingSink):
+class S3Sink(S3Settings, BatchingSink, FingerprintingSink):
     """Writes records to S3 or a compatible store as JSON lines, Parquet, Avro or bytes."""
 
     exact_numbers = True
-    stores_offsets = True
     clock: Callable[[], float] = staticmethod(time.time)
 
     _pools: tuple[Workers, ...] = ()
@@ -90,10 +90,17 @@ class S3Sink(S3Settings, BatchingSink):
             self._writers[place] = PartitionWriter(place, commits, self, self._paths, self._formats)
         return {place: offset for place in partitions if (offset := self._writers[place].stored) is not None}
 
+    def stored_fingerprints(self) -> Mapping[TopicPartition, str]:
+        return {place: found for place, writer in self._writers.items() if (found := writer.commits.fingerprint)}
+
+    def mark_lost(self, offsets: Offsets) -> None:
+        for place, offset in offsets.items():
+            self._writers[place].commits.mark_lost(offset)
+
     def _claim(self, place: TopicPartition) -> PartitionCommits:
         directory = f"{self._directory}/{escaped(place.topic, 249)}/{place.partition}"
         commits = PartitionCommits(self._bucket, directory, self._by_object, conditional=self.conditional)
-        commits.claim(self.topic_ids.get(place.topic))
+        commits.claim(self.topic_ids.get(place.topic), lambda offset: self.require_new_topic(place, offset))
         return commits
 
     def change_offsets(self, offsets: Mapping[TopicPartition, int | None] | None) -> None:
@@ -126,6 +133,7 @@ class S3Sink(S3Settings, BatchingSink):
             raise BadRecords({index: reasons[id(each)] for index, each in enumerate(records) if id(each) in reasons})
         was_healthy, self._is_healthy = self._is_healthy, False
         for writer, runs in zip(writers, plans, strict=True):
+            writer.last_record = self.last_records.get(writer.place)
             for run in runs:
                 writer.add(run, now_ms)
         self._keep_limits()
@@ -154,6 +162,8 @@ class S3Sink(S3Settings, BatchingSink):
     def flush(self, written: Offsets) -> Offsets:
         writers = {place: self._writers[place] for place in written}
         for place, writer in writers.items():
+            if (last := self.last_read.get(place)) is not None and last.offset + 1 == written[place]:
+                writer.last_record = last
             writer.skip_to(written[place])
             if self.draining:
                 writer.close_files()

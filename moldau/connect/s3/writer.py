@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from moldau.connect.fingerprinting import LastRecord
 from moldau.connect.records import SinkRecord, TopicPartition
 from moldau.connect.s3.buffers import UNWRITABLE, PartitionBuffer, Piece, by_file, chunks_of
 from moldau.connect.s3.commits import Commit, File, PartitionCommits
@@ -50,6 +51,7 @@ class PartitionWriter:
         self._closed: deque[Commit] = deque()
         self._offset = self.stored = self.commits.record.offset  # after the buffered records
         self.buffer = PartitionBuffer(self.formats)
+        self.last_record: LastRecord | None = None  # of the latest batch
 
     def plan(self, records: Sequence[SinkRecord], now_ms: int, reject: Reject) -> list[Run]:
         """Convert records without changing anything, so that the batch can still be rejected."""
@@ -162,9 +164,9 @@ class PartitionWriter:
         assert self._offset is not None
         last = self._closed[-1] if self._closed else None
         if last is not None and last.record is None and len(last.files) + len(files) <= _COMMIT_FILES:
-            last.files, last.offset = [*last.files, *files], self._offset
+            last.files, last.offset, last.last_record = [*last.files, *files], self._offset, self.last_record
         else:
-            self._closed.append(Commit(files, self._offset))
+            self._closed.append(Commit(files, self._offset, self.last_record))
 
     @property
     def has_closed_files(self) -> bool:

@@ -101,6 +101,8 @@ class StartPreparer(Protocol):
 class StreamIndex(Protocol):
     """The part of an event topic's `VersionIndexStore` that trimming and the cleaner use."""
 
+    is_loaded: bool  # a leader's index has seen the whole log
+
     @property
     def last_marker(self) -> int:
         """No deletion marker that the index has seen is after this offset; -1 if it has seen none."""
@@ -514,6 +516,11 @@ class PartitionLog(LogReader):
     def drop_local_copies(self, count: int) -> None:
         """Delete the `count` oldest segments, which are closed. Their records stay part of the log, as remote ones."""
         self._drop(self._begin_at(self.segments[count].base_offset))
+
+    @property
+    def is_searching(self) -> bool:
+        """Whether the log is empty only because its records have not been looked for in the bucket yet."""
+        return self.remote is not None and self.remote.is_searching
 
     def attach_remote(self, remote: RemoteLog) -> RemoteLog:
         """Give the log a remote part, unless it has one. Returns the one that it has now."""

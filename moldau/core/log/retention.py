@@ -7,7 +7,7 @@ than `retention.ms`. A non-empty active segment is replaced by an empty one.
 A tiered log deletes local segments only after their upload, by `local.retention.*`. Its task calls for that.
 
 Producers choose the timestamps. A record dated far in the future blocks the deletion of its segment and all later ones,
-which is logged once per segment.
+which is logged once per segment. Local copies lose nothing, so their file's time counts instead.
 """
 
 from __future__ import annotations
@@ -89,7 +89,7 @@ def expired_local_copies(log: PartitionLog, now_ms: int) -> int:
         return 0
     size, age_ms = _local_limits(log.config)
     by_size = _beyond_size(log, size)
-    return by_size + _beyond_age(log, age_ms, now_ms, by_size)
+    return by_size + _beyond_age(log, age_ms, now_ms, by_size, are_copies=True)
 
 
 def roll_expired_segment(log: PartitionLog, now_ms: int) -> None:
@@ -129,13 +129,13 @@ def _beyond_size(log: PartitionLog, retention_bytes: int) -> int:
     return count
 
 
-def _beyond_age(log: PartitionLog, retention_ms: int, now_ms: int, skip: int) -> int:
+def _beyond_age(log: PartitionLog, retention_ms: int, now_ms: int, skip: int, *, are_copies: bool = False) -> int:
     if retention_ms < 0:
         return 0
     count = 0
     for segment in _deletable_segments(log, skip):
         newest = segment.max_timestamp
-        if newest == NO_TIMESTAMP:
+        if newest == NO_TIMESTAMP or (are_copies and newest - now_ms > FAR_MS):
             newest = log.files.modified_ms(segment.path())
         if now_ms - newest <= retention_ms:
             break

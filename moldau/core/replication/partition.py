@@ -295,6 +295,8 @@ class Partition(LocalReplica):
             return ErrorCode.KAFKA_STORAGE_ERROR
         if isinstance(log.writes.in_flight, PausedWrite):
             return ErrorCode.REQUEST_TIMED_OUT  # the log is being moved, which takes milliseconds
+        if log.is_searching:
+            return ErrorCode.NOT_LEADER_OR_FOLLOWER
         if self.internal:
             return ErrorCode.INVALID_TOPIC_EXCEPTION
         if log.config.cleanup_policy == ("compact",):  # an empty policy does allow DeleteRecords

@@ -17,6 +17,7 @@ from moldau.core.log.log_dirs.log_manager import LogManager
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.segments.damage import Damage, DamageKind, missing_records
 from moldau.core.metadata.brokers.log_directories import directory_of
+from moldau.core.metadata.features import REMOTE_STORAGE_VERSION
 from moldau.core.metadata.image.metadata_image import (
     NO_LEADER,
     MetadataImage,
@@ -445,6 +446,8 @@ class ReplicaManager:
             renew=self._renew,
         )
         follower.is_resumed = key in self._first_copies.resumed and self.node_id not in state.isr
+        if (leader := image.brokers.get(state.leader)) is not None:
+            follower.leader_lacks_remote = REMOTE_STORAGE_VERSION not in leader.features
         if partition_log.config.conditional and key not in self._standbys:
             in_background = partial(self.in_background, topic.name, index)
             self._standbys[key] = StandbyVersions(

@@ -127,7 +127,7 @@ class ProjectionRunner:
             # Raises CheckpointConflict if another process applied them in time.
             await self.bridge.call(partial(view.advance, lambda *_: ()))
             raise EventsDeleted(
-                f"the view {self.name} would miss events: {error}. Restore the topic from a backup, or "
+                f"the view {self.name} would miss events: {error}. Restore a backup that has them, or "
                 "continue without them: skip_deleted=True, or --skip-deleted"
             ) from None
 

@@ -34,6 +34,7 @@ class PartitionReader:
         self.offset = offset
         self.anchor = self.basis = anchor
         self._topic = parts.topic
+        self._unreadable = parts.unreadable
         self._log = log
         self._verified: int | None = None  # the log's `interruptions` at that time
         self._deleted: dict[str, Anchor] = {}  # the streams whose marker is still ahead
@@ -66,6 +67,12 @@ class PartitionReader:
 
     async def wait(self) -> EventPage:
         """Return the next page, retrying for as long as the broker is unavailable."""
+        try:
+            return await self._read_with_retries()
+        finally:
+            self._unreadable.pop(self, None)
+
+    async def _read_with_retries(self) -> EventPage:
         while True:
             try:
                 return await self.read(WAIT_S)
@@ -74,6 +81,7 @@ class PartitionReader:
                     raise
                 if isinstance(error, KafkaError) and error.code in _UNREADABLE:
                     logger.warning("The next events cannot be read yet (%s): %s", error.code.name, error)
+                    self._unreadable[self] = f"the next events cannot be read yet ({error.code.name}): {error}"
                 await asyncio.sleep(1)
 
     async def _look_ahead(self, page: EventPage) -> None:

@@ -38,7 +38,7 @@ def require_next(parts: StoreParts, stream: str, version: int, events: Sequence[
     if version < last and first != version + 1:
         raise StoreError(
             f"stream {stream!r} cannot be loaded: its events before version {first} were deleted from the topic "
-            f"{parts.topic}. Restore the topic from a backup; `read` returns the remaining events"
+            f"{parts.topic}. Restore a backup that has them; `read` returns the remaining events"
         )
 
 

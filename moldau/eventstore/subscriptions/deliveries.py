@@ -105,7 +105,7 @@ class Deliveries:
         text = f"subscription {run.name}: {what} were deleted from {run.parts.topic} before they were handled"
         if not run.skip_deleted:
             raise EventsDeleted(
-                f"{text}. Restore the topic from a backup, or continue without them: skip_deleted=True, or "
+                f"{text}. Restore a backup that has them, or continue without them: skip_deleted=True, or "
                 "--skip-deleted"
             )
         logger.warning("%s", text)

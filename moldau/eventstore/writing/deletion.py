@@ -7,8 +7,9 @@
   the rest of the partition once more.
 - The stream's name and the names of its event types stay in the topic. Its snapshots expire after 14 days.
 - On a tiered topic, the cleaner removes only local copies. Uploaded events are hidden from event stores, but stay in
-  the bucket, and plain Kafka consumers get them. An upload does not wait for the cleaner. `delete` logs a warning, and
-  its result has `removes_events=False`. To erase personal data there, mark it as `Personal` and use `forget`.
+  the bucket, and plain Kafka consumers get them. Uploads wait only for deletions from before the topic was tiered.
+  `delete` logs a warning, and its result has `removes_events=False`. To erase personal data there, mark it as
+  `Personal` and use `forget`.
 - Upgrade all brokers and programs to 0.4 first. Older replicas keep the events, and older programs still see them.
 """
 

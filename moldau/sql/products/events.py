@@ -86,7 +86,10 @@ def _read_deletions(log: TopicLog) -> set[str]:
 
 
 async def _deleted_streams(log: EventLog) -> set[str]:
-    lists = [await log.deleted_since(partition, 0) for partition in range(log.partitions)]
+    try:
+        lists = [await log.deleted_since(partition, 0) for partition in range(log.partitions)]
+    except StoreError as error:
+        raise QueryError(f"the deleted streams cannot be listed: {error}") from error
     return {stream for deletions in lists for stream in deletions.streams}
 
 

@@ -135,6 +135,11 @@ class WorkerSession:
         """Whether this session will not process the record: it has done so, or the partition is another member's."""
         return place not in self.group.open or self._processed.get(place, -1) > offset
 
+    @property
+    def problem(self) -> str:
+        """Why no records move, if it knows. Other threads may ask."""
+        return self.group.problem or self._reader.stall
+
     def run(self, engine: StreamEngine, committed: Any) -> None:
         """Run until a stop, an error, or a change of the TLS files. `committed` is called after each commit."""
         self._engine = engine

@@ -125,7 +125,7 @@ class StreamWorker:
     @property
     def problem(self) -> PipelineError | None:
         """Why the program makes no progress, if it knows."""
-        waiting = self._registry.problem or (self.session and self.session.group.problem)
+        waiting = self._registry.problem or (self.session and self.session.problem)
         return reported_error(waiting) if waiting else self.retried_error
 
     def purgeable_offsets(self) -> dict[Partition, int]:

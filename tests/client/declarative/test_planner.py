@@ -86,3 +86,10 @@ def test_secrets_of_connectors_do_not_show(name: str) -> None:
     assert said({LOGS: {"topic": "a", name: HIDDEN, "old": "1"}}, there) == []
     (change,) = plan({LOGS: {"topic": "b", name: HIDDEN}}, there, []).changes
     assert change.value == {"topic": "b", name: "pencil"}
+
+
+def test_the_end_of_tiering_says_that_records_are_deleted() -> None:
+    key, loss = ItemKey("setting", "orders", "remote.storage.enable"), "; the remote records are deleted"
+    assert said({}, {key: "true"}, [key]) == [f"- {key}{loss}"]
+    assert said({key: "false"}, {key: "true"}) == [f"~ {key} = false (was true){loss}"]
+    assert said({key: "true"}, {key: "false"}) == [f"~ {key} = true (was false)"]

@@ -195,6 +195,21 @@ def test_a_recreated_topic_is_read_from_its_start_and_overwrites_nothing() -> No
     }
 
 
+def test_a_topic_that_was_restored_from_remote_storage_keeps_its_offset() -> None:
+    store = MemoryStore()
+    drain(opened(store, None), records_of([1, 2]))
+    restored = started(store, {}, "second")
+
+    def reject(place: object, offset: int) -> None:
+        raise LookupError(place, offset)
+
+    restored.require_new_topic = reject
+    with pytest.raises(LookupError) as raised:
+        restored.open([PLACE])
+    assert raised.value.args == (PLACE, 2)
+    opened(store, 2)
+
+
 def test_after_a_reset_identical_files_are_kept_and_others_added() -> None:
     store = MemoryStore()
     for values in ([1, 2], [1, 2], [1, 3]):

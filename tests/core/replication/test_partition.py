@@ -24,7 +24,7 @@ class Log:
     topic = "orders"
     partition = 0
     topic_id = bytes(16)
-    offline = False
+    offline = is_searching = False
     start_offset = 0
 
     def __init__(self, *, durable: bool) -> None:

@@ -1,8 +1,9 @@
 """The event store on a tiered topic, with real brokers. A plain list of events says what must be read."""
 
+import asyncio
 import base64
 import shutil
-from contextlib import closing
+from contextlib import closing, suppress
 from itertools import islice
 
 import msgspec
@@ -15,7 +16,9 @@ from moldau.client.errors import ReadStalled, Unreachable
 from moldau.client.reassignment.reassignments import list_reassignments, reassign
 from moldau.core.log.config import RESTORE_EPOCH, RESTORE_ID
 from moldau.core.log.remote.manifest import Manifest, decode
-from moldau.eventstore import Conflict, Decider, Projection, StoreError, StreamDeleted, SyncStore
+from moldau.eventstore import Conflict, Decider, Projection, Store, StoreError, StreamDeleted, SyncStore
+from moldau.eventstore.cluster_watch import watching_cluster
+from moldau.eventstore.reading.partition_reader import PartitionReader
 from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.cli.commands import Commands
@@ -25,8 +28,10 @@ from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.tiered_topic import (
     LATEST_TIERED,
     PATIENCE_S,
+    QUICK_STAMPS,
     TIERED,
     TieredTopic,
+    accept_loss,
     objects,
     tiered_settings,
 )
@@ -174,12 +179,13 @@ def test_a_lost_index_comes_from_its_copy_or_from_the_chunks(broker, model, fold
     assert ("90 records replayed" in broker.log_tail(200)) == (copy == "damaged")
 
 
-def test_a_lost_partition_gets_its_versions_from_the_bucket(broker, model, folder):
+def test_a_lost_partition_gets_its_versions_from_the_bucket(broker, model, folder, capsys):
     model.archive(60)
     wait_for_index_copy(folder)
     broker.stop()
     shutil.rmtree(broker.data_dir / "events-0")
     broker.start()
+    accept_loss(Commands(broker.bootstrap, capsys), broker.bootstrap, "events")
     model.check()
 
 
@@ -234,7 +240,7 @@ def test_during_an_outage_only_what_needs_the_store_fails(broker, model, folder)
 def test_old_copies_of_the_index_are_deleted_and_keys_are_rotated(tmp_path, folder, capsys):
     old, new = (f"{name}:{base64.b64encode(name.encode() * 32).decode()}\n" for name in "ab")
     (keys := tmp_path / "keys").write_text(old)
-    settings = {**tiered_settings(folder), "moldau.remote.storage.key.file": str(keys)}
+    settings = {**tiered_settings(folder), **QUICK_STAMPS, "moldau.remote.storage.key.file": str(keys)}
     with MoldauBroker(tmp_path / "node", settings) as broker:
         make_topic(broker.bootstrap, "events", configs=CONFIGS)
         model = Model(broker.bootstrap)
@@ -245,7 +251,7 @@ def test_old_copies_of_the_index_are_deleted_and_keys_are_rotated(tmp_path, fold
         manifest = manifest_in(folder)
         assert len(manifest.stream_indexes) <= 2
         listed = {run.name for run in manifest.runs}
-        wait_until("the rest is swept", lambda: {path.parent.name for path in folder.rglob("*.run")} == listed)
+        wait_until("the rest is swept", lambda: {path.parent.name for path in objects(folder, "*.run")} == listed)
         assert not any(b"MSI1" in path.read_bytes() for path in objects(folder))
         lose_index(broker)
         keys.write_text(new)
@@ -253,7 +259,11 @@ def test_old_copies_of_the_index_are_deleted_and_keys_are_rotated(tmp_path, fold
         model.check()
         assert DOWNLOADED in broker.log_tail(200)
         Commands(broker.bootstrap, capsys)("topic trim events --before 93 --yes")
-        wait_until("only the manifest is left", lambda: not list(folder.glob("topics/events/*/0/*/*")))
+        wait_until(
+            "only the manifest is left",
+            lambda: not objects(folder, "0/*/*"),
+            PATIENCE_S,
+        )
 
 
 def test_a_new_replica_downloads_the_index_and_a_deleted_stream_stays_hidden(tmp_path, folder, caplog):
@@ -287,7 +297,7 @@ def test_segments_that_the_cleaner_rewrote_during_slow_uploads_are_replayed(brok
     model.topic.wait_remote(202)
     wait_for_index_copy(folder)
     lose_index(broker)
-    for path in list(folder.rglob("*.run")):
+    for path in objects(folder, "*.run"):
         path.unlink()
     broker.start()
     model.check()
@@ -352,3 +362,71 @@ def test_a_restored_topic_remembers_a_deleted_stream_whose_records_are_gone(tmp_
         make_topic(other.bootstrap, "events", configs={**CONFIGS, RESTORE_ID: original.name, RESTORE_EPOCH: "10"})
         with Model(other.bootstrap).store() as store, pytest.raises(StreamDeleted):
             store.load(NUMBERS, "gone")
+
+
+def test_a_stream_that_was_deleted_before_tiering_is_not_uploaded(broker, folder, capsys):
+    make_topic(broker.bootstrap, "events", configs={"moldau.append.condition": "key-version", "retention.ms": "-1"})
+    model = Model(broker.bootstrap)
+    with model.store() as store:
+        store.append("first", [Noted(1, "EARLY")])
+        store.delete("first")  # this uses the round that is due at once
+        files = broker.data_dir / "events-0"
+        wait_until("it is removed", lambda: "EARLY" not in str([*map(_content, files.glob("*.log"))]), PATIENCE_S)
+        store.append("second", [Noted(2, "SECRET")])
+        assert store.delete("second").removes_events
+    Commands(broker.bootstrap, capsys)("topic alter events -X remote.storage.enable=true -X local.retention.bytes=0")
+    model.topic.wait_remote(model.topic.offset(-1))
+    assert not [path for path in objects(folder) if b"SECRET" in _content(path)]
+
+
+def _content(path):
+    with suppress(FileNotFoundError):
+        return path.read_bytes()
+    return b""
+
+
+def test_a_restore_asks_before_it_tears_transactions_apart(tmp_path, broker, folder, capsys):
+    make_topic(broker.bootstrap, "events", partitions=2, configs=CONFIGS)
+    wait_until("both have a manifest", lambda: len(objects(folder, "manifest.json")) == 2, PATIENCE_S)
+    broker.stop()
+    restore = f"remote restore events -X moldau.remote.storage.url=file://{folder}"
+    with MoldauBroker(tmp_path / "other", tiered_settings(folder)) as other:
+        moldau = Commands(other.bootstrap, capsys)
+        assert "`atomically` can be stored in some streams only" in moldau(restore, Exit.USAGE)
+        assert "deletions of streams" in moldau(f"{restore} --yes")
+
+
+def test_without_the_cleaner_uploads_wait_for_an_earlier_deletion_and_say_so_once(tmp_path, folder, capsys):
+    with MoldauBroker(tmp_path / "node", tiered_settings(folder) | {"log.cleaner.enable": "false"}) as broker:
+        make_topic(broker.bootstrap, "events", configs={"moldau.append.condition": "key-version", "retention.ms": "-1"})
+        with Model(broker.bootstrap).store() as store:
+            store.append("gone", [Noted(1)])
+            store.delete("gone")
+        moldau = Commands(broker.bootstrap, capsys)
+        moldau("topic alter events -X remote.storage.enable=true -X local.retention.bytes=0")
+        wait_until("it warns", lambda: "log.cleaner.enable" in broker.log_tail(20), PATIENCE_S)
+        broker.restart()  # a new leader epoch knows from the manifest what to wait for
+        wait_until("it warns again", lambda: "log.cleaner.enable" in broker.log_tail(3), PATIENCE_S)
+        moldau("cluster health", Exit.CHECK_FAILED)
+        assert "first removes the events" in moldau.out
+        assert "works again" not in broker.log_tail(200)
+        assert (manifest_in(folder).segments, manifest_in(folder).tiered_at > 0) == ((), True)
+
+
+def test_a_projection_says_that_its_events_cannot_be_read(broker, model, folder):
+    model.archive(30)
+    min(path for path in objects(folder) if path.suffix == ".log").unlink()
+
+    async def first_report():
+        reports = asyncio.Queue()
+        async with Store("events", [Noted], bootstrap_servers=broker.bootstrap) as store:
+            reading = asyncio.create_task(PartitionReader(store.parts, store.parts.log, 0, 0, None).wait())
+            with watching_cluster(store.parts, "view", reports.put_nowait):
+                while (report := await reports.get()) is None:
+                    pass
+            reading.cancel()
+            await asyncio.wait([reading])
+            return report.message, store.parts.unreadable
+
+    message, left = asyncio.run(asyncio.wait_for(first_report(), PATIENCE_S))
+    assert ("cannot be read yet (CORRUPT_MESSAGE)" in message, left) == (True, {})

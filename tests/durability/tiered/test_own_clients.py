@@ -147,8 +147,9 @@ def test_a_reader_reports_an_outage_and_continues_after_it(archive, caplog):
                 return "has not sent offset 0" in caplog.text
 
             wait_until("the reader warns", has_warned, PATIENCE_S)
+            assert reader.stall.startswith("logs-0: its leader has not sent")
         assert [record.offset for _, record in reader.whole_topic("logs", PATIENCE_S)] == list(range(COUNT))
-        assert reader.problem == ""
+        assert (reader.problem, reader.stall) == ("", "")
 
 
 def test_a_count_is_an_upper_bound_during_an_outage(archive):
@@ -161,3 +162,8 @@ def test_a_count_is_an_upper_bound_during_an_outage(archive):
         with archive.outage():
             assert counted() == RecordCount(COUNT, is_exact=False)
         wait_until("the count is exact", lambda: counted() == RecordCount(COUNT), PATIENCE_S)
+
+
+def test_an_empty_mount_point_is_an_outage_and_not_damage(archive, tmp_path):
+    (tmp_path / "archive").rename(tmp_path / "unmounted")
+    assert "remote storage" in archive.moldau(f"{SUM} --timeout 1", Exit.TIMEOUT)

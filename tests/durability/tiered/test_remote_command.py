@@ -15,6 +15,7 @@ from moldau.core.log.remote.manifest import IndexCopy, Manifest, RemoteRun, deco
 from moldau.core.offline.topic_reader import stored_layout
 from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.ports import refusing_port
 from tests.support.cli.commands import Commands
 from tests.support.clients.group_members import wait_until
 from tests.support.wire.topic_admin import make_topic
@@ -56,7 +57,7 @@ def bucket(folder):
 
 
 @pytest.fixture
-def offline(capsys):
+def offline(capsys, monkeypatch):
     def call(line, expected=Exit.OK):
         capsys.readouterr()
         code = run(shlex.split(line))
@@ -64,7 +65,9 @@ def offline(capsys):
         assert code == expected, printed
         return printed
 
-    return call
+    with refusing_port() as port:
+        monkeypatch.setenv("MOLDAU_BOOTSTRAP", f"127.0.0.1:{port}")
+        yield call
 
 
 def contents(folder):
@@ -103,13 +106,34 @@ def test_verify_checks_the_stream_index(folder, bucket, offline):
     assert "the stream index" in offline(f"remote verify {bucket}", Exit.CHECK_FAILED).err
 
 
+def test_verify_compares_an_incomplete_copy_with_the_logs_of_the_cluster(tmp_path, original, folder, bucket, capsys):
+    shutil.copytree(original.data_dir, tmp_path / "node" / original.data_dir.name)
+    copy = shutil.copytree(folder, tmp_path / "copy")
+    verify = f"remote verify {bucket} -X moldau.remote.storage.url=file://{copy}"
+    (path,) = copy.glob("topics/logs/*/0/manifest.json")
+    stored, manifest = path.parent.parent, decode(path.read_bytes(), Manifest, "")
+    *earlier, last = manifest.segments
+    with MoldauBroker(tmp_path / "node", tiered_settings(folder) | KEYS) as broker:
+        moldau = Commands(broker.bootstrap, capsys)
+        TieredTopic(broker.bootstrap).wait_remote(300)
+        assert moldau(verify) == ""
+        path.write_bytes(encode(replace(manifest, segments=tuple(earlier))))
+        shutil.rmtree(path.parent / last.name)
+        assert f"does not list offsets {last.base_offset} to 299" in moldau(verify, Exit.CHECK_FAILED)
+        stored.rename(stored.with_name("A" * 22))
+        printed = moldau(verify, Exit.CHECK_FAILED)
+        assert f"the bucket lacks its id {stored.name}" in printed
+        assert "not compared with the brokers' logs: logs-0, logs-1" in printed
+        assert "does not list" not in printed
+
+
 def test_a_new_cluster_restores_a_topic_and_writes_only_after_a_takeover(tmp_path, folder, bucket, capsys):
     before = contents(folder)
     with Cluster(tmp_path / "new", tiered_settings(folder) | KEYS) as cluster:
         moldau, topic = Commands(cluster.bootstrap, capsys), TieredTopic(cluster.bootstrap)
         rows = moldau.json(f"remote restore logs -r 3 {bucket}")
         assert [(row["start"], row["end"]) for row in rows] == [(50, 300), (0, 0)]
-        assert (moldau.err.count("warning"), "has a new id, so sinks" in moldau.err) == (1, True)
+        assert (moldau.err.count("warning"), "has a new id, so SQL" in moldau.err) == (1, True)
         takeover = moldau.err.rpartition("`moldau ")[2].partition("`")[0]
         assert "already created" in moldau(f"remote restore logs {bucket}")
         described = moldau.json("topic describe logs")
@@ -122,6 +146,7 @@ def test_a_new_cluster_restores_a_topic_and_writes_only_after_a_takeover(tmp_pat
         topic.wait_remote(400)
         assert topic.read() == list(range(50, 400))
         assert [row["end"] for row in moldau.json(f"remote restore logs {bucket}")] == [400, 0]
+        assert [row["compared"] for row in moldau.json(f"remote verify {bucket}")] == [True, True]
 
 
 def test_a_restore_stops_for_a_manifest_that_is_missing_or_an_ambiguous_name(tmp_path, folder, bucket, capsys):
@@ -210,3 +235,49 @@ def test_a_topic_that_was_encrypted_later_shows_plain_segments_and_needs_its_key
         printed = Commands(broker.bootstrap, capsys)(f"remote restore logs {bucket} --timeout 3", Exit.CHECK_FAILED)
     assert "cannot read records that are encrypted with first" in printed
     assert "takeover=" not in printed.partition("error:")[2]
+
+
+def numbers_of(printed):
+    return [int(json.loads(line)["value"][:6]) for line in printed.out.splitlines()]
+
+
+def test_records_are_printed_from_the_bucket_and_a_gap_is_an_error(folder, bucket, offline):
+    assert numbers_of(offline(f"remote records logs {bucket}")) == list(range(50, 300))
+    assert numbers_of(offline(f"remote records logs --kept {bucket}")) == []
+    first = json.loads(offline(f"remote records logs {bucket}").out.partition("\n")[0])
+    assert (first["restore"]["partitions"], first["restore"]["configs"]["max.message.bytes"]) == (2, "5000")
+    lost = max(path for path in objects(folder) if path.suffix == ".log")
+    lost.unlink()
+    printed = offline(f"remote records logs {bucket}", Exit.CHECK_FAILED)
+    assert numbers_of(printed) == list(range(50, int(lost.stem)))
+    assert f"offsets {int(lost.stem)} to 299" in printed.err
+
+
+@pytest.mark.parametrize("keys", [{}, KEYS])
+def test_the_committed_records_that_a_takeover_keeps_aside_are_printed(tmp_path, capsys, offline, keys):
+    settings = tiered_settings(tmp_path / "archive") | keys
+    bucket = " ".join(f"-X {name}={value}" for name, value in settings.items())
+    with MoldauBroker(tmp_path / "node", settings) as broker:
+        moldau, topic = Commands(broker.bootstrap, capsys), TieredTopic(broker.bootstrap)
+        make_topic(broker.bootstrap, "logs", configs=TIERED)
+        topic.write(range(100))
+        topic.wait_remote(100)
+        offline(f"backup {tmp_path}/backup --data-dir {broker.data_dir}")
+        producer = topic.producer(**{"transactional.id": "writer"})
+        producer.init_transactions()
+        for first, end in ((100, producer.commit_transaction), (200, producer.abort_transaction)):
+            producer.begin_transaction()
+            topic.write(range(first, first + 100), producer)
+            end()
+        topic.write(range(300, 310))
+        topic.wait_remote(312)
+        broker.stop()
+        shutil.rmtree(broker.data_dir)
+        offline(f"restore {tmp_path}/backup --data-dir {broker.data_dir}")
+        broker.start()
+        topic.write(range(1000, 1010))
+        wait_until("it asks for a takeover", lambda: "takeover=" in broker.log_tail(50))
+        moldau(broker.log_tail(50).rpartition("`moldau ")[2].partition("`")[0])
+        topic.wait_remote(110)
+    assert numbers_of(offline(f"remote records logs {bucket}")) == [*range(100), *range(1000, 1010)]
+    assert numbers_of(offline(f"remote records logs --kept {bucket}")) == [*range(100, 200), *range(300, 310)]

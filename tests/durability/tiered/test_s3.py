@@ -6,7 +6,14 @@ from tests.support.apps.s3_server import SECRET_KEY, S3Server, broker_settings
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.clients.group_members import wait_until
 from tests.support.wire.topic_admin import delete_topic, make_topic
-from tests.support.workloads.tiered_topic import EARLIEST_LOCAL, PATIENCE_S, TIERED, TieredTopic, tiered_settings
+from tests.support.workloads.tiered_topic import (
+    EARLIEST_LOCAL,
+    PATIENCE_S,
+    QUICK_STAMPS,
+    TIERED,
+    TieredTopic,
+    tiered_settings,
+)
 
 pytestmark = [pytest.mark.slow, pytest.mark.prove]
 
@@ -35,6 +42,7 @@ def test_records_outlast_an_outage_of_s3_and_are_deleted_with_their_topic(tmp_pa
         server.start()
         topic.wait_remote(500)
         broker.kill()
+        broker.configs |= QUICK_STAMPS
         broker.start()  # with an empty cache
         assert topic.read() == list(range(600))
         assert any(key.endswith(".log") for key in keys())

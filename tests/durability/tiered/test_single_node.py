@@ -19,6 +19,7 @@ from tests.support.workloads.tiered_topic import (
     LATEST_TIERED,
     MAX_TIMESTAMP,
     PATIENCE_S,
+    QUICK_STAMPS,
     TIERED,
     TieredTopic,
     objects,
@@ -101,6 +102,7 @@ def test_trimming_retention_and_deletion_remove_objects(broker, topic, folder, m
     count = len(objects(folder))
     moldau("topic trim logs --before 301 --yes")
     broker.kill()
+    broker.configs |= QUICK_STAMPS
     broker.start()
     assert topic.read() == list(range(301, 600))
     wait_until("half of the objects are gone", lambda: len(objects(folder)) < 0.7 * count)
@@ -166,7 +168,8 @@ def test_a_broker_without_tiered_storage_does_not_serve_a_part_of_a_topic(broker
     broker.start()
 
 
-def test_a_lost_partition_continues_after_its_remote_records(broker, topic):
+def test_a_lost_partition_continues_after_its_remote_records_if_unclean_elections_are_allowed(broker, topic):
+    broker.configs["unclean.leader.election.enable"] = "true"
     topic.write(range(200))
     topic.wait_remote(200)
     broker.stop()
@@ -175,9 +178,11 @@ def test_a_lost_partition_continues_after_its_remote_records(broker, topic):
     topic.write(range(200, 300))
     topic.wait_remote(300)
     assert topic.read() == list(range(300))
+    assert "new records reuse the offsets" in broker.log_tail(200)
 
 
 def test_a_lost_partition_takes_no_records_during_an_outage(broker, topic, folder):
+    broker.configs["unclean.leader.election.enable"] = "true"
     topic.write(range(200))
     topic.wait_remote(200)
     broker.stop()

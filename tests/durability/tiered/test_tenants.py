@@ -38,7 +38,8 @@ class Tenants:
         return output
 
     def remote_bytes(self):
-        return int(describe_tenant(self.site.root, "red").usage["remote.storage.bytes"])
+        """-1 if they are unknown."""
+        return int(describe_tenant(self.site.root, "red").usage.get("remote.storage.bytes", -1))
 
     def read(self, topic, user):
         with BulkReader(self.site.connection(user)) as reader:
@@ -81,6 +82,19 @@ def test_at_the_remote_limit_a_tenant_reads_but_writes_only_after_a_deletion(ten
         assert tenants.read("logs", "red/admin") == list(range(200))
         tenants.moldau("topic trim logs --before 150 --yes", "red/admin")
         wait_until("it can write again", lambda: write().error_code == 0, PATIENCE_S)
+
+
+def test_after_a_start_during_an_outage_the_remote_bytes_are_unknown_and_commands_warn(tenants, folder):
+    tenants.moldau("tenant alter red --remote-storage 20KiB")
+    away = folder.rename(folder.with_name("away"))
+    tenants.site.server.restart()
+    wait_until("the partition is counted", lambda: "1" in tenants.moldau("tenant list").split(), PATIENCE_S)
+    assert tenants.remote_bytes() == -1
+    for line in ("tenant describe red", "tenant list"):
+        assert "warning: tenant red can exceed max.remote.storage.bytes" in tenants.moldau(line)
+    away.rename(folder)
+    wait_until("the objects are counted", lambda: tenants.remote_bytes() == record_bytes(folder), PATIENCE_S)
+    assert "warning" not in tenants.moldau("tenant describe red")
 
 
 def test_remote_records_are_read_only_through_a_share(tenants, folder):

@@ -174,7 +174,7 @@ def test_a_failing_snapshot_fails_no_command(
 
     async def case() -> None:
         await deposit(log := MemoryLog(), range(10))
-        snapshots, amounts = log.sibling("snapshots"), Amounts(timeout=0.01)
+        snapshots, amounts = log.sibling("snapshots"), Amounts(timeout=0.01 if failure == "hang" else 60)
         if failure == "garbage":
             await amounts.load(log)
             await snapshots.append(next(iter(snapshots._streams)), [EncodedEvent("", b"?")], 1, "")

@@ -42,7 +42,7 @@ class HistoryReader(Client):
             before, offset = offset, await self._fetch(await self._known_leader(), offset, 1 << 20)
             await asyncio.sleep(0 if offset > before else RETRY_S)
         offset = self.random.randint(ledger.deletable_offset, ledger.end_offset)
-        while not await self._search(await self._known_leader(), offset):
+        while ledger.end_offset and not await self._search(await self._known_leader(), offset):
             await asyncio.sleep(RETRY_S)
 
     async def _known_leader(self) -> int:

@@ -78,6 +78,7 @@ TIERED_SETTINGS = {
     "remote.log.manager.task.interval.ms": "200",
     "moldau.remote.storage.url": "s3://simulated/cluster",
     "moldau.remote.storage.chunk.bytes": "1024",
+    "moldau.remote.storage.claim.interval.ms": "500",
     "moldau.remote.storage.sweep.interval.ms": "2000",
     "moldau.remote.storage.purge.ms": "12000",  # longer than a node is cut off, plus the delay of a late write
 }
@@ -293,7 +294,8 @@ class TieredWorld(World):
         power = random.random() < 0.5
         if power and not self.is_synced:
             self.wait("all replicas are in sync", lambda: not self._lag())
-            power = len(self.partition().replicas) > 1
+            latest = self.controller().latest.topics_by_name[TOPIC].partitions[0]  # a move may not be committed yet
+            power = len(latest.replicas) > 1 and latest == self.partition()
         victim, away_ms = self._victim(), random.choice(AWAY_MS)
         if random.random() < 0.3:
             victim.restart(away_ms, power=power)

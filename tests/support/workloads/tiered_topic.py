@@ -1,12 +1,15 @@
 """A tiered topic with tiny segments, its writer and its reader."""
 
+import os
 import time
+from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 from moldau.client.admin.metadata import cluster_state
 from moldau.client.admin.offsets import partition_offsets
 from moldau.client.config import Connection
+from moldau.client.diagnostics.remote_health import remote_problems
 from moldau.client.net.broker_pool import BrokerPool
 from tests.support.clients.group_members import wait_until
 
@@ -14,6 +17,7 @@ PATIENCE_S = 60
 EARLIEST, MAX_TIMESTAMP, EARLIEST_LOCAL, LATEST_TIERED = -2, -3, -4, -5
 FIRST_MS = int(time.time()) * 1000 - 1_000_000
 TIERED = {"remote.storage.enable": "true", "local.retention.bytes": "0", "internal.segment.bytes": "8192"}
+QUICK_STAMPS = {"moldau.remote.storage.claim.interval.ms": "300"}  # after a restart, deletions wait for four stamps
 
 
 def tiered_settings(folder):
@@ -32,9 +36,29 @@ def value_of(number):
     return b"%06d" % number * 20
 
 
-def objects(folder):
-    """The files of all topics."""
-    return [path for path in (folder / "topics").rglob("*") if path.is_file()]
+def objects(folder, pattern="*"):
+    """The files of all topics. `Path.rglob` would fail if a broker deleted a folder meanwhile."""
+    paths = (Path(parent, name) for parent, _, names in os.walk(folder / "topics") for name in names)
+    return [path for path in paths if path.match(pattern)]
+
+
+def accept_loss(moldau, bootstrap, topic="logs"):
+    """Follow the advice for a partition that has lost its local records. Returns the advice."""
+    advice = wait_for_problem(bootstrap, f"{topic}-0 has lost its local records").reason
+    moldau(advice.partition("`moldau ")[2].partition("`")[0])
+    return advice
+
+
+def wait_for_problem(bootstrap, text):
+    """Returns the problem of `cluster health` whose reason has the text."""
+    found = []
+
+    def look():
+        found.extend(each for each in remote_problems(Connection.build(bootstrap, "")) if text in each.reason)
+        return found
+
+    wait_until(f"a problem says {text}", look, PATIENCE_S)
+    return found[0]
 
 
 class TieredTopic:

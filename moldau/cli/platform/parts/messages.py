@@ -72,6 +72,7 @@ class CheckResult(msgspec.Struct, frozen=True):
     brokers: int = 0  # of the cluster, if the broker's section describes all of them
     data_dirs: list[str] = []  # a broker's
     metadata_dirs: list[str] = []  # a broker's metadata.log.dir, if it is set
+    remote_settings: dict[str, str] = {}  # a broker's moldau.remote.storage.*
     metrics: str = ""  # a broker's moldau.metrics.listener
     application: str = ""  # a stream program's name, which is also its consumer group
     group: str = ""  # a subscription's consumer group

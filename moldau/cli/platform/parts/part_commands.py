@@ -126,6 +126,11 @@ def _broker(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
         brokers=int(brokers) if is_alone else 0,
         data_dirs=[os.path.abspath(each) for each in split_list(settings.values["log.dirs"])],
         metadata_dirs=[os.path.abspath(path) for path in [settings.values.get("metadata.log.dir")] if path],
+        remote_settings={
+            key: os.path.abspath(value) if key.endswith(".file") and value else value
+            for key, value in settings.values.items()
+            if key.startswith("moldau.remote.storage.")
+        },
         metrics=settings.values.get("moldau.metrics.listener", ""),
     )
     return found, lambda _: command_line.run([], serve)

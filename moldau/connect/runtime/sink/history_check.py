@@ -1,12 +1,13 @@
-"""A SQL sink stops if its stored offsets belong to records that the topic has lost, as after a restore.
+"""A SQL or S3 sink stops if its stored offsets belong to records that the topic has lost, as after a restore.
 
 The sink stores a fingerprint of its last record. It compares that with the log when a partition is assigned, and after
 a lost connection. If they differ, the sink fails at every start until you set its offsets.
 
 There is nothing to compare if compaction or retention has removed the record, or if version 0.3 or earlier stored the
-offset. The sink then continues. If its group has a lower offset, it warns and counts `unconfirmed_offsets`, because a
-crash looks the same as a restore. This also applies to a sink that may not add the column `last_record` to its offsets
-table. Such a sink logs the `ALTER TABLE` statement, and cannot remember that it has failed.
+offset, or if an S3 sink's last file ended inside a batch. The sink then continues. If its group has a lower offset, it
+warns and counts `unconfirmed_offsets`, because a crash looks the same as a restore. This also applies to a sink that
+may not add the column `last_record` to its offsets table. Such a sink logs the `ALTER TABLE` statement, and cannot
+remember that it has failed.
 
 A sink with a login that only librdkafka supports, such as Kerberos or a PKCS#12 key store, warns and checks nothing.
 """
@@ -72,6 +73,7 @@ class SinkHistoryCheck:
         self._next_offsets = {place: offset for place, offset in offsets.items() if offset > 0}
         stored = sink.stored_fingerprints()
         self._last_read = {place: LastRecord(offsets[place] - 1, stored[place]) for place in offsets.keys() & stored}
+        sink.last_read = self._last_read
         with self._if_supported(sink.name):
             if lost := self._lost(sink):
                 sink.mark_lost(lost)  # the log grows, and retention or compaction may remove the evidence
@@ -153,6 +155,17 @@ class SinkHistoryCheck:
     def _explanation(self, name: str, lost: Offsets) -> str:
         listed = [f"{topic}-{partition} at offset {offset - 1}" for (topic, partition), offset in lost.items()]
         more = f" and {len(listed) - _LISTED_MAX} more" if len(listed) > _LISTED_MAX else ""
+        committed: Mapping[PartitionKey, int] = {}
+        with suppress(KafkaException, MoldauError):  # the advice below names the usual case
+            committed = Admin(self._connection).committed(self._group)
+        if any(committed.get(place, 0) >= offset for place, offset in lost.items()):
+            return (
+                f"{name} has written records that its topics no longer have ({', '.join(listed[:_LISTED_MAX])}{more}), "
+                f"as after a lost disk or an unclean election, and would skip records. So would its group. Run `moldau "
+                f"connector stop {name}` and `moldau connector offsets {name} --output json > FILE`. In FILE, lower "
+                "each offset to the first lost one, which the broker has logged. Then run `moldau connector offsets "
+                f"{name} --set FILE` and `moldau connector resume {name}`. To write everything again, use --reset"
+            )
         return (
             f"{name} has written records that its topics no longer have ({', '.join(listed[:_LISTED_MAX])}{more}), as "
             f"after a restore from a backup, and would skip or repeat records. To continue at the offsets of the group "

@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from confluent_kafka import OFFSET_INVALID, Consumer, KafkaError, KafkaException, Message
@@ -38,10 +39,11 @@ from moldau.connect.runtime.sink.deleted_records import DeletedRecords
 from moldau.connect.runtime.sink.history_check import SinkHistoryCheck
 from moldau.connect.runtime.sink.last_messages import last_messages
 from moldau.connect.runtime.sink.poll_size import PollSize
+from moldau.connect.runtime.sink.remote_wait import RemoteWait
 from moldau.connect.runtime.sink.repeated_rows import RepeatedRows
 from moldau.connect.runtime.sink.sink_conversion import SinkConversion
 from moldau.connect.runtime.sink.sink_delivery import SinkDelivery
-from moldau.connect.runtime.sink.topic_ids import SinkTopicIds
+from moldau.connect.runtime.sink.topic_ids import SinkTopicIds, require_new_topic
 from moldau.connect.runtime.tasks import ClientsOutdated, ConnectorTaskFailed, TaskState, WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.base.errors import ConfigError
@@ -133,6 +135,7 @@ class SinkTask:
         read_committed = self._connection.settings.get("isolation.level") != "read_uncommitted"
         self._history = SinkHistoryCheck(logged_in, group_of(config.name), task.counts, read_committed=read_committed)
         self._topic_ids = SinkTopicIds(self._cluster)
+        self._remote_wait = RemoteWait(logged_in, task)
         self._found_topics: set[str] = set()  # that it was assigned, until they are reported missing
         self._outage = RegistryOutage(task, worker)
         self._held: list[Message] = []  # read, but not converted because the schema registry is unavailable
@@ -153,6 +156,7 @@ class SinkTask:
         self._task.equip(sink)
         sink.skips_bad_records = self._settings.tolerance == "all"
         sink.has_dead_letter_topic = self._settings.dead_letters is not None
+        sink.require_new_topic = partial(require_new_topic, self._cluster, self._config.name)
         sink.reads_one_topic = len(self._settings.topics) == 1
         self._config.key_converter.exact_numbers = self._config.value_converter.exact_numbers = sink.exact_numbers
         self._sink = self._task.connector = sink
@@ -301,6 +305,8 @@ class SinkTask:
                     "its topics; check them with `moldau cluster health`"
                 )
             self._check_tls()
+            self._remote_wait.note_activity(self._paused)
+            self._remote_wait.check(self._consumer, self._assigned)
             if (
                 self._is_at_end()
                 and not self._target.is_on
@@ -442,6 +448,7 @@ class SinkTask:
         after = {TopicPartition(*place): offset + 1 for place, offset in last.items()}
         self._task.topics.update(place.topic for place in after)
         self._deleted.check(self._consumer, messages, after)
+        self._remote_wait.note_activity(after)
         # A producer that is faster than the sink would keep --once from ever seeing the end.
         self._at_end.update(place for place, offset in after.items() if offset >= self._ends.get(place, math.inf))
         began_s = time.monotonic()
@@ -513,6 +520,7 @@ class SinkTask:
         self._assigned = set(places)
         self._ever_assigned |= self._assigned
         self._deleted.assign(own)
+        self._remote_wait.assign(own)
         self._paused -= self._assigned
         self._consumer.resume([KafkaPartition(*place) for place in places])  # a pause outlasts an assignment
         self._pause_while_waiting()

@@ -2,8 +2,15 @@
 
 from __future__ import annotations
 
+from confluent_kafka import KafkaException
+
+from moldau.client.admin.admin_client import Admin
 from moldau.client.consumer.topic_ids import TopicIdWatch
-from moldau.core.base.errors import MoldauError
+from moldau.connect.records import TopicPartition
+from moldau.connect.runtime.tasks import ConnectorTaskFailed
+from moldau.core.base.errors import ErrorCode, MoldauError
+
+_RESTORE_ID = "moldau.remote.restore.topic.id"
 
 
 class SinkTopicRecreated(MoldauError):
@@ -17,3 +24,20 @@ class SinkTopicIds(TopicIdWatch):
         """Raises SinkTopicRecreated. Queries the cluster at most once a second."""
         if replaced := self.replaced():
             raise SinkTopicRecreated(f"the topic {replaced[0]} was deleted and created again")
+
+
+def require_new_topic(cluster: Admin, name: str, place: TopicPartition, offset: int) -> None:
+    """Raise ConnectorTaskFailed if the topic was restored from remote storage, so it has what the sink has written."""
+    try:
+        is_restored = any(each.name == _RESTORE_ID and each.value for each in cluster.topic_configs(place.topic))
+    except KafkaException as error:
+        if error.args[0].code() != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+            raise
+        return  # sinks do not need that right; they warn of the other id
+    if is_restored and offset:
+        raise ConnectorTaskFailed(
+            f"the topic {place.topic} was restored from remote storage, and {name} has already written partition "
+            f"{place.partition} up to offset {offset}. To continue, run `moldau connector stop {name}` and `moldau "
+            f"connector offsets {name} --set FILE`, with each partition's stored offset or its restored end, whichever "
+            "is lower. To write everything again, use --reset"
+        )

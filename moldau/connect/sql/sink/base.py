@@ -231,7 +231,11 @@ class BaseSqlSink(FingerprintingSink):
 
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
         self._writer.gone.open(partitions, self.origins)
-        return self._offsets.open(partitions, self.topic_ids, self._require_no_old_rows)
+        return self._offsets.open(partitions, self.topic_ids, self._check_restart)
+
+    def _check_restart(self, place: TopicPartition, offset: int) -> None:
+        self.require_new_topic(place, offset)
+        self._require_no_old_rows(place)
 
     def _require_no_old_rows(self, place: TopicPartition) -> None:
         """A recreated topic repeats its offsets, so its records would replace the rows that have those as keys."""

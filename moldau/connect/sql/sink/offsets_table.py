@@ -2,7 +2,7 @@
 
 - A topic that was recreated, or is in another cluster, is read from the beginning, with a warning. With `pk.mode=kafka`
   and upserts or updates, the task fails instead while the table has the old rows. It cannot check a table that a router
-  chooses.
+  chooses. It also fails if the topic was restored from remote storage.
 - If a topic has lost records that the sink has written, the sink fails until you set its offsets.
 - After a restore of the target, restart the sink. Otherwise it writes the missing records only with its next record.
 - A task that froze and lost its partitions writes nothing when it wakes. If it froze inside a transaction, its
@@ -163,7 +163,7 @@ class SinkOffsetsTable:
         self,
         partitions: Sequence[TopicPartition],
         topic_ids: Mapping[str, str],
-        check_restart: Callable[[TopicPartition], None] = lambda _: None,
+        check_restart: Callable[[TopicPartition, int], None] = lambda _place, _offset: None,
     ) -> Offsets:
         """The stored offsets of these partitions; 0 where the offset is that of another topic of the same name.
 
@@ -191,7 +191,7 @@ class SinkOffsetsTable:
                 if current == topic_id:
                     continue
                 if topic_id is not None:
-                    check_restart(place)
+                    check_restart(place, offset)
                     logger.warning(
                         "%s reads %s-%d from its start: the stored offset %d is that of another topic (id %s, now %s). "
                         "Its rows stay; for a database copy, a snapshot signal removes those that are gone",

@@ -52,6 +52,7 @@ class LimitUsage(NamedTuple):
     limit: int | None
     rejections: int
     throttled_s: float
+    is_known: bool = True  # otherwise `used` is 0
 
     @property
     def fraction(self) -> float | None:
@@ -71,6 +72,7 @@ def limit_usage(found: TenantDescription) -> dict[str, LimitUsage]:
             getattr(limits, field),
             int(found.usage.get(f"rejections.{setting}", 0)),
             int(found.usage.get(f"throttle.ms.{setting}", 0)) / 1000,
+            setting.removeprefix("max.") in found.usage,
         )
         for setting, field in LIMITS.items()
     }
@@ -86,7 +88,8 @@ def _all(connection: Connection) -> list[TenantDescription] | None:
 
 def _row(found: TenantDescription, shares_out: int) -> dict[str, Any]:
     usage = limit_usage(found)
-    fullest = max((each for each in usage.values() if each.limit is not None), key=_fraction, default=None)
+    limited = (each for each in usage.values() if each.limit is not None and each.is_known)
+    fullest = max(limited, key=_fraction, default=None)
     return {
         "name": found.name,
         "state": found.state,

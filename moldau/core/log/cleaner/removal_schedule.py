@@ -7,7 +7,8 @@
 - A round closes the active segment if that has a marker, and rewrites only the segments with records of deleted
   streams. Without `retention.ms`, it merges small neighbours up to 16 MiB. After a truncation, a move or a restore, one
   round checks all markers again.
-- On a tiered topic, only local segments are rewritten. Remote ones keep the records until they expire.
+- On a tiered topic, only local segments are rewritten. Remote ones keep the records until they expire. Uploads
+  wait for the deletions from before the topic was tiered.
 - The replaced files are deleted after `file.delete.delay.ms`.
 - Offsets do not change. The marker, receipts, the 61-byte header of each batch and the hashed index entries stay.
 """
@@ -41,14 +42,18 @@ class RemovalSchedule:
 
     def due_marker(self, log: PartitionLog, first_dirty: int, now_ms: int) -> int | None:
         """Return the offset of the last marker whose events are to be removed now, if there is one."""
-        index = log.stream_index
+        index, remote = log.stream_index, log.remote
+        if remote is not None:
+            remote.cleaned_offset = first_dirty
         marker = -1 if index is None else min(index.last_marker, log.end_offset - 1)
         if marker < first_dirty:
             return None
         latest = self._latest.get(log)
         if latest is not None and latest.marker >= first_dirty:
             return min(latest.marker, marker)  # later markers must not keep this removal from finishing
-        if latest is not None and now_ms - latest.due_ms < min(log.config.max_compaction_lag_ms, log.config.segment_ms):
+        is_awaited = remote is not None and remote.manifest is not None and first_dirty < remote.manifest.tiered_at
+        pause_ms = 0 if is_awaited else min(log.config.max_compaction_lag_ms, log.config.segment_ms)
+        if latest is not None and now_ms - latest.due_ms < pause_ms:
             return None
         self._latest[log] = _Removal(now_ms, marker)
         return marker

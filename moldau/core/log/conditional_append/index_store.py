@@ -115,7 +115,7 @@ class VersionIndexStore:
         self.memory = memory or IndexMemory()
         self.offset = UNREAD  # the offset up to which the log was replayed
         self.replayed = 0  # records
-        self.closed = self.reloadable = False
+        self.closed = self.reloadable = self.is_loaded = False
         self.on_tick: Callable[[], None] = do_nothing
         self.awaits_remote = False  # the replay has yielded because it lacks a download
         self._remote = RemoteSource(log, in_background, self._wake)
@@ -186,6 +186,7 @@ class VersionIndexStore:
                     logger.warning("%s: the stream index waits for remote storage: %s", self._log.directory, error)
                 self._remote_failure = error
             else:
+                self.is_loaded = upto is None
                 return
             if upto is not None:
                 return

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from moldau.core.base.clock import Clock
 from moldau.core.log.remote.config import KEY_FILE, KEYS, TAKEOVER, URL
 from moldau.core.log.remote.manifest import (
+    ABANDONED,
     CLAIM,
     INDEX,
     MANIFEST,
@@ -37,19 +38,24 @@ from moldau.core.log.remote.object_store import (
     NotOwner,
     ObjectStore,
     RemoteError,
+    Superseded,
 )
 
 
 class Writer(NamedTuple):
     """A cluster that wants to write.
 
-    `is_restored`: from a backup, and it has not taken the prefix over since. `has_seen_claim`: since its last takeover.
+    `is_restored`: from a backup or snapshot, and it has not taken the prefix over since. `has_seen_claim`: since its
+    last takeover. `stamps`: the one that it has written into the claim, and the next. `started_ms`: the wall time
+    at which this node started.
     """
 
     cluster_id: str
     takeover: str
     is_restored: bool
     has_seen_claim: bool = False
+    stamps: tuple[int, int] = (0, 0)
+    started_ms: int = 0
 
 
 class StoredManifest(NamedTuple):
@@ -59,6 +65,21 @@ class StoredManifest(NamedTuple):
 
 def takeover_hint(token: str) -> str:
     return f"`moldau cluster alter --default --set {TAKEOVER}={token}`"
+
+
+def require_known_stamp(claim: Claim, writer: Writer) -> None:
+    """Raises Superseded. A job that has waited for long knows only old stamps, so it must be one that is repeated."""
+    written, following = writer.stamps
+    if claim.stamp > written and claim.stamp != following:
+        raise Superseded("another copy of this cluster may be using the prefix")
+
+
+def may_delete(claim: Claim, writer: Writer) -> bool:
+    """Whether the cluster has made or stamped its claim since this node started.
+
+    Until then the node may run on a disk snapshot, whose original still needs the objects.
+    """
+    return claim.stamp >= writer.started_ms or claim.generation >= writer.started_ms // 1000
 
 
 class Bucket:
@@ -78,7 +99,8 @@ class Bucket:
     def claim(self, writer: Writer, *, uploads: bool = True) -> Claim:
         """The cluster's claim, which is written if the prefix is new or is being taken over. Raises NotOwner.
 
-        A node that `uploads` must also have the cluster's keys. Any other is the active controller, and confirms it.
+        A node that `uploads` must also have the cluster's keys. Any other is the active controller, which confirms
+        and stamps it, or gets Superseded.
         """
         try:
             return self._claim(writer, uploads)
@@ -110,7 +132,8 @@ class Bucket:
         if uploads and self._keys is not None:
             claim = _with_key_check(claim, self._keys)
         if not uploads:
-            claim = replace(claim, confirmed=True)
+            require_known_stamp(claim, writer)
+            claim = replace(claim, confirmed=True, stamp=writer.stamps[1])
         if claim != known:
             self.store.replace(CLAIM, encode(claim), version)
         self._require_conditional_writes(claim)
@@ -148,7 +171,12 @@ class Bucket:
 
     def set_aside(self, path: str, manifest: Manifest) -> None:
         """Keep a copy of a manifest whose segments are about to leave the log."""
-        self.store.put(f"{path}/abandoned-{manifest.generation}-{manifest.revision}.json", encode(manifest))
+        self.store.put(f"{path}/{ABANDONED}{manifest.generation}-{manifest.revision}/{MANIFEST}", encode(manifest))
+
+    def abandoned(self, path: str, manifest: Manifest) -> list[Manifest]:
+        """The copies that `set_aside` has made. They have the keys of the kept segments of `manifest`."""
+        names = [name for name in self.store.folders(path) if name.startswith(ABANDONED)] if manifest.kept else []
+        return [stored.manifest for name in sorted(names) if (stored := self.manifest(f"{path}/{name}")) is not None]
 
     def delete_topic(self, topic_folder: str) -> None:
         self.store.delete_folder(f"{TOPICS}/{topic_folder}")
@@ -170,6 +198,8 @@ class Bucket:
         """Download an object. `checksum` is None if its format has one. Raises DamagedObject."""
         stored = self.store.get(path := f"{folder}/{name}")
         if stored is None:
+            if self.store.get(CLAIM) is None:
+                raise RemoteError(f"this store has no {CLAIM}. Check {URL}, and that a folder is mounted")
             raise DamagedObject(f"the object {path} is missing")
         self._transferred(len(stored.content))
         try:
@@ -231,7 +261,7 @@ def _require_owner(claim: Claim, writer: Writer, *, lacks_keys: bool) -> None:
     elif claim.cluster_id != writer.cluster_id:
         why = f"the prefix belongs to cluster {claim.cluster_id}. Choose another one or, if that cluster is gone,"
     elif writer.is_restored:
-        why = "this cluster was restored from a backup, so it only reads its objects. If the original is gone,"
+        why = "this cluster was restored from a backup or snapshot, so it only reads. If the original is gone,"
     elif claim.replaces != writer.takeover:
         why = "another copy of this cluster has taken the prefix over. If that one is gone,"
     else:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from dataclasses import dataclass
 from urllib.parse import unquote, urlsplit
@@ -159,6 +160,13 @@ class RemoteConfig:
         update=CLUSTER_WIDE,
         doc="How long the objects of a deleted topic are looked for again, in case an upload was still running.",
     )
+    claim_interval_ms: int = option(
+        "moldau.remote.storage.claim.interval.ms",
+        60_000,
+        at_least=1,
+        update=CLUSTER_WIDE,
+        doc="How often the cluster stamps its prefix. A disk snapshot is known as a copy after two stamps.",
+    )
     cache_directory: str = option(
         "moldau.remote.cache.dir",
         "",
@@ -178,6 +186,17 @@ class RemoteConfig:
         update=CLUSTER_WIDE,
         doc="How many objects are downloaded ahead of a consumer.",
     )
+
+    @property
+    def s3_endpoint(self) -> str:
+        """The setting, or else the variable that the AWS tools read."""
+        return self.endpoint or os.environ.get("AWS_ENDPOINT_URL_S3") or os.environ.get("AWS_ENDPOINT_URL") or ""
+
+    @property
+    def location(self) -> str:
+        """The URL with its server, which all nodes must have in common."""
+        server = self.s3_endpoint.rstrip("/") if self.url.startswith("s3:") else ""
+        return self.url.rstrip("/") + (f" at {server}" if server and not endpoint_problem(server) else "")
 
     def check(self) -> None:
         """Raise ConfigError if the settings do not fit together."""

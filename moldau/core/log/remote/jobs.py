@@ -9,7 +9,7 @@ import msgspec
 
 from moldau.core.base.files import Files
 from moldau.core.log.remote import download, run_transfer, upload
-from moldau.core.log.remote.bucket import Bucket, StoredManifest, Writer
+from moldau.core.log.remote.bucket import Bucket, StoredManifest, Writer, may_delete, require_known_stamp
 from moldau.core.log.remote.download import ChunkFile
 from moldau.core.log.remote.manifest import PRODUCERS, Chunk, Claim, Manifest, RemoteRun, RemoteSegment, SegmentIndex
 from moldau.core.log.remote.object_store import Conflict, RemoteError
@@ -54,6 +54,7 @@ class LoadManifest(Job, frozen=True):
         except RemoteError as error:  # a store that is full or another's can still be read
             bucket.stored_claim(self.writer)
             return LoadedManifest(bucket.manifest(self.path), refusal=str(error))
+        require_known_stamp(claim, self.writer)  # the controller of a disk snapshot may not have looked yet
         return LoadedManifest(bucket.manifest(self.path), claim)
 
 
@@ -121,13 +122,18 @@ class ClaimPrefix(Job, frozen=True):
 
 
 class DeleteTopic(Job, frozen=True):
+    """The result is False if the node has just started, and may not delete yet."""
+
+    result = bool
     writes = True
     topic_folder: str
     writer: Writer
 
-    def run(self, bucket: Bucket, files: Files) -> None:  # noqa: ARG002
-        bucket.claim(self.writer, uploads=False)
+    def run(self, bucket: Bucket, files: Files) -> bool:  # noqa: ARG002
+        if not may_delete(bucket.claim(self.writer, uploads=False), self.writer):
+            return False
         bucket.delete_topic(self.topic_folder)
+        return True
 
 
 class LoadIndex(Job, frozen=True):

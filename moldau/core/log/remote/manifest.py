@@ -3,6 +3,7 @@
     cluster.json                                     the cluster that may write
     topics/<topic>/<topic id>/<partition>/
         manifest.json                                the segments; written conditionally
+        abandoned-<generation>-<revision>/           the manifest before a takeover shortened it
         <base offset>-<generation>-<leader epoch>-<random>/
             index.json                               the chunks, and the aborted transactions
             producers.snapshot                       the producer state at the segment's end, in Kafka's format
@@ -32,6 +33,7 @@ FORMAT = 1
 TOPICS = "topics"
 CLAIM = "cluster.json"
 MANIFEST = "manifest.json"
+ABANDONED = "abandoned-"
 INDEX = "index.json"
 PRODUCERS = "producers.snapshot"
 
@@ -41,6 +43,7 @@ class Claim(msgspec.Struct, frozen=True):
 
     `key_checks` has an unused data key for each master key that was used, which only that key can unwrap.
     `confirmed`: the owner's active controller has seen it, so this is the cluster's store and not one node's.
+    `stamp`: the time that it last wrote here, which a copy of the cluster from before does not know.
     """
 
     cluster_id: str
@@ -49,6 +52,7 @@ class Claim(msgspec.Struct, frozen=True):
     encrypted: bool
     key_checks: tuple[str, ...] = ()
     confirmed: bool = False
+    stamp: int = 0
 
     @property
     def token(self) -> str:
@@ -61,6 +65,7 @@ class RemoteSegment(msgspec.Struct, frozen=True, gc=False):
 
     `anchor` identifies the last batch; 0 if unknown. `producers_of` is the id of the topic whose producer state is
     stored; empty if there is none. `key` is the wrapped data key; empty if the objects are not encrypted.
+    `marker_end` and `marker_anchor` are those of the last marker of its transactions, if that is in a later segment.
     """
 
     name: str
@@ -73,6 +78,8 @@ class RemoteSegment(msgspec.Struct, frozen=True, gc=False):
     anchor: int = 0
     producers_of: str = ""
     key: str = ""
+    marker_end: int = 0
+    marker_anchor: int = 0
 
 
 class RemoteRun(msgspec.Struct, frozen=True):
@@ -122,6 +129,7 @@ class Manifest(msgspec.Struct, frozen=True):
     kept: tuple[str, ...] = ()
     stream_indexes: tuple[IndexCopy, ...] = ()
     tenant: str = ""  # whose topic it is
+    tiered_at: int = 0  # the log's end at the first manifest: earlier deletions of streams precede the upload
 
     @property
     def runs(self) -> list[RemoteRun]:

@@ -23,6 +23,10 @@ class NotOwner(RemoteError):
     """This cluster may not write to the prefix."""
 
 
+class Superseded(RemoteError):
+    """The claim has a stamp that this cluster has not issued, or that is newer than the job."""
+
+
 class StoredObject(NamedTuple):
     content: bytes
     version: str

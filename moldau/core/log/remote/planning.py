@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from operator import attrgetter
+
 from msgspec.structs import replace
 
 from moldau.core.base.ids import uuid_text
@@ -31,9 +33,15 @@ def epochs_agree(log: PartitionLog, manifest: Manifest, end: int) -> bool:
 def shared_offset(log: PartitionLog, manifest: Manifest) -> int | None:
     """The end of the last remote segment that the log has reached; None if their records differ there.
 
-    Raises OSError, CorruptData.
+    The log must also have the markers from which a segment has the outcome of its transactions. After the restore of a
+    backup, those may end otherwise. Raises OSError, CorruptData.
     """
     reached = manifest.position_of(log.written_offset)
+    local = range(manifest.position_of(log.start_offset), reached)
+    reached = next((n for n in local if manifest.segments[n].marker_end > log.written_offset), reached)
+    last = max(manifest.segments[local.start : reached], key=attrgetter("marker_end"), default=None)
+    if last is not None and last.marker_end and anchor_before(log, last.marker_end) != last.marker_anchor:
+        return None
     if not reached:
         return min(manifest.start_offset, log.earliest_offset)
     segment = manifest.segments[reached - 1]
@@ -100,11 +108,12 @@ def forked(manifest: Manifest, log: PartitionLog) -> Manifest:
     count = manifest.position_of(end) if is_shared else 0
     segments, others = manifest.segments[:count], manifest.segments[count:]
     if is_shared and others and max(others[0].base_offset, log.earliest_offset) < end:
-        segments += (replace(others[0], end_offset=end, anchor=0, producers_of=""),)
+        segments += (replace(others[0], end_offset=end, anchor=0, producers_of="", marker_end=0),)
     return replace(
         manifest,
         start_offset=manifest.start_offset if segments else log.earliest_offset,
         epochs=tuple(entry for entry in manifest.epochs if entry[1] < end) if segments else (),
         segments=segments,
+        tiered_at=log.end_offset,
         kept=(*manifest.kept, *(segment.name for segment in others)),
     )

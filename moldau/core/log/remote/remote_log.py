@@ -64,6 +64,7 @@ class RemoteLog:
         self.manifest_failure: BaseException | None = None  # why there is none to read with
         self.size = 0  # of the remote segments, including those that are also local
         self.uploaded_offset = 0  # the local records below it are known to be in the store
+        self.cleaned_offset = 0  # of an event topic: the cleaner has removed the streams that were deleted below it
         self.problem = ""  # why nothing is uploaded or deleted
         self.read_problem = ""  # why the last download failed
         self.waiters: dict[Callable[[], None], None] = {}  # each is called once

@@ -33,6 +33,7 @@ from moldau.core.log.segments.batch_scan import (
     PRODUCER_ID,
     BatchHeader,
     BatchScan,
+    anchor_of,
 )
 from moldau.core.log.segments.damage import DamagedSegment
 from moldau.core.log.segments.log_segment import LogSegment
@@ -84,7 +85,7 @@ def upload_segment(bucket: Bucket, files: Files, path: str, source: SegmentSourc
                 writer.add(header, files.pread(batch.handle, batch.size, batch.position))
     chunks = writer.finish()
     with closing(_batches(files, source, source.end_offset, LONG_MAX)) as later:
-        aborts.resolve(later)
+        marker_end, marker_anchor = aborts.resolve(later)
     index = msgspec.json.encode(SegmentIndex(tuple(chunks), tuple(aborts.aborted)))
     bucket.put(folder, INDEX, index, key)
     bucket.put(folder, PRODUCERS, producers.encode_snapshot(), key)
@@ -98,6 +99,8 @@ def upload_segment(bucket: Bucket, files: Files, path: str, source: SegmentSourc
         index_crc32c=crc32c(index),
         producers_of=source.topic_id,
         key=key,
+        marker_end=marker_end,
+        marker_anchor=marker_anchor,
     )
 
 
@@ -198,11 +201,18 @@ class _Aborts:
         elif attributes & TRANSACTIONAL:
             self._open.setdefault(producer_id, offset)
 
-    def resolve(self, later: Iterator[_Batch]) -> None:
-        """Read on to the markers of the open transactions. Raises RemoteError if one has none."""
+    def resolve(self, later: Iterator[_Batch]) -> tuple[int, int]:
+        """Read on to the markers of the open transactions, and return the last one's end and anchor, or zeros.
+
+        Raises RemoteError if a transaction has none.
+        """
+        last = 0, 0
         while self._open:
             batch = next(later, None)
             if batch is None:
                 raise RemoteError(f"the transaction at offset {min(self._open.values())} has no marker")
             if batch.header[ATTRIBUTES] & CONTROL and batch.header[PRODUCER_ID] in self._open:
                 self.add(batch)
+                header = self._files.pread(batch.handle, HEADER_SIZE, batch.position)
+                last = batch.header[BASE_OFFSET] + 1, anchor_of(header)
+        return last

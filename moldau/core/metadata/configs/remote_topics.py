@@ -55,8 +55,9 @@ def creation_problem(
         return f"{RESTORE_ID} needs {ENABLE}=true" if origin(settings) else None
     if RESTORE_ID in settings and topic_folder(name, b"", settings) in image.config(*DELETIONS):
         return (
-            "That topic was deleted, and so are its remote segments. "
-            f"For a new one, leave out {RESTORE_ID} and {RESTORE_EPOCH}."
+            "That topic was deleted, and its objects are deleted again until moldau.remote.storage.purge.ms has "
+            "passed. Put them back and restore it after that. "
+            f"For an empty topic, leave out {RESTORE_ID} and {RESTORE_EPOCH}."
         )
     return cluster_problem(image) or _topic_problem(name, parse(LogConfig, settings, defaults))
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
@@ -58,9 +58,12 @@ class Catalog:
     def names(self) -> list[str]:
         return sorted(self.bucket.store.folders(TOPICS))
 
+    def ids(self, name: str) -> list[str]:
+        return sorted(self.bucket.store.folders(f"{TOPICS}/{name}"))
+
     def topics(self, name: str) -> list[StoredTopic]:
         """One for each id. A name has several if clusters, or a topic that is not purged yet, have shared it."""
-        return [self._topic(name, topic_id) for topic_id in sorted(self.bucket.store.folders(f"{TOPICS}/{name}"))]
+        return [self._topic(name, topic_id) for topic_id in self.ids(name)]
 
     def _topic(self, name: str, topic_id: str) -> StoredTopic:
         topic = StoredTopic(name, topic_id, {}, {})
@@ -78,9 +81,10 @@ class Catalog:
         return topic
 
 
-def key_names(manifest: Manifest) -> list[str]:
-    """The master keys that are needed to read a partition."""
+def key_names(manifest: Manifest, abandoned: Iterable[Manifest] = ()) -> list[str]:
+    """The master keys that are needed to read a partition, and its kept segments."""
     keys = {*(segment.key for segment in manifest.segments), *(run.key for run in manifest.runs)}
+    keys.update(segment.key for each in abandoned for segment in each.segments if segment.name in manifest.kept)
     return sorted({key.partition(":")[0] for key in keys if key})
 
 

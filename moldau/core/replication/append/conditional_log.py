@@ -194,7 +194,7 @@ class ConditionalLog:
         if not self._is_known(header):  # a producer's retry is left to the log's duplicate check
             verdict = self._check(claims, producer_id, may_block)
             if isinstance(verdict, Refusal):
-                return _LOADING if self._may_be_remote else verdict
+                return _LOADING if self._log.is_searching else verdict
             if verdict is not None:
                 return DuplicateBatch(verdict, NO_TIMESTAMP, verdict + len(claims))
         outcome = self._log.append(whole, leader_epoch, internal=internal, transactional=transactional)
@@ -202,11 +202,6 @@ class ConditionalLog:
             self.index.take(claims, outcome, producer_id)  # reads no file: the check has looked up its keys
             self._end_offset = self._log.end_offset
         return outcome
-
-    @property
-    def _may_be_remote(self) -> bool:
-        """Whether the log is empty only because its records have not been found in the bucket yet."""
-        return self._log.remote is not None and self._log.remote.is_searching
 
     def _is_too_large(self, claims: list[VersionClaim]) -> bool:
         return _exceed(claims, EXPANSION_MAX * self._log.config.max_message_bytes)
@@ -276,7 +271,7 @@ class ConditionalLog:
         """
         if (refusal := self._unavailable()) is not None:
             return refusal
-        if self._may_be_remote:
+        if self._log.is_searching:
             return _LOADING
         self.catch_up()
         memory = self._keeper.memory

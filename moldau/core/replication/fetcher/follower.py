@@ -34,6 +34,7 @@ class Follower(LocalReplica):
         "is_moving",
         "is_resumed",
         "leader",
+        "leader_lacks_remote",
         "on_log_start_moved",
         "on_settled",
         "retry_at_ms",
@@ -62,6 +63,7 @@ class Follower(LocalReplica):
         self.backoff_ms = 0
         self.is_moving = False  # the balancer is adding it
         self.is_resumed = False  # its first copy began under another leader
+        self.leader_lacks_remote = False  # a release without tiered storage, whose log start offset is the local one
         self.retry_at_ms = 0
         self.directory_id = bytes(16)
         partition_log.listen(self)
@@ -194,6 +196,8 @@ class Follower(LocalReplica):
 
     def _follow_start(self) -> None:
         """Adopt the leader's log start offset, up to the local high watermark."""
+        if self.leader_lacks_remote and self.log.config.remote_storage_enable:
+            return
         start_offset = min(self._leader_start, self.high_watermark)
         if start_offset > self.log.earliest_offset and self.log.can_trim(start_offset, self._retry_start):
             self.log.advance_start_offset(start_offset)

@@ -12,6 +12,7 @@ from moldau.core.base.errors import ConfigError
 from moldau.core.base.executors import do_nothing
 from moldau.core.metadata.brokers.broker_records import LocalRegistration
 from moldau.core.metadata.brokers.liveness_probe import LivenessProbe
+from moldau.core.metadata.configs.remote_topics import broker_problem
 from moldau.core.metadata.controller.quorum_controller import QuorumController
 from moldau.core.metadata.features import (
     LOG_ENDS,
@@ -21,7 +22,7 @@ from moldau.core.metadata.features import (
     node_features,
     unsupported_features,
 )
-from moldau.core.metadata.image.metadata_image import EndpointImage, ResourceType
+from moldau.core.metadata.image.metadata_image import EndpointImage, MetadataImage, ResourceType
 from moldau.core.metadata.partitions.leader_changes import shares_an_isr
 from moldau.core.net.node_client import NodeAddress
 from moldau.core.protocol.api_keys import ListenerKind
@@ -83,7 +84,7 @@ class ClusterMembership:
             env.clock.monotonic_ms,
         )
         self.lifecycle.on_epoch = self._registered
-        self.lifecycle.hint = lambda: downgrade_hint(controller.image)
+        self.lifecycle.hint = lambda: _registration_hint(controller.image, has_remote=configs.remote.enabled)
         self.lifecycle.replaced = self._is_replaced
         self.lifecycle.is_unregistered = self._is_unregistered
         self.lifecycle.predecessor = self._predecessor
@@ -350,3 +351,9 @@ class ClusterMembership:
             previous_broker_epoch=previous_epoch,
             rejoins=self._configs.cluster.rejoin_enable or self.departure.asks_to_return,
         )
+
+
+def _registration_hint(image: MetadataImage, *, has_remote: bool) -> str:
+    """Why the controller may not support this broker. Its response has no message."""
+    problem = None if has_remote else broker_problem(image, ())
+    return f". {problem.message}" if problem and problem.message else downgrade_hint(image)

@@ -51,6 +51,7 @@ EPOCHS_SINCE = 4
 TIMEOUT_SINCE = 10
 NOT_AVAILABLE_SINCE = 5  # of OFFSET_NOT_AVAILABLE
 REPLICAS_WAIT_MS = 500
+SEARCH_WAIT_MS = 2000
 
 
 class DelayedListOffsets(DelayedResponse):
@@ -153,6 +154,9 @@ class ListOffsetsQuery(NamedTuple):
             answer.error_code = ErrorCode.UNKNOWN_SERVER_ERROR
         elif partition.log.offline:
             answer.error_code = ErrorCode.KAFKA_STORAGE_ERROR
+        elif partition.log.is_searching:
+            self.pending.remaining += 1
+            self._answer_after_search(topic, part, answer)
         elif timestamp == LATEST and self._is_follower(partition):
             answer.offset = partition.log.written_offset  # up to where it may fetch
             answer.leader_epoch = _epoch(partition.leader_epoch, self.version)
@@ -169,6 +173,19 @@ class ListOffsetsQuery(NamedTuple):
             self._search_remote(partition, timestamp, answer)
         else:
             self._search_local(partition, timestamp, answer)
+
+    def _answer_after_search(
+        self, topic: str, part: ListOffsetsPartition, answer: ListOffsetsPartitionResponse
+    ) -> None:
+        """An empty log may continue records in the bucket. Its leader soon knows, unless the store is down."""
+        partition, pending = self.ctx.replicas.get(topic, part.partition_index), self.pending
+        remote = None if partition is None else partition.log.remote
+        if remote is None or not remote.is_searching:
+            pending.settled((answer, partial(self.answer, topic, part, answer)), ErrorCode.NONE)
+        elif self.ctx.replicas.now_ms < min(pending.deadline_ms, pending.asked_ms + SEARCH_WAIT_MS):
+            remote.wait(partial(self._answer_after_search, topic, part, answer))
+        else:
+            pending.settled((answer, do_nothing), pending.not_available)
 
     def _fill_in(self, partition: Partition, offset: int, answer: ListOffsetsPartitionResponse) -> None:
         """With the leader epoch of that record, or the current one at the end of the log."""

@@ -48,13 +48,18 @@ def _limits(sample: _Sample) -> dict[str, int]:
     return {key: value for key, field in LIMITS.items() if (value := getattr(sample.tenant.limits, field)) is not None}
 
 
+def _usage(sample: _Sample) -> list[tuple[float, tuple[str, ...]]]:
+    unknown = "remote_storage_bytes" if sample.total.unsized_partitions else ""
+    return [(getattr(sample.total, field), (key,)) for key, field in LIMITS.items() if field != unknown]
+
+
 def _by_limit(sample: _Sample, counts: dict[str, int], unit: int = 1) -> list[tuple[float, tuple[str, ...]]]:
     return [(count / unit, (key,)) for key, count in (dict.fromkeys(_limits(sample), 0) | counts).items()]
 
 
 _FAMILIES: tuple[tuple[Metric, _Series], ...] = (
     (names.TENANT_SUSPENDED, lambda each: [(int(each.tenant.suspended), ())]),
-    (names.TENANT_USAGE, lambda each: [(getattr(each.total, field), (key,)) for key, field in LIMITS.items()]),
+    (names.TENANT_USAGE, _usage),
     (names.TENANT_LIMIT, lambda each: [(value, (key,)) for key, value in _limits(each).items()]),
     (names.TENANT_BYTES_IN, lambda each: [(each.local.bytes_in, ())]),
     (names.TENANT_BYTES_OUT, lambda each: [(each.local.bytes_out, ())]),

@@ -9,7 +9,8 @@ from moldau.core.log.partition_log import PartitionLog
 
 if TYPE_CHECKING:
     from moldau.core.log.remote.chunk_cache import ChunkCache
-    from moldau.core.server.remote.partition_task import PartitionTask, TaskContext
+    from moldau.core.server.remote.partition_task import PartitionTask
+    from moldau.core.server.remote.task_context import TaskContext
     from moldau.core.server.remote.topic_purge import TopicPurge
 
 

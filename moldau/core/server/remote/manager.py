@@ -16,9 +16,11 @@ from moldau.core.log.remote.local_start import LocalStart
 from moldau.core.log.remote.manifest import Manifest, partition_path
 from moldau.core.metadata.configs.remote_topics import tiered_topics, topic_folder
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType, TopicImage
+from moldau.core.metadata.partitions.partition_change import LeaderRecoveryState
 from moldau.core.server.remote.open_bucket import check_remote_storage
 from moldau.core.server.remote.ownership import Ownership
-from moldau.core.server.remote.partition_task import PartitionTask, TaskContext
+from moldau.core.server.remote.partition_task import PartitionTask
+from moldau.core.server.remote.task_context import TaskContext
 from moldau.core.server.remote.topic_purge import TopicPurge
 from moldau.security.tenants.tenant import owner_of
 
@@ -43,7 +45,9 @@ class RemoteLogManager:
         self._controller = controller
         self._replicas = replicas
         self._runner = env.remote_jobs(config)
-        self.ownership = Ownership(controller, self._runner.run, env.files, directories.metadata.path)
+        self.ownership = Ownership(
+            controller, self._runner.run, env.files, env.clock, directories.metadata.path, config.location
+        )
         self.purge = TopicPurge(controller, self._runner.run, self.ownership)
         home = f"{(directories.online or [directories.metadata])[0].path}/{REMOTE_CACHE_DIRECTORY}"
         if config.cache_directory:  # the folder is emptied, so it must be this node's own
@@ -57,6 +61,7 @@ class RemoteLogManager:
             self.cache,
             replicas,
             lambda: self.ownership.writer,
+            lambda: self.ownership.url_problem,
             self._describe,
             self._start_rounds,
         )
@@ -74,6 +79,7 @@ class RemoteLogManager:
     def start(self) -> None:
         """Begin to use the store, once it is known whether the node was restored."""
         self._is_running = True
+        self.ownership.publish()
 
     def reconfigure(self, config: RemoteConfig) -> None:
         self.context.config = config
@@ -83,7 +89,7 @@ class RemoteLogManager:
     def close(self) -> None:
         self._is_running = False
         for task in self.tasks.values():
-            task.close()
+            task.close(is_stopping=True)
         self.tasks.clear()
         self._runner.close()
         self.cache.close()
@@ -97,14 +103,15 @@ class RemoteLogManager:
         for name in self._topics:
             topic = image.topics_by_name.get(name)
             if topic is not None and (name not in known or before.topics_by_id.get(topic.id) is not topic):
+                is_new = self._is_running and name not in known and topic.id in before.topics_by_id
                 for index in range(len(topic.partitions)):
-                    self._update(topic, index)
+                    self._update(topic, index, is_new=is_new)
 
     def _log_replaced(self, topic_id: bytes, index: int) -> None:
         if (topic := self._image.topics_by_id.get(topic_id)) is not None:
             self._update(topic, index)
 
-    def _update(self, topic: TopicImage, index: int) -> None:
+    def _update(self, topic: TopicImage, index: int, *, is_new: bool = False) -> None:
         task = self.tasks.get((topic.id, index))
         if task is not None and task.is_current:
             return
@@ -113,7 +120,10 @@ class RemoteLogManager:
         replica = self._replicas.replica_by_name_or_id(topic.id, index)
         if replica is not None and replica.log.config.remote_storage_enable and not replica.log.offline:
             folder = topic_folder(topic.name, topic.id, self._image.config(ResourceType.TOPIC, topic.name))
-            task = self.tasks[topic.id, index] = PartitionTask(self.context, replica, partition_path(folder, index))
+            is_unclean = topic.partitions[index].recovery_state == LeaderRecoveryState.RECOVERING
+            task = self.tasks[topic.id, index] = PartitionTask(
+                self.context, replica, partition_path(folder, index), is_new=is_new, is_unclean=is_unclean
+            )
             if replica.log.local_start is None:
                 in_background = partial(self._replicas.in_background, topic.name, index)
                 replica.log.prepare_starts_with(LocalStart(replica.log, in_background))
@@ -134,7 +144,7 @@ class RemoteLogManager:
             self._scan_ms = now_ms + min(SCAN_MS, config.task_interval_ms)
             self._unchecked = list(self.tasks | dict.fromkeys(self._assigned()))
             self.ownership.publish()
-            self.ownership.claim(now_ms, config.task_interval_ms)
+            self.ownership.claim(now_ms, self._env.clock.wall_ms(), config)
             self.purge.tick(now_ms, config)
         keys, self._unchecked = self._unchecked[:SCAN_SLICE], self._unchecked[SCAN_SLICE:]
         for key in keys:

@@ -4,7 +4,12 @@ A restored node stores the value that the takeover setting had at its first star
 controller in the metadata, for nodes that are added later. The cluster writes again once the setting has another value.
 
 The active controller also claims the prefix, and stores that it has seen the claim. From then on a store without one
-is a wrong store, such as an empty mount point, and not a new one.
+is a wrong store, such as an empty mount point, and not a new one. A copy of the store has the claim too, so the
+controller also stores its URL, and nodes with another one change nothing.
+
+Nothing marks a disk snapshot. So the controller keeps stamping the claim, each time with a value that the metadata has
+committed before. A cluster that finds a later stamp, which it has not issued, notes that it was restored.
+That takes some minutes, so a node deletes no records from the store until a stamp is later than its own start.
 """
 
 from __future__ import annotations
@@ -12,26 +17,38 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from moldau.core.base.clock import Clock
 from moldau.core.base.files import Files
 from moldau.core.log.file_names import REMOTE_RESTORED_FILE
 from moldau.core.log.remote.bucket import Writer
-from moldau.core.log.remote.config import TAKEOVER
+from moldau.core.log.remote.config import ENABLE, TAKEOVER, URL, RemoteConfig
 from moldau.core.log.remote.jobs import ClaimPrefix, JobRunner
-from moldau.core.log.remote.object_store import NotOwner
+from moldau.core.log.remote.object_store import NotOwner, Superseded
 from moldau.core.metadata.configs.remote_topics import CLAIMED, RESTORED, cluster_problem, remote_record
 from moldau.core.metadata.image.metadata_image import CLUSTER_DEFAULT, MetadataImage, ResourceType
 
 if TYPE_CHECKING:
     from moldau.core.metadata.controller.quorum_controller import QuorumController
 
+STAMPS = "stamps"
+FIRST_STAMP_INTERVALS = 3  # after a start, so that a running original stamps before a fresh copy of it does
+STAMP_WAIT = "the cluster has made sure that it does not run on a disk snapshot, a few minutes after a start"
+
 
 class Ownership:
-    def __init__(self, controller: QuorumController, run: JobRunner, files: Files, directory: str) -> None:
+    def __init__(
+        self, controller: QuorumController, run: JobRunner, files: Files, clock: Clock, directory: str, url: str
+    ) -> None:
         """Raises OSError."""
+        self._clock = clock
+        self._started_ms = clock.monotonic_ms()  # the wall clock may be corrected after a start
+        self._url = url
         self._controller = controller
         self._run = run
         self._is_claiming = False
         self._claim_ms = 0
+        self._claimed_for: str | None = None  # the takeover of the last attempt, while this node is active
+        self._active_ms = 0
         self._files = files
         self._path = f"{directory}/{REMOTE_RESTORED_FILE}"
         self._restored_at = files.read_file(self._path).decode(errors="replace") if files.exists(self._path) else None
@@ -46,31 +63,82 @@ class Ownership:
         image = self._controller.image
         takeover = _takeover(image)
         is_restored = takeover in (self._restored_at, image.config(*RESTORED).get(TAKEOVER))
-        return Writer(image.cluster_id, takeover, is_restored, _has_seen_claim(image))
+        started_ms = self._clock.wall_ms() - (self._clock.monotonic_ms() - self._started_ms)
+        return Writer(image.cluster_id, takeover, is_restored, _has_seen_claim(image), _stamps(image), started_ms)
+
+    @property
+    def has_other_url(self) -> bool:
+        """Whether the active controller uses another store than this node."""
+        return self._controller.image.config(*CLAIMED).get(URL, self._url) != self._url
+
+    @property
+    def url_problem(self) -> str:
+        """Why this node must not upload or delete; empty if the active controller uses the same store."""
+        named = self._controller.image.config(*CLAIMED).get(URL)
+        if named is None:
+            return f"the active controller has not named a store. Give every controller {ENABLE} and {URL}"
+        return "" if named == self._url else f"the active controller has {URL}={named}. Set it alike on all nodes"
 
     def publish(self) -> None:
         """Store the node's knowledge in the metadata, if it is the active controller."""
         controller = self._controller
+        is_named = controller.latest.config(*CLAIMED).get(URL) == self._url
+        if controller.writer.active and not is_named and cluster_problem(controller.latest) is None:
+            controller.writer.append([remote_record(CLAIMED, URL, self._url)])
         if controller.writer.active and self._restored_at is not None:
             latest = controller.latest
             if _takeover(latest) == self._restored_at != latest.config(*RESTORED).get(TAKEOVER):
                 controller.writer.append([remote_record(RESTORED, TAKEOVER, self._restored_at)])
 
-    def claim(self, now_ms: int, retry_ms: int) -> None:
-        """Claim the prefix of a new cluster or after a takeover, if this node is the active controller."""
+    def claim(self, now_ms: int, wall_ms: int, config: RemoteConfig) -> None:
+        """Claim and stamp the prefix when it is due, if this node is the active controller."""
         controller = self._controller
-        if not controller.writer.active or self._is_claiming or now_ms < self._claim_ms:
+        if not controller.writer.active:
+            self._claimed_for = None
             return
-        if not _has_seen_claim(controller.latest) and cluster_problem(controller.image) is None:
-            self._is_claiming, writer = True, self.writer
-            self._run(ClaimPrefix(writer), partial(self._claimed, writer.takeover, now_ms + retry_ms))
+        if self._claimed_for is None:
+            self._active_ms = now_ms
+        is_due = now_ms >= self._claim_ms or _takeover(controller.image) != self._claimed_for
+        if is_due and not self._is_claiming and cluster_problem(controller.image) is None:
+            writer = self.writer
+            self._is_claiming, self._claimed_for = True, writer.takeover
+            is_settled = now_ms - self._active_ms >= FIRST_STAMP_INTERVALS * config.claim_interval_ms
+            stamp = max(wall_ms, writer.stamps[1] + 1) if is_settled else None
+            self._run(ClaimPrefix(writer), partial(self._claimed, writer, stamp, now_ms, config))
 
-    def _claimed(self, takeover: str, retry_at_ms: int, _: None, failure: BaseException | None) -> None:
+    def _claimed(
+        self,
+        writer: Writer,
+        stamp: int | None,
+        now_ms: int,
+        config: RemoteConfig,
+        _: None,
+        failure: BaseException | None,
+    ) -> None:
+        """`stamp` is the one to write next time."""
         self._is_claiming = False
-        if failure is not None and not isinstance(failure, NotOwner):
-            self._claim_ms = retry_at_ms  # the partitions report an outage
-        elif self._controller.writer.active:
-            self._controller.writer.append([remote_record(CLAIMED, TAKEOVER, takeover)])
+        self._claim_ms = now_ms + config.task_interval_ms  # the partitions report an outage
+        latest = self._controller.latest
+        if not self._controller.writer.active or (_takeover(latest), _stamps(latest)) != (
+            writer.takeover,
+            writer.stamps,
+        ):
+            return
+        if failure is not None and not isinstance(failure, NotOwner | Superseded):
+            return
+        self._claim_ms = now_ms + config.claim_interval_ms
+        records = [] if _has_seen_claim(latest) else [remote_record(CLAIMED, TAKEOVER, writer.takeover)]
+        if isinstance(failure, Superseded):
+            records.append(remote_record(RESTORED, TAKEOVER, writer.takeover))
+        elif failure is None and stamp is not None:
+            records.append(remote_record(CLAIMED, STAMPS, f"{writer.stamps[1]},{stamp}"))
+        if records:
+            self._controller.writer.append(records)
+
+
+def _stamps(image: MetadataImage) -> tuple[int, int]:
+    written, following = image.config(*CLAIMED).get(STAMPS, "0,0").split(",")
+    return int(written), int(following)
 
 
 def _has_seen_claim(image: MetadataImage) -> bool:

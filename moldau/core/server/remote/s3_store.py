@@ -210,7 +210,7 @@ def _last_write(result: GetResult) -> tuple[str | None, str]:
 def _client(config: RemoteConfig, headers: dict[str, str] | None = None, **more: object) -> S3Store:
     """obstore takes headers only for a whole client. Raises ConfigError."""
     url = urlsplit(config.url)
-    endpoint = config.endpoint or os.environ.get("AWS_ENDPOINT_URL_S3") or os.environ.get("AWS_ENDPOINT_URL") or ""
+    endpoint = config.s3_endpoint
     if problem := endpoint_problem(endpoint):
         raise ConfigError(f"{ENDPOINT}, AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL {problem}")
     settings, options = s3.address_settings(url.netloc, endpoint, path_style=config.path_style)

@@ -6,16 +6,18 @@ import logging
 from functools import partial
 from typing import TYPE_CHECKING
 
-from moldau.core.log.remote.config import RemoteConfig
+from moldau.core.log.remote.config import URL, RemoteConfig
 from moldau.core.log.remote.jobs import DeleteTopic, JobRunner
 from moldau.core.log.remote.object_store import NotOwner
 from moldau.core.metadata.configs.remote_topics import DELETIONS, remote_record
-from moldau.core.server.remote.ownership import Ownership
+from moldau.core.server.remote.ownership import STAMP_WAIT, Ownership
 
 if TYPE_CHECKING:
     from moldau.core.metadata.controller.quorum_controller import QuorumController
 
 log = logging.getLogger("moldau.server")
+
+OVERDUE_MS = 5000
 
 
 class TopicPurge:
@@ -28,6 +30,9 @@ class TopicPurge:
         self._last_pass_ms: dict[str, int] = {}  # by folder, once the first pass has succeeded
         self._is_running = False
         self._retry_ms = 0
+        self._delayed = ""  # the folder whose delay was logged
+        self._strays: set[str] = set()  # the folders that are being deleted in another store
+        self._seen_ms: dict[str, int] = {}  # by folder, on the other nodes
         self.problem = ""
 
     def tick(self, now_ms: int, config: RemoteConfig) -> None:
@@ -35,8 +40,9 @@ class TopicPurge:
         # Only committed deletions count.
         folders = controller.image.config(*DELETIONS) if controller.writer.active else {}
         self._last_pass_ms = {folder: ms for folder, ms in self._last_pass_ms.items() if folder in folders}
+        self._warn_of_other_store()
         if not folders:
-            self.problem = ""
+            self._report(self._overdue(now_ms, config))
         if self._is_running or now_ms < self._retry_ms:
             return
         for folder in folders:
@@ -45,17 +51,50 @@ class TopicPurge:
                 self._run(DeleteTopic(folder, self._ownership.writer), partial(self._done, folder, now_ms, config))
                 return
 
-    def _done(self, folder: str, now_ms: int, config: RemoteConfig, _: None, failure: BaseException | None) -> None:
+    def _warn_of_other_store(self) -> None:
+        folders = set(self._controller.image.config(*DELETIONS)) if self._ownership.has_other_url else set()
+        for folder in sorted(folders - self._strays):
+            log.warning(
+                "the objects of the deleted topic %s may stay in this node's store: %s. If `moldau remote list` still "
+                "shows them after that, run `moldau remote restore`, and delete the topic again",
+                *(folder, self._ownership.url_problem),
+            )
+        self._strays = folders
+
+    def _overdue(self, now_ms: int, config: RemoteConfig) -> str:
+        """Health checks ask only brokers, and the active controller may even lack tiered storage."""
+        seen = self._seen_ms
+        self._seen_ms = {folder: seen.get(folder, now_ms) for folder in self._controller.image.config(*DELETIONS)}
+        patience_ms = 2 * (config.purge_ms + config.task_interval_ms) + OVERDUE_MS
+        if late := [folder for folder, since_ms in self._seen_ms.items() if now_ms - since_ms > patience_ms]:
+            return f"the active controller has not deleted the objects of {late[0]} yet: check its log and its {URL}"
+        return ""
+
+    def _report(self, problem: str) -> None:
+        if problem and problem != self.problem:
+            log.warning("%s", problem)
+        self.problem = problem
+
+    def _done(
+        self, folder: str, now_ms: int, config: RemoteConfig, is_deleted: bool | None, failure: BaseException | None
+    ) -> None:
         self._is_running = False
         if failure is not None and not isinstance(failure, NotOwner):
-            problem = f"the objects of the deleted topic {folder} cannot be deleted: {failure}"
-            if problem != self.problem:
-                log.warning("%s", problem)
-            self.problem, self._retry_ms = problem, now_ms + config.task_interval_ms
+            self._report(f"the objects of the deleted topic {folder} cannot be deleted: {failure}")
+            self._retry_ms = now_ms + config.task_interval_ms
             return
         self.problem = ""
+        if failure is None and not is_deleted:
+            if folder != self._delayed:
+                log.info("the objects of the deleted topic %s stay until %s", folder, STAMP_WAIT)
+            self._delayed, self._retry_ms = folder, now_ms + config.task_interval_ms
+            return
         if failure is not None:  # a later takeover must not delete what another cluster has written
-            log.warning("the objects of the deleted topic %s stay in the store: %s", folder, failure)
+            log.warning(
+                "the objects of the deleted topic %s stay in the store, even after a takeover: this cluster does not "
+                "own the prefix. To delete them later, run `moldau remote restore`, and delete the topic again",
+                folder,
+            )
         if failure is not None or folder in self._last_pass_ms:
             self._controller.writer.append([remote_record(DELETIONS, folder, None)])
         else:

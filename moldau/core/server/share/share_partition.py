@@ -302,6 +302,9 @@ class SharePartition:
             self._is_current = self.error is None
             return
         try:
+            if (remote := self.partition.log.remote) is not None and remote.is_searching:
+                remote.wait(self._schedule)
+                raise NotCached
             if state.start_offset < 0:
                 start_offset, known_end = self._initial_offset(state.log_epoch), self.partition.end_offset
             else:

@@ -7,11 +7,12 @@ import msgspec
 from moldau.core.base.errors import ConfigError
 from moldau.core.log.remote.config import RemoteConfig
 from moldau.core.log.remote.jobs import AnyJob
-from moldau.core.log.remote.object_store import Conflict, DamagedObject, NotOwner, RemoteError
+from moldau.core.log.remote.object_store import Conflict, DamagedObject, NotOwner, RemoteError, Superseded
 from moldau.core.log.segments.damage import DamagedSegment
 
 FAILURES: dict[str, type[Exception]] = {
-    kind.__name__: kind for kind in (Conflict, DamagedObject, NotOwner, DamagedSegment, ConfigError, RemoteError)
+    kind.__name__: kind
+    for kind in (Conflict, DamagedObject, NotOwner, Superseded, DamagedSegment, ConfigError, RemoteError)
 }
 
 

@@ -61,6 +61,7 @@ SMALL_BYTES = 2048  # of a Produce request
 UNTIMED = 63  # small Produce requests after each timed one, for a tenant without a request limit
 NS_PER_PERCENT = 10_000_000  # of a second
 LOG_INTERVAL_MS = 10_000  # for each limit
+UNSIZED_GRACE_MS = 5000  # after every start, leaders need a moment to read their manifests
 BURST_S = 2  # of logins, and of requests to the controller
 TURN_REQUESTS = 64  # of all connections of a tenant with a request limit, before other tenants get their turn
 TURN_REQUESTS_MIN = 4  # of one connection
@@ -75,6 +76,7 @@ class Holdings:
     partitions: int = 0
     storage_bytes: int = 0
     remote_storage_bytes: int = 0
+    unsized_partitions: int = 0
     groups: int = 0
     transactional_ids: int = 0
 
@@ -86,6 +88,7 @@ class TenantAccount:
         "_changes",
         "_clock",
         "_granted",
+        "_has_warned_of_unsized",
         "_held",
         "_log_due_ms",
         "_logins",
@@ -99,6 +102,7 @@ class TenantAccount:
         "_storage_free_until",
         "_storage_refusal",
         "_throttle_ms",
+        "_unsized_since_ms",
         "blocked",
         "config",
         "connections",
@@ -144,6 +148,8 @@ class TenantAccount:
         self._rejections: dict[str, int] = {}
         self._throttle_ms: dict[str, int] = {}
         self._log_due_ms: dict[str, int] = {}
+        self._unsized_since_ms: int | None = None
+        self._has_warned_of_unsized = False
         self.set_tenant(tenant)
 
     # -- limits and measurements
@@ -166,6 +172,7 @@ class TenantAccount:
         self._new_groups.clear()
         self._new_transactional_ids.clear()
         self._producer_ids.expire(now_ms)
+        self._log_unsized(now_ms)
         self._forget_storage_decision()
         usage = self.current_usage()
         if usage == before and not (
@@ -191,6 +198,7 @@ class TenantAccount:
             partitions=held.partitions,
             storage_bytes=held.storage_bytes,
             remote_storage_bytes=held.remote_storage_bytes,
+            unsized_partitions=held.unsized_partitions,
             connections=self.connections,
             groups=held.groups + len(self._new_groups),
             issued_producer_ids=self._issued_ids(),
@@ -406,6 +414,23 @@ class TenantAccount:
             if self._log_is_due(f"throttled by {setting}"):
                 log.info("%s", LimitReached(self.tenant.name, setting, value, "its clients are throttled").message)
         return wait_ms
+
+    def _log_unsized(self, now_ms: int) -> None:
+        """Producers must continue while the store is down, so the limit lapses. That must not go unnoticed."""
+        limit, unsized = self.tenant.limits.remote_storage_bytes, self._held.unsized_partitions
+        if limit is None or not unsized:
+            if self._has_warned_of_unsized and limit is not None:
+                log.info("tenant %s: %s counts this broker's partitions again", self.tenant.name, MAX_REMOTE_STORAGE)
+            self._unsized_since_ms, self._has_warned_of_unsized = None, False
+        elif self._unsized_since_ms is None:
+            self._unsized_since_ms = now_ms
+        elif not self._has_warned_of_unsized and now_ms - self._unsized_since_ms >= UNSIZED_GRACE_MS:
+            self._has_warned_of_unsized = True
+            log.warning(
+                "tenant %s can exceed %s=%d: %d of its partitions are not counted until this broker has read their "
+                "manifests from the store",
+                *(self.tenant.name, MAX_REMOTE_STORAGE, limit, unsized),
+            )
 
     def _log_is_due(self, subject: str) -> bool:
         now_ms = self._clock.monotonic_ms()

@@ -13,7 +13,9 @@
 - At this limit, the same rules apply to all topics of the tenant, also to those that are not tiered.
 - A segment that is uploaded and still local counts towards both limits.
 - A remote segment stops counting when all its records are deleted.
-- A partition is not counted until its leader has read its manifest, which needs the store after a restart.
+- A partition is not counted until its leader has read its manifest, which needs the store after a restart. Until
+  then, the usage is shown as unknown, and the limit applies to the other partitions. So a tenant that was over its
+  limit may write again. `moldau tenant describe` and `moldau tenant list` warn of that, and so does the leader's log.
 
 `max.groups` counts groups of all types, including share groups, empty groups and those that only commit offsets.
 
@@ -104,6 +106,7 @@ class HoldingsMeter:
                 size.measurements += 1
                 held = found[tenant]
                 held.partitions += 1
+                held.unsized_partitions += partition.log.remote is not None and partition.log.remote.manifest is None
                 if size.measurements >= SETTLED_AFTER:
                     held.storage_bytes += size.of(partition) * factor
                     held.remote_storage_bytes += _remote_size(partition)

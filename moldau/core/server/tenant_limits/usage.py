@@ -19,6 +19,7 @@ class TenantUsage(msgspec.Struct, omit_defaults=True):
     partitions: int = 0
     storage_bytes: int = 0
     remote_storage_bytes: int = 0
+    unsized_partitions: int = 0  # `remote_storage_bytes` lacks them, because their manifests have not been read
     connections: int = 0
     groups: int = 0
     issued_producer_ids: int = 0  # by InitProducerId: recent idempotent producers, and all transactional ids
@@ -44,6 +45,7 @@ def total_usage(parts: Iterable[TenantUsage]) -> TenantUsage:
         total.partitions += part.partitions
         total.storage_bytes += part.storage_bytes
         total.remote_storage_bytes += part.remote_storage_bytes
+        total.unsized_partitions += part.unsized_partitions
         total.connections += part.connections
         total.groups += part.groups
         total.issued_producer_ids += part.issued_producer_ids
@@ -79,4 +81,6 @@ def usage_entries(usage: TenantUsage) -> dict[str, str]:
         **{f"rejections.{limit}": count for limit, count in usage.rejections.items()},
         **{f"throttle.ms.{limit}": count for limit, count in usage.throttle_ms.items()},
     }
+    if usage.unsized_partitions:
+        del values["remote.storage.bytes"]
     return {USAGE + key: str(value) for key, value in values.items()}

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 from confluent_kafka import TopicPartition
+from obstore.store import MemoryStore
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
@@ -19,6 +20,7 @@ from moldau.connect.runtime.sink.history_check import SinkHistoryLost
 from moldau.connect.runtime.sink.sink_task import SinkTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from tests.connect.sql.conftest import Target
+from tests.support.apps import s3_memory
 from tests.support.apps.connect_rig import QUICK, ConnectRig, until
 from tests.support.brokers.in_process import InProcessBroker
 
@@ -33,7 +35,7 @@ class Node:
     """A broker that can go back to a backup, and a sink that reads from it."""
 
     def __init__(self, directory: Path, target: Target) -> None:
-        self._directory = directory
+        self.directory = directory
         self._target = target
         self._settings = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
         self.broker = InProcessBroker(directory / "data", self._settings)
@@ -62,13 +64,13 @@ class Node:
         return self.rig.once(self.config).failure
 
     def back_up(self) -> None:
-        shutil.copytree(self._directory / "data", self._directory / "backup")
+        shutil.copytree(self.directory / "data", self.directory / "backup")
 
     def fork(self, *numbers: int) -> None:
         """Take a backup, and add these records to it. Both logs continue in one leader epoch, which hides a restore."""
         self.back_up()
         elsewhere = {**self._settings, "listeners": "PLAINTEXT://127.0.0.1:0"}
-        with InProcessBroker(self._directory / "backup", elsewhere) as broker:
+        with InProcessBroker(self.directory / "backup", elsewhere) as broker:
             producer = Connection.build(f"127.0.0.1:{broker.port}", "").producer({})
             for number in numbers:
                 producer.produce("lines", b'{"n":%d}' % number, partition=0)
@@ -78,7 +80,7 @@ class Node:
 
     def restore(self, directory: str = "backup") -> None:
         self.broker.stop()
-        self.broker = InProcessBroker(self._directory / directory, self._settings)
+        self.broker = InProcessBroker(self.directory / directory, self._settings)
         self.broker.start()
         self.admin = Admin(self.connection)
 
@@ -290,3 +292,42 @@ def test_transactions_dropped_records_and_retention_do_not_stop_a_sink(node: Nod
     node.admin.delete_records({PLACE: 7})
     assert node.run_sink() is None
     assert node.rows() == [1, 3, 4]
+
+
+def test_an_s3_sink_stops_too_until_its_offsets_are_set(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(s3_memory.MemoryS3Sink, "store", store := MemoryStore())
+    sink = {"name": "c", "connector.class": "tests.support.apps.s3_memory:MemoryS3Sink", "topics": "lines"}
+    node.config = {**s3_memory.SETTINGS, **sink}
+    node.lose_written_records()
+    node.produce(101, 102, 103)
+    node.produce(104, partition=1)
+    for _ in range(2):
+        failure = node.run_sink()
+        assert isinstance(failure, SinkHistoryLost)
+        assert "lines-0 at offset 3, lines-1 at offset 0" in str(failure)
+    settings = WorkerSettings(QUICK)
+    changes = [(FIRST, {"kafka_offset": 2}), ({**FIRST, "kafka_partition": 1}, {"kafka_offset": 0})]
+    offset_admin.alter_offsets(validate_config(node.config, settings), settings, node.connection, changes)
+    assert node.run_sink() is None
+    assert sorted(row["n"] for row in s3_memory.rows(s3_memory.objects(store))) == [1, 2, 3, 4, 5, 101, 102, 103, 104]
+
+
+def test_an_s3_sink_stops_if_the_lost_records_were_filtered_out(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(s3_memory.MemoryS3Sink, "store", MemoryStore())
+    sink = {"name": "c", "connector.class": "tests.support.apps.s3_memory:MemoryS3Sink", "topics": "lines"}
+    drop = {"transforms": "late", "transforms.late.type": "Drop", "transforms.late.condition": "n in [3, 4, 5]"}
+    node.config = {**s3_memory.SETTINGS, **sink, **drop}
+    node.lose_written_records()
+    node.produce(101, 102, 103)
+    node.produce(104, partition=1)
+    assert isinstance(node.run_sink(), SinkHistoryLost)
+
+
+def test_the_offsets_of_a_group_that_is_as_far_are_not_advised(node: Node) -> None:
+    node.produce(1, 2)
+    assert node.run_sink() is None
+    node.broker.stop()
+    shutil.rmtree(node.directory / "data" / "lines-0")
+    node.restore("data")
+    node.produce(101, 102, 103)
+    assert "So would its group" in str(node.run_sink())

@@ -7,9 +7,9 @@ import pytest
 from moldau.core.base.clock import SystemClock
 from moldau.core.base.executors import do_nothing
 from moldau.core.log.remote.bucket import Bucket, Writer
-from moldau.core.log.remote.jobs import ClaimPrefix, CommitManifest, LoadManifest
+from moldau.core.log.remote.jobs import ClaimPrefix, CommitManifest, DeleteTopic, LoadManifest
 from moldau.core.log.remote.manifest import Manifest
-from moldau.core.log.remote.object_store import RemoteError
+from moldau.core.log.remote.object_store import RemoteError, Superseded
 from tests.support.virtual_cluster.object_store import MemoryStore
 
 PATH = "topics/logs/id/0"
@@ -41,3 +41,26 @@ def test_a_store_that_rejects_writes_is_still_read(monkeypatch):
 
     monkeypatch.setattr(store, "replace", reject)
     assert run(LoadManifest(PATH, SETTLED, True), store) == (stored, None, "the store is full")
+
+
+def test_only_a_cluster_that_has_issued_the_stamp_deletes_a_topic():
+    store = MemoryStore()
+    run(ClaimPrefix(NEW), store)
+    run(CommitManifest(PATH, SETTLED, Manifest("logs", 1, {}), None), store)
+    for stamps in ((0, 10), (0, 10), (10, 20)):  # a write whose response is lost is repeated
+        run(ClaimPrefix(SETTLED._replace(stamps=stamps)), store)
+    for stamps in ((0, 10), (10, 15), (10, 25)):
+        with pytest.raises(Superseded):
+            run(DeleteTopic("logs/id", SETTLED._replace(stamps=stamps)), store)
+    assert store.get(f"{PATH}/manifest.json") is not None
+    run(DeleteTopic("logs/id", SETTLED._replace(stamps=(30, 40))), store)  # the store is an older copy
+    assert store.get(f"{PATH}/manifest.json") is None
+
+
+def test_a_leader_gets_no_claim_with_a_stamp_that_its_cluster_has_not_issued():
+    store = MemoryStore()
+    run(ClaimPrefix(NEW._replace(stamps=(10, 20))), store)
+    for stamps in ((10, 20), (20, 30)):
+        assert run(LoadManifest(PATH, SETTLED._replace(stamps=stamps), True), store).claim.stamp == 20
+    with pytest.raises(Superseded):
+        run(LoadManifest(PATH, SETTLED._replace(stamps=(0, 10)), True), store)

@@ -12,7 +12,7 @@ from moldau.core.log.file_names import snapshot_path
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.producer_state.state_manager import DuplicateBatch
 from moldau.core.log.remote.local_start import LocalStart
-from moldau.core.log.retention import delete_local_copies
+from moldau.core.log.retention import delete_local_copies, expired_local_copies
 from moldau.core.protocol.batch import ProducerSequence, Record, build_batch
 from tests.support.log.log_rig import LogRig, append
 
@@ -83,3 +83,13 @@ def test_nothing_is_deleted_until_the_snapshot_can_be_written(rig: LogRig) -> No
     rig.settle()
     assert delete(rig).start_offset == 0
     delete_and_settle(rig)
+
+
+def test_a_record_from_the_future_does_not_keep_its_local_copy() -> None:
+    rig = LogRig(
+        defaults=LogConfig(remote_storage_enable=True, local_retention_ms=1000, message_timestamp_after_max_ms=10**12)
+    )
+    rig.log().append(build_batch([Record(0, rig.clock.wall_ms() + 10**11, None, b"early")]), 0)
+    rig.settle()
+    written_ms = rig.disk.modified_ms(rig.log().segments[0].path())
+    assert [expired_local_copies(rig.log(), written_ms + age_ms) for age_ms in (1000, 1001)] == [0, 1]

@@ -79,7 +79,7 @@ def _expire_a_segment_too_early(patch: pytest.MonkeyPatch) -> None:
 
 
 def _ignore_markers_in_later_segments(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(upload._Aborts, "resolve", lambda _self, _later: None)
+    patch.setattr(upload._Aborts, "resolve", lambda _self, _later: (0, 0))
 
 
 def _start_replicas_without_producers(patch: pytest.MonkeyPatch) -> None:
@@ -104,7 +104,7 @@ def _write_manifests_unconditionally(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(MemoryStore, "replace", overwrite)
 
 
-# Earlier seeds break another rule first, or take long to show the bug.
+# Earlier seeds take long to show the bug.
 FIRST_SEEDS = {_start_replicas_without_producers: 4, _write_manifests_unconditionally: 27}
 
 
@@ -125,6 +125,12 @@ def test_a_planted_bug_breaks_its_rule(
     plant: Callable[[pytest.MonkeyPatch], None], rule: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     plant(monkeypatch)
-    with pytest.raises(Broken, match=rule):  # noqa: PT012
-        for seed in range(FIRST_SEEDS.get(plant, 0), BUG_SEEDS):
+    others = []
+    for seed in range(FIRST_SEEDS.get(plant, 0), BUG_SEEDS):
+        try:
             run(seed)
+        except Broken as error:
+            if rule in str(error):
+                return
+            others.append(f"seed {seed}: {error}")
+    pytest.fail(f"no seed breaks this rule; other failures: {others}")

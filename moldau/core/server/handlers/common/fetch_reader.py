@@ -227,6 +227,8 @@ class FetchReader:
         damage = log.damage
         if damage is not None and self._would_spread_damage(partition, damage, part.fetch_offset):
             return partition_error(partition.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)  # every client retries this
+        if not log.end_offset and log.remote is not None and self._may_be_remote(partition, part.fetch_offset):
+            return partition_error(partition.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
         if partition.closed:  # closing wakes the waiting fetches while the partition can still be looked up
             return self.not_leader(partition.topic, partition.topic_id, partition.index)
         if partition.in_sync is not None or self.follower >= 0:
@@ -302,6 +304,12 @@ class FetchReader:
         answer.records = found
         self.size += len(found)
         return answer
+
+    def _may_be_remote(self, partition: LocalReplica, offset: int) -> bool:
+        """Whether an empty tiered log may yet continue records in the bucket, so that its answer would mislead."""
+        if not isinstance(partition, Partition):
+            return self.follower < 0 and offset > 0
+        return partition.log.is_searching and (self.follower < 0 or offset > 0)
 
     def _read_remote(
         self, partition: LocalReplica, offset: int, bytes_max: int, answer: PartitionData

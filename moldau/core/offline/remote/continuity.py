@@ -1,0 +1,76 @@
+"""Finds the offsets that a partition's manifest should list, but does not. The cluster may be running."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import islice
+from typing import NamedTuple
+
+from moldau.core.log.remote.bucket import Bucket
+from moldau.core.log.remote.manifest import INDEX, MANIFEST, Manifest, writer_of
+from moldau.core.log.remote.object_store import DamagedObject
+
+
+class Findings(NamedTuple):
+    """`doubt` is a sign of a problem that only the leader's log can confirm or rule out; empty if there is none."""
+
+    problems: list[str]
+    doubt: str = ""
+
+
+def check_continuity(bucket: Bucket, path: str, only_remote: range | None) -> Findings:
+    """`only_remote`: the offsets before the leader's local log, as of before this call; None if they are unknown.
+
+    The manifest is read last, so it lists whatever a leader had uploaded and deleted locally. Raises RemoteError.
+    """
+    folders = bucket.store.folders(path)
+    try:
+        stored = bucket.manifest(path)
+    except DamagedObject as error:
+        return Findings([str(error)])
+    if stored is None:
+        return Findings([f"{path}/{MANIFEST} is missing"])
+    manifest, key = stored.manifest, f"{path}/{MANIFEST}"
+    problems = [f"{key} lists no segment for offsets {gap.start} to {gap.stop - 1}" for gap in _gaps(manifest)]
+    if only_remote and manifest.end_offset < only_remote.stop:
+        problems.append(
+            f"{key} does not list offsets {max(manifest.end_offset, only_remote.start)} to {only_remote.stop - 1}, "
+            "and the leader's local log begins after them"
+        )
+    # A leader lists each segment before it uploads the next. So a running or crashed one leaves at most one.
+    unlisted = list(islice(_unlisted_offsets(bucket, path, manifest, folders), 2))
+    if len(unlisted) > 1:
+        problems.append(
+            f"{key} ends before offset {manifest.end_offset}, but segments up to one at offset {unlisted[0]} were "
+            "uploaded, so it is not the latest version"
+        )
+    elif unlisted and only_remote is None:
+        return Findings(
+            problems,
+            f"{key} does not list the uploaded segment at offset {unlisted[0]}. Either its leader is about to, or was "
+            "interrupted and still has the records, or this is not the latest version of the manifest",
+        )
+    return Findings(problems)
+
+
+def _gaps(manifest: Manifest) -> Iterator[range]:
+    end_offset = manifest.start_offset
+    for segment in manifest.segments:
+        if segment.base_offset > end_offset:
+            yield range(end_offset, segment.base_offset)
+        end_offset = segment.end_offset
+
+
+def _unlisted_offsets(bucket: Bucket, path: str, manifest: Manifest, folders: Iterable[str]) -> Iterator[int]:
+    """The distinct base offsets of the finished uploads after the manifest's end, the highest first."""
+    listed = {*manifest.kept, *(segment.name for segment in manifest.segments)}
+    latest = None
+    for name in sorted(set(folders) - listed, reverse=True):
+        writer = writer_of(name)
+        if writer is None or writer < (manifest.generation, manifest.leader_epoch):  # fenced: it was never listed
+            continue
+        offset = int(name.partition("-")[0])
+        # The index follows the chunks. Its presence must do, because its key may be in the later manifest.
+        if manifest.end_offset <= offset != latest and bucket.store.get(f"{path}/{name}/{INDEX}") is not None:
+            latest = offset
+            yield offset

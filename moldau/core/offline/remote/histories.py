@@ -1,0 +1,109 @@
+"""Sorts the kept segments of a topic into histories, each of which is one log without overlapping offsets.
+
+A history is named after the generation of the claim under which it was last written. All partitions share that, and a
+takeover ends it. Segments that no stored manifest describes are in `lost-GENERATION`, after their folder's name.
+Functions block, and raise RemoteError if the store fails.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from operator import attrgetter
+
+import msgspec
+from google_crc32c import value as crc32c
+from msgspec.structs import replace
+
+from moldau.core.log.remote.bucket import Bucket
+from moldau.core.log.remote.manifest import INDEX, Manifest, RemoteSegment, SegmentIndex, writer_of
+from moldau.core.offline.remote.catalog import StoredTopic
+from moldau.core.protocol.batch import NO_TIMESTAMP
+
+
+@dataclass(frozen=True, slots=True)
+class History:
+    """`segments`, by partition, are narrowed to the offsets that no later manifest lists under the same name.
+
+    `problems` describes the folders that cannot be read.
+    """
+
+    name: str
+    segments: dict[int, list[RemoteSegment]] = field(default_factory=dict)
+    problems: dict[int, list[str]] = field(default_factory=dict)
+
+
+def kept_histories(bucket: Bucket, topic: StoredTopic) -> list[History]:
+    """The oldest first. Raises DamagedObject if the copy of an abandoned manifest is damaged."""
+    # By generation and rank. Its abandoned manifest has rank 0, and its lost segments 1 and, if they overlap, more.
+    histories: dict[tuple[int, int], History] = {}
+
+    def history(generation: int, rank: int) -> History:
+        name = f"lost-{generation}{f'-{rank}' if rank > 1 else ''}" if rank else str(generation)
+        return histories.setdefault((generation, -rank), History(name))
+
+    for partition, manifest in topic.manifests.items():
+        path = topic.path(partition)
+        abandoned = sorted(bucket.abandoned(path, manifest), key=attrgetter("generation", "revision"))
+        for generation, segments in _abandoned_segments(manifest, abandoned).items():
+            history(generation, 0).segments[partition] = segments
+        described = {segment.name for earlier in abandoned for segment in earlier.segments}
+        for name in sorted({*manifest.kept} - described):  # by base offset
+            if (writer := writer_of(name)) is None:
+                continue
+            try:
+                segment = _lost_segment(bucket, path, name)
+            except (msgspec.DecodeError, UnicodeDecodeError):
+                problem = f"{path}/{name} is damaged, or its key was in a manifest that is lost"
+                history(writer[0], 1).problems.setdefault(partition, []).append(problem)
+                continue
+            rank = 1
+            while segment is not None and not _append(history(writer[0], rank), partition, segment):
+                rank += 1
+    return [histories[key] for key in sorted(histories)]
+
+
+def starting_at(segments: Iterable[RemoteSegment], offset: int) -> list[RemoteSegment]:
+    """The parts of the segments from `offset` on."""
+    remaining = (segment for segment in segments if segment.end_offset > offset)
+    return [replace(segment, base_offset=max(segment.base_offset, offset)) for segment in remaining]
+
+
+def _abandoned_segments(manifest: Manifest, abandoned: list[Manifest]) -> dict[int, list[RemoteSegment]]:
+    """By generation. A takeover can split a segment: the next manifest then lists it with an earlier end."""
+    kept = set(manifest.kept)  # the others have expired, or are in the log
+    listed_ends = {segment.name: segment.end_offset for segment in manifest.segments}
+    by_generation: dict[int, list[RemoteSegment]] = defaultdict(list)
+    for earlier in reversed(abandoned):
+        for segment in earlier.segments:
+            listed_end = listed_ends.get(segment.name, 0)
+            if segment.name in kept and (rest := starting_at([segment], max(earlier.start_offset, listed_end))):
+                by_generation[earlier.generation] += rest
+            listed_ends[segment.name] = max(listed_end, segment.end_offset)
+    return {key: sorted(segments, key=attrgetter("base_offset")) for key, segments in by_generation.items()}
+
+
+def _lost_segment(bucket: Bucket, path: str, name: str) -> RemoteSegment | None:
+    """None for a stream index, or an upload that did not finish. Raises msgspec.DecodeError, UnicodeDecodeError."""
+    stored = bucket.store.get(f"{path}/{name}/{INDEX}")
+    if stored is None or not (chunks := msgspec.json.decode(stored.content, type=SegmentIndex).chunks):
+        return None
+    return RemoteSegment(
+        name,
+        chunks[0].base_offset,
+        chunks[-1].end_offset,
+        size=sum(chunk.size for chunk in chunks),
+        max_timestamp=max(chunk.max_timestamp for chunk in chunks),
+        uploaded_ms=NO_TIMESTAMP,
+        index_crc32c=crc32c(stored.content),
+    )
+
+
+def _append(history: History, partition: int, segment: RemoteSegment) -> bool:
+    """Returns False if the history already has its offsets."""
+    segments = history.segments.setdefault(partition, [])
+    if segments and segments[-1].end_offset > segment.base_offset:
+        return False
+    segments.append(segment)
+    return True

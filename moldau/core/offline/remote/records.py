@@ -1,0 +1,110 @@
+"""Reads a partition's committed records from the bucket, without a broker. A reader holds one chunk in memory."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
+
+from moldau.core.log.remote.bucket import Bucket
+from moldau.core.log.remote.manifest import Manifest, RemoteSegment, SegmentIndex
+from moldau.core.log.remote.object_store import DamagedObject
+from moldau.core.offline.remote.catalog import StoredTopic
+from moldau.core.offline.remote.histories import History, starting_at
+from moldau.core.offline.topic_reader import ProblemCallback
+from moldau.core.protocol.batch import Record, RecordBatch, read_batches
+
+
+def listed_records(bucket: Bucket, path: str, manifest: Manifest, complain: ProblemCallback) -> Iterator[list[Record]]:
+    """Those of the log, batch by batch. `complain` is called for each damaged object. Raises RemoteError."""
+    return _records(bucket, path, starting_at(manifest.segments, manifest.start_offset), complain)
+
+
+def kept_records(
+    bucket: Bucket,
+    topic: StoredTopic,
+    partition: int,
+    histories: Sequence[History],
+    complain: ProblemCallback,
+    warn: ProblemCallback,
+) -> Iterator[list[Record]]:
+    """Those of the first history that neither the log nor one of the other, later histories has.
+
+    A takeover keeps everything from the local start offset on, and the log uploads its local records again. So the
+    records are compared. `warn` is called if the log has not uploaded them yet. Otherwise like `listed_records`.
+    """
+    path, manifest, (history, *later) = topic.path(partition), topic.manifests[partition], histories
+    for problem in history.problems.get(partition, ()):
+        complain(problem)
+    if not (segments := history.segments.get(partition)):
+        return
+
+    def other_log(others: Iterable[RemoteSegment]) -> _OtherLog:
+        overlapping = starting_at(others, segments[0].base_offset)
+        overlapping = [segment for segment in overlapping if segment.base_offset < segments[-1].end_offset]
+        return _OtherLog(_records(bucket, path, overlapping, lambda problem: complain(f"cannot compare: {problem}")))
+
+    log = other_log(starting_at(manifest.segments, manifest.start_offset))
+    other_logs = [log, *(other_log(other.segments.get(partition, ())) for other in later)]
+    only_local, uncompared = range(manifest.end_offset, manifest.tiered_at), range(0)
+    for batch in _records(bucket, path, segments, complain):
+        records = [record for record in batch if not any(other.has(record) for other in other_logs)]
+        if not log.has_diverged and (offsets := [record.offset for record in records if record.offset in only_local]):
+            uncompared = range(uncompared.start if uncompared else offsets[0], offsets[-1] + 1)
+        yield records
+    if uncompared:
+        warn(
+            f"partition {partition}: the log may have the printed records at offsets {uncompared.start} to "
+            f"{uncompared.stop - 1} too, but has not uploaded these offsets yet. Compare them before you produce them"
+        )
+
+
+class _OtherLog:
+    """Looks records up in the order of their offsets. Logs that differ at one offset share nothing after it."""
+
+    def __init__(self, batches: Iterable[list[Record]]) -> None:
+        self._records = chain.from_iterable(batches)
+        self._current = next(self._records, None)
+        self.has_diverged = False
+
+    def has(self, record: Record) -> bool:
+        while self._current is not None and self._current.offset < record.offset:
+            self._current = next(self._records, None)
+        if self._current is not None and self._current.offset == record.offset and self._current != record:
+            self._current, self.has_diverged = None, True
+        return self._current == record
+
+
+def _records(
+    bucket: Bucket, path: str, segments: Iterable[RemoteSegment], complain: ProblemCallback
+) -> Iterator[list[Record]]:
+    for segment in segments:
+        offsets = range(segment.base_offset, segment.end_offset)
+        try:
+            index = bucket.index(path, segment)
+        except DamagedObject as error:
+            complain(str(error))
+        else:
+            yield from _committed(bucket, f"{path}/{segment.name}", segment.key, index, offsets, complain)
+
+
+def _committed(
+    bucket: Bucket, folder: str, key: str, index: SegmentIndex, offsets: range, complain: ProblemCallback
+) -> Iterator[list[Record]]:
+    aborted: dict[int, list[range]] = {}
+    for transaction in index.aborted:
+        aborted.setdefault(transaction.producer_id, []).append(range(transaction.first_offset, transaction.last_offset))
+
+    def is_committed(batch: RecordBatch) -> bool:
+        ranges = aborted.get(batch.producer_id, ()) if batch.is_transactional else ()
+        return not batch.is_control and not any(batch.base_offset in each for each in ranges)
+
+    for chunk in index.chunks:
+        if chunk.end_offset <= offsets.start or chunk.base_offset >= offsets.stop:
+            continue
+        try:
+            content = bucket.get(folder, chunk.name, key, chunk.crc32c)
+        except DamagedObject as error:
+            complain(f"offsets {chunk.base_offset} to {chunk.end_offset - 1}: {error}")
+            continue
+        for batch in filter(is_committed, read_batches(content)):
+            yield [record for record in batch.records() if record.offset in offsets]

@@ -1,0 +1,85 @@
+"""Ends the transactions whose markers a leader has lost with its disk, or in an unclean election.
+
+A segment is uploaded only after its transactions have ended, and its index has their outcome. Their coordinator has
+finished with them, so they would stay open for ever, and hold back all `read_committed` consumers and uploads.
+A transaction whose outcome the bucket lacks is only reported.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Generator
+from typing import Any, NamedTuple
+
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.producer_state.state_manager import ProducerTxnState
+from moldau.core.log.producer_state.transactions import build_marker
+from moldau.core.log.remote.jobs import Job, LoadIndex
+from moldau.core.log.remote.manifest import Claim, SegmentIndex
+from moldau.core.log.remote.remote_log import RemoteLog
+from moldau.core.replication.partition import Partition
+
+logger = logging.getLogger("moldau.server")
+
+HANGING_MS = 20 * 60_000  # longer than the default of transaction.max.timeout.ms
+
+
+class HangingTransaction:
+    """Notices that one transaction holds back the upload of closed segments for long."""
+
+    def __init__(self) -> None:
+        self._first_offset: int | None = None
+        self._since_ms = 0
+
+    def problem(self, log: PartitionLog, now_ms: int) -> str:
+        """Call it regularly, with monotonic time. Empty if there is none."""
+        first = log.producers.first_open()
+        if first != self._first_offset:
+            self._first_offset, self._since_ms = first, now_ms
+        if first is None or first >= log.segments[-1].base_offset or now_ms - self._since_ms < HANGING_MS:
+            return ""
+        return f"the transaction at offset {first} does not end: see `moldau txn list --hanging` and `moldau txn abort`"
+
+
+class LostMarker(NamedTuple):
+    producer_id: int
+    state: ProducerTxnState
+    commit: bool
+
+
+def find_lost_markers(log: PartitionLog, remote: RemoteLog, claim: Claim) -> Generator[Job, Any, list[LostMarker]]:
+    """A step of the leader's round, after it has compared the manifest with its log."""
+    manifest, lost = remote.manifest, []
+    if manifest is None or not manifest.segments or log.producers.first_open() is None:
+        return []
+    for producer_id, state in list(log.producers.transactions.items()):
+        offset = state.first_offset
+        if not 0 <= offset < manifest.end_offset:
+            continue
+        segment = manifest.segments[manifest.position_of(offset)]
+        # After a takeover the log may be a backup's, whose coordinator has yet to end the transaction.
+        is_own = manifest.generation == claim.generation and segment.base_offset <= offset
+        is_same_record = is_own and log.leader_epochs.epoch_at(offset) == manifest.epoch_at(offset) >= 0
+        if is_same_record or segment.end_offset <= remote.uploaded_offset:
+            index: SegmentIndex = yield LoadIndex(remote.path, segment)
+            is_aborted = any(each.producer_id == producer_id and each.last_offset >= offset for each in index.aborted)
+            lost.append(LostMarker(producer_id, state, commit=not is_aborted))
+    return lost
+
+
+def write_marker(partition: Partition, lost: LostMarker, now_ms: int) -> None:
+    """Raises KafkaError."""
+    log, (producer_id, state, commit) = partition.log, lost
+    if log.producers.transactions.get(producer_id) != state or _has_written(partition, producer_id):
+        return  # its next marker ends both transactions
+    partition.append(build_marker((producer_id, state.epoch), state.coordinator_epoch, now_ms, commit=commit))
+    logger.warning(
+        "%s-%d had lost the end of the transaction at offset %d, which was %s",
+        *(log.topic, log.partition, state.first_offset, "committed and may lack records" if commit else "aborted"),
+    )
+
+
+def _has_written(partition: Partition, producer_id: int) -> bool:
+    """Whether the producer's last batch is from this leader."""
+    state, log = partition.log.producers.state(producer_id), partition.log
+    return state is not None and log.leader_epochs.epoch_at(state[1][-1][2]) == partition.leader_epoch

@@ -1,0 +1,38 @@
+"""What the tasks of a broker's tiered replicas share."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator
+from dataclasses import dataclass
+from typing import Any
+
+from moldau.core.base.clock import Clock
+from moldau.core.log.remote.bucket import Writer
+from moldau.core.log.remote.chunk_cache import ChunkCache
+from moldau.core.log.remote.config import RemoteConfig
+from moldau.core.log.remote.jobs import (
+    Job,
+    JobRunner,
+)
+from moldau.core.log.remote.manifest import Manifest
+from moldau.core.replication.replica_manager import ReplicaManager
+
+Round = Generator[Job, Any, None]
+
+
+@dataclass(slots=True)
+class TaskContext:
+    """`describe` returns an empty manifest of a topic."""
+
+    config: RemoteConfig
+    clock: Clock
+    random: Callable[[int], bytes]
+    run: JobRunner
+    cache: ChunkCache
+    replicas: ReplicaManager
+    writer: Callable[[], Writer]
+    url_problem: Callable[[], str]
+    describe: Callable[[str], Manifest]
+    on_loaded: Callable[[], None]  # a task has its manifest, or has failed or ended
+    uploaded_bytes: int = 0
+    failures: int = 0
