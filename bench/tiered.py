@@ -242,11 +242,12 @@ class SegmentMemory:
 
         with _emptied(broker.directory):
             with broker:
-                make_topic(broker.bootstrap, ARCHIVE, self.partitions, {**TIERED, "retention.ms": "-1"})
+                configs = {**TIERED, "retention.ms": "-1", "unclean.leader.election.enable": "true"}
+                make_topic(broker.bootstrap, ARCHIVE, self.partitions, configs)
                 wait_until("each partition has a manifest", lambda: len(paths()) == self.partitions, PATIENCE_S)
             for path in paths():
                 path.write_bytes(encode(_with_segments(decode(path.read_bytes(), Manifest, MANIFEST), count)))
-            with broker:  # an empty log continues after its remote records
+            with broker:  # with unclean elections, an empty log continues after its remote records
                 wait_until("the new leader has each manifest", lambda: all(map(is_rewritten, paths())), PATIENCE_S)
                 time.sleep(scale.idle_seconds)
                 return broker.rss_bytes()
