@@ -143,5 +143,6 @@ def _fill_in(part: Part, state: summary.PartitionResult, end_offset: int | None)
         part.error_code, part.error_message = state.error_code, state.error_message
         return
     part.start_offset, part.leader_epoch = state.start_offset, state.leader_epoch
-    if end_offset is not None and UNSET not in (state.start_offset, state.delivery_complete_count):
+    # Any negative value means unset, as for the leader. A client can store one with which the lag would overflow.
+    if end_offset is not None and min(state.start_offset, state.delivery_complete_count) >= 0:
         part.lag = max(0, end_offset - state.start_offset - state.delivery_complete_count)

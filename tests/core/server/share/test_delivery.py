@@ -340,3 +340,9 @@ def test_state_is_loaded_again_if_another_broker_may_have_led(queue, epochs, kee
     assert member.fetch(1) == [(0, 0, 1)]
     queue.broker.on_loop(raise_epoch)
     assert member.fetch(1) == [(1, 1, 1) if keeps_locks else (0, 0, 1)]
+
+
+def test_a_negative_start_offset_has_no_lag(queue):
+    queue.produce(2)
+    assert reset_offset(queue.wire, queue.group, queue.topic, -(1 << 63)) == 0
+    assert queue.progress() == (-(1 << 63), -1)
