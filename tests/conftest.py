@@ -129,3 +129,15 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 def pytest_sessionfinish(session: pytest.Session) -> None:
     if scale.proving() and _results and not hasattr(session.config, "workerinput"):
         seeds.remember()
+
+
+def pytest_unconfigure(config: pytest.Config) -> None:
+    """End with one line for each failure. In CI, pytest's own summary has whole messages, which can be a whole log."""
+    reporter = config.pluginmanager.get_plugin("terminalreporter")
+    if reporter is None or hasattr(config, "workerinput"):
+        return
+    for report in [*reporter.stats.get("error", []), *reporter.stats.get("failed", [])]:
+        crash = getattr(report.longrepr, "reprcrash", None)
+        where = "" if crash is None else f" ({os.path.basename(crash.path)}:{crash.lineno})"
+        message = " ".join(str(report.longrepr if crash is None else crash.message).split())
+        reporter.write_line(f"failed: {report.nodeid}{where}: {message[:400]}")

@@ -68,4 +68,5 @@ def test_the_broker_survives_mutated_frames(tmp_path: Path, result: Result) -> N
         assert outcomes["answered"] > count // 20, "hardly a frame was understood: the mutations are too wild"
         assert peak <= idle + 2 * BUDGET + ALLOWANCE, f"seed {seed}"
         assert neighbour.rounds > 10
-        assert "Traceback" not in broker.log_path.read_text(), f"seed {seed}"
+        _, is_found, trace = broker.log_path.read_text().partition("Traceback")
+        assert not is_found, f"seed {seed}: {trace[:2000]}"
