@@ -106,6 +106,33 @@ def test_a_lost_partition_reuses_no_offset_until_the_loss_is_accepted(tmp_path, 
     assert topic.read(195) == [*range(195, 200), *range(1000, 1010)]
 
 
+def test_a_partition_that_is_lost_before_its_first_upload_waits_for_acceptance_too(tmp_path, folder, capsys):
+    def is_used():
+        return any(json.loads(path.read_text())["content"]["used_by"] for path in manifests)
+
+    # No regular round comes between the first record and the loss.
+    settings = tiered_settings(folder) | {"remote.log.manager.task.interval.ms": "600000"}
+    with MoldauBroker(tmp_path / "node", settings) as broker:
+        make_topic(broker.bootstrap, "logs", configs=TIERED)
+        topic = TieredTopic(broker.bootstrap)
+        wait_until("it has a manifest", lambda: objects(folder, "manifest.json"), PATIENCE_S)
+        manifests = objects(folder, "manifest.json")
+        lose_partition(broker)
+        broker.start()
+        topic.write(range(5))  # it was unused, so nothing was lost
+        wait_until("the manifest knows", is_used, PATIENCE_S)
+        lose_partition(broker)
+        broker.configs |= tiered_settings(folder)
+        broker.start()
+        wait_for_problem(broker.bootstrap, "the store ends before offset 0")
+        assert topic.offset(LATEST) is None
+        accept_loss(Commands(broker.bootstrap, capsys), broker.bootstrap)
+        wait_until("the loss is forgotten", lambda: not is_used(), PATIENCE_S)
+        broker.restart()
+        topic.write(range(1000, 1010))
+        assert topic.read() == list(range(1000, 1010))
+
+
 @pytest.mark.parametrize("commits", [True, False])
 def test_a_transaction_whose_marker_is_lost_with_the_disk_ends_as_it_had(broker, commits, capsys):
     make_topic(broker.bootstrap, "logs", configs={**TIERED, "local.retention.bytes": "8000"})

@@ -114,7 +114,8 @@ class Manifest(msgspec.Struct, frozen=True):
 
     `generation` and `leader_epoch` are those of its writer. `epochs` has each leader epoch with its start offset.
     `kept` names folders that are not part of the log, but are never deleted before the topic. `stream_indexes` are
-    in the order of their ends, and may share runs.
+    in the order of their ends, and may share runs. `used_by` is the id of the topic whose log has committed a record,
+    which shows the loss of that log even before its first upload.
     """
 
     topic: str
@@ -130,6 +131,7 @@ class Manifest(msgspec.Struct, frozen=True):
     stream_indexes: tuple[IndexCopy, ...] = ()
     tenant: str = ""  # whose topic it is
     tiered_at: int = 0  # the log's end at the first manifest: earlier deletions of streams precede the upload
+    used_by: str = ""
 
     @property
     def runs(self) -> list[RemoteRun]:

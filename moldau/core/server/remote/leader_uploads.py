@@ -9,6 +9,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from moldau.core.base.errors import CorruptData
+from moldau.core.base.ids import uuid_text
 from moldau.core.log.file_names import LOG_SUFFIX
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.remote import planning, run_transfer, stream_index
@@ -171,8 +172,15 @@ class LeaderUploads:
         return replace(manifest, generation=claim.generation, leader_epoch=self._epoch), abandoned
 
     def _described(self, manifest: Manifest) -> Manifest:
-        described = self._context.describe(self._log.topic)
-        return replace(manifest, partitions=described.partitions, configs=described.configs, tenant=described.tenant)
+        log, used_by = self._log, manifest.used_by
+        if log.committed_offset:
+            used_by = uuid_text(log.topic_id)
+        elif not log.end_offset:  # as after an accepted loss
+            used_by = ""
+        topic = self._context.describe(log.topic)
+        return replace(
+            manifest, partitions=topic.partitions, configs=topic.configs, tenant=topic.tenant, used_by=used_by
+        )
 
     def _upload(self, offsets: tuple[int, int], version: str, claim: Claim) -> Generator[Job, Any, RemoteSegment]:
         log, context = self._log, self._context

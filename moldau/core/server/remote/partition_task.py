@@ -123,11 +123,20 @@ class PartitionTask:
                 self._is_problem_of_job = True
                 self._report(RemoteError("the store does not respond"))
             return False
-        if now_ms < self._due_ms:
+        if now_ms < self._due_ms and not self._hides_first_record():
             return False
         self._due_ms = now_ms + self._context.config.task_interval_ms
         retention.roll_expired_segment(self._log, self._context.clock.wall_ms())
         return self._has_work(now_ms)
+
+    def _hides_first_record(self) -> bool:
+        """Whether the manifest says that this leader's log is unused, so that its loss would go unnoticed."""
+        manifest = self.remote.manifest
+        is_used = self._is_leader and self._log.committed_offset > 0
+        return is_used and not self._failures and manifest is not None and not self._shows_records(manifest)
+
+    def _shows_records(self, manifest: Manifest) -> bool:
+        return manifest.end_offset > 0 or manifest.used_by == uuid_text(self._log.topic_id)
 
     def _has_work(self, now_ms: int) -> bool:
         log, manifest, wall_ms = self._log, self.remote.manifest, self._context.clock.wall_ms()
@@ -254,14 +263,15 @@ class PartitionTask:
         if self._leader_start > log.end_offset:
             yield from self._continue_remote(manifest, self._leader_start)
             return
-        if self._is_leader and not log.end_offset and manifest.end_offset and not self._was_backed_up_empty(loaded):
+        if not self._shows_records(manifest):
+            self._note_if_unused()
+        elif self._is_leader and not log.end_offset and not self._was_backed_up_empty(loaded):
             if manifest.epoch_at(manifest.end_offset) >= self._epoch:
                 raise RemoteError("the bucket has records of a later leader epoch: restore the topic from it again")
             self._require_accepted_loss(manifest.end_offset)
-            yield from self._continue_remote(manifest, manifest.end_offset)
-            return
-        if not manifest.end_offset:
-            self._note_if_unused()
+            if manifest.end_offset:
+                yield from self._continue_remote(manifest, manifest.end_offset)
+                return
         if self.remote.is_searching:
             self._release_appends()
         self._use(manifest)
