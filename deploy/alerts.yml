@@ -55,6 +55,12 @@ groups:
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.instance }} are not fully replicated"
           action: "A broker is down, or cannot keep up: `moldau cluster health`."
+      - alert: MoldauTransactionHangs
+        expr: kafka_server_replicamanager_partitionswithlatetransactionscount > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "a transaction does not end in {{ $value }} partitions of {{ $labels.instance }}, so read_committed consumers wait"
+          action: "Find it with `moldau txn list --hanging`, and end it with `moldau txn abort`."
       - alert: MoldauLoopBusy
         expr: kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent < 0.2
         for: 10m

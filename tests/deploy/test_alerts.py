@@ -83,6 +83,10 @@ CASES: dict[str, Case] = {
         *(8, {"kafka_server_replicamanager_underreplicatedpartitions": "0 3x9"}),
         {"a restart": {"kafka_server_replicamanager_underreplicatedpartitions": "0 3 3 3 0x9"}},
     ),
+    "MoldauTransactionHangs": Case(
+        *(3, {"kafka_server_replicamanager_partitionswithlatetransactionscount": "0 1x5"}),
+        {"it was aborted": {"kafka_server_replicamanager_partitionswithlatetransactionscount": "1 0x5"}},
+    ),
     "MoldauLoopBusy": Case(
         *(15, {"kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent": "0.1x20"}),
         {"half busy": {"kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent": "0.5x20"}},

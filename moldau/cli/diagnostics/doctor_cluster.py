@@ -14,6 +14,7 @@ The most common problem is an advertised address that clients cannot reach, so e
 | Settings | | The brokers' files differ in a setting that is not about one machine; a broker lacks a listener |
 | Balancer | | It has a problem or is paused; a node is in maintenance |
 | Dead letters | A share group cannot write them | |
+| Transactions | One hangs, and has written nothing for 15 minutes | |
 | With `--write` | The record does not arrive; the clocks differ by a minute | The clocks differ by a second |
 """
 
@@ -33,6 +34,7 @@ from moldau.cli.diagnostics.doctor_settings import static_settings
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.log_dirs import LogDirDescription, fenced_log_directories, log_directories
 from moldau.client.admin.quorum import QuorumNodeInfo, quorum
+from moldau.client.admin.transactions import find_hanging
 from moldau.client.config import Connection, split_address
 from moldau.client.diagnostics.balancer_copies import NO_COPIES, Copies, lagging_replicas, read_copies
 from moldau.client.diagnostics.connectivity import PROBE_TIMEOUT_S, check_log_dirs, connect, tls_problem
@@ -55,6 +57,7 @@ from moldau.worker.listener import is_loopback
 SKEW_WARN_MS, SKEW_FAIL_MS = 1_000, 60_000
 REPLICAS_WANTED = 3
 VOTER_SILENT_MS = 10_000  # a healthy voter fetches at least twice a second
+HANGING_MS = 900_000  # as for `txn list --hanging`
 GROUP_TOPICS = {"__consumer_offsets": "consumer groups", "__share_group_state": "share groups"}
 PREFIX = "moldau-doctor-"
 
@@ -119,6 +122,7 @@ def cluster(connection: Connection, *, write: bool) -> Iterator[CheckResult]:
     yield from static_settings(connection, [broker.id for broker in brokers])
     yield from balancer(connection)
     yield from dead_letters(connection)
+    yield from hanging_transactions(connection)
     if write:
         yield from round_trip(connection)
 
@@ -343,6 +347,18 @@ def dead_letters(connection: Connection) -> Iterator[CheckResult]:
     if blocked:
         text = f"cannot be written, so these share groups will stall: {some_of(sorted(blocked))}"
         yield CheckResult("dead letters", CheckStatus.FAIL, text, BLOCKED_HINT)
+
+
+def hanging_transactions(connection: Connection) -> Iterator[CheckResult]:
+    """The partitions with a transaction that no coordinator will end, among those that the user may read."""
+    try:
+        found = find_hanging(connection.with_timeout_at_most(PROBE_TIMEOUT_S), HANGING_MS)
+    except (MoldauError, OSError) as error:
+        yield CheckResult("transactions", CheckStatus.SKIPPED, str(error))
+        return
+    if names := sorted({f"{each.partition[0]}-{each.partition[1]}" for each in found}):
+        text = f"one hangs, so read_committed consumers wait, in {some_of(names)}"
+        yield CheckResult("transactions", CheckStatus.FAIL, text, "see `moldau txn list --hanging` and `txn abort`")
 
 
 # -- round trip

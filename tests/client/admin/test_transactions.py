@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from unittest.mock import patch
 
 import pytest
 
+from moldau.cli.diagnostics import doctor_cluster
 from moldau.client.admin import transactions
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound
@@ -31,7 +33,7 @@ def wire(broker: InProcessBroker) -> Iterator[Wire]:
 
 @pytest.fixture
 def connection(broker: InProcessBroker) -> Connection:
-    return Connection(f"{broker.host}:{broker.port}", {})
+    return Connection.build(f"{broker.host}:{broker.port}", "")
 
 
 def test_an_open_transaction_is_listed_and_described(wire: Wire, connection: Connection) -> None:
@@ -74,3 +76,17 @@ def test_a_hanging_transaction_is_found_and_aborted(wire: Wire, connection: Conn
     assert transactions.abort_hanging(connection, (topic.name, 0), 0) == found
     assert fetch_one(wire, topic).last_stable_offset == 2
     assert transactions.find_hanging(connection, 0) == []
+
+
+def test_doctor_names_a_partition_whose_transaction_has_hung_for_long(wire: Wire, connection: Connection) -> None:
+    def findings() -> list[str]:
+        return [str(each) for each in doctor_cluster.cluster(connection, write=False) if "transactions" in str(each)]
+
+    topic, lost = new_topic(wire), Producer(wire.call, new_name())
+    lost.begin()
+    lost.produce(topic, version=9)
+    with patch.object(doctor_cluster, "HANGING_MS", 0):
+        (finding,) = findings()
+        assert f"{topic.name}-0" in finding
+        transactions.abort_hanging(connection, (topic.name, 0), 0)
+        assert findings() == []

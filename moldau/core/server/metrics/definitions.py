@@ -301,6 +301,11 @@ TRANSACTIONS = gauge("moldau_transactions", "Transactional ids of this coordinat
 TRANSACTION_ENDS = gauge(
     "moldau_transaction_ends", "Committed or aborted transactions whose markers are not all written yet."
 )
+LATE_TRANSACTIONS = gauge(
+    "kafka_server_replicamanager_partitionswithlatetransactionscount",
+    "Partitions led by this broker with a transaction that has been open five minutes beyond "
+    "transaction.max.timeout.ms.",
+)
 
 # -- the disk
 

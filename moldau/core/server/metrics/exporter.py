@@ -31,6 +31,7 @@ from moldau.core.server.metrics import (
 from moldau.core.server.metrics import definitions as names
 from moldau.core.server.metrics.counters import EventLoopMeter, FetchCounters, TopicFetchCounters, quantiles
 from moldau.core.server.metrics.lag_seconds import LagSecondsMetrics
+from moldau.core.server.metrics.late_transactions import LateTransactions
 from moldau.core.server.metrics.leader_offsets import EARLIEST, LATEST, LeaderOffsets
 from moldau.core.server.metrics.share_metrics import ShareMetrics
 from moldau.core.server.monitoring.http_server import BodyPiece
@@ -91,6 +92,7 @@ class MetricsExporter:
             for which in (EARLIEST, LATEST)
         )
         self._ages = LagSecondsMetrics(self._leaders)
+        self._late_transactions = LateTransactions()
         self.more: Callable[[], Iterator[str]] = lambda: iter(())  # additional metrics
         self._messages_before = sum(part.log.end_offset for part in sources.services.replicas.all())
 
@@ -158,10 +160,12 @@ class MetricsExporter:
     # -- the broker
 
     def _transactions(self) -> Iterator[str]:
-        coordinator = self._sources.services.transactions
+        services = self._sources.services
+        coordinator, now_ms = services.transactions, services.clock.monotonic_ms()
         yield names.TRANSACTIONS.head()
         yield "".join(names.TRANSACTIONS.line(count, state) for state, count in coordinator.counts().items())
         yield names.TRANSACTION_ENDS.alone(coordinator.pending_marker_count)
+        yield from self._late_transactions.pieces(services.replicas.all(), coordinator.config.timeout_max_ms, now_ms)
 
     def _broker(self) -> Iterator[str]:
         controller = self._sources.services.controller
