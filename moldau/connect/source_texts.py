@@ -12,6 +12,7 @@ from typing import Any
 
 import msgspec
 
+from moldau.core.base.decoding import prepared
 from moldau.serialization.changes.headers import TEXTS_HEADER
 
 Texts = dict[str, tuple[int | str | None, str]]
@@ -40,7 +41,7 @@ def find_texts(headers: Iterable[tuple[str, bytes | None]]) -> Texts:
     for name, content in headers:
         if name == TEXTS_HEADER:
             try:
-                return msgspec.json.decode(content or b"", type=Texts)
+                return msgspec.json.decode(content or b"", type=prepared(Texts))
             except msgspec.DecodeError:
                 break
     return {}

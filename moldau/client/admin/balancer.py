@@ -6,6 +6,7 @@ import msgspec
 
 from moldau.client.errors import raise_for_error
 from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.decoding import prepared
 from moldau.core.placement.status import BalancerStatus
 from moldau.core.protocol.messages.list_partition_reassignments import (
     ListPartitionReassignmentsRequest,
@@ -21,4 +22,4 @@ def balancer_status(brokers: BrokerPool) -> BalancerStatus | None:
     request = ListPartitionReassignmentsRequest(topics=[], wants_balancer=True)
     response = brokers.any.ask(request, ListPartitionReassignmentsResponse)
     raise_for_error(response.error_code, response.error_message)
-    return msgspec.json.decode(response.balancer, type=BalancerStatus) if response.balancer else None
+    return msgspec.json.decode(response.balancer, type=prepared(BalancerStatus)) if response.balancer else None

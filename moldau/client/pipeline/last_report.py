@@ -14,6 +14,8 @@ from typing import TypeVar
 
 import msgspec
 
+from moldau.core.base.decoding import prepared
+
 STATUS_DIR = "MOLDAU_STATUS_DIR"
 
 R = TypeVar("R", bound=msgspec.Struct)
@@ -32,7 +34,7 @@ class LastReportFile:
         if self._path is None:
             return None
         try:
-            return msgspec.json.decode(self._path.read_bytes(), type=kind)
+            return msgspec.json.decode(self._path.read_bytes(), type=prepared(kind))
         except (OSError, msgspec.DecodeError):
             return None
 

@@ -33,6 +33,7 @@ from moldau.client.pipeline.reports import (
     ProgramReport,
     ProjectionReport,
 )
+from moldau.core.base.decoding import prepared
 from moldau.core.base.errors import MoldauError
 
 R = TypeVar("R", ProgramReport, ProjectionReport)
@@ -76,8 +77,8 @@ class PartClient:
         try:
             status, body, _ = self._http.request("GET", self._path + target, None, self._headers)
             if status == 200:
-                return msgspec.json.decode(body, type=kind)
-            message = msgspec.json.decode(body, type=_ErrorBody).message
+                return msgspec.json.decode(body, type=prepared(kind))
+            message = msgspec.json.decode(body, type=prepared(_ErrorBody)).message
         except HttpFailure as error:
             raise PartUnreachable(f"cannot reach {self.url}: {error}") from None
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
@@ -161,7 +162,7 @@ class ConnectPoller:
     def _activity(self, connectors: tuple[ConnectorStatus, ...]) -> dict[str, ConnectorActivity]:
         if self._is_ours:
             try:
-                found = msgspec.convert(self._client.ask("GET", ACTIVITY_PATH), dict[str, ConnectorActivity])
+                found = msgspec.convert(self._client.ask("GET", ACTIVITY_PATH), prepared(dict[str, ConnectorActivity]))
                 return {each.name: found.get(each.name, ConnectorActivity()) for each in connectors}
             except ConnectRejected:
                 self._is_ours = False

@@ -9,6 +9,7 @@ from typing import TypeVar
 import msgspec
 
 from moldau.connect.records import Scalar
+from moldau.core.base.decoding import prepared
 from moldau.core.base.errors import ConfigError
 
 T = TypeVar("T")
@@ -29,6 +30,6 @@ def unpack(stored: Scalar, kind: type[T]) -> T:
     text = str(stored)
     try:
         content = zlib.decompress(base64.b64decode(text[len(_COMPRESSED) :])) if text.startswith(_COMPRESSED) else text
-        return msgspec.json.decode(content, type=kind)
+        return msgspec.json.decode(content, type=prepared(kind))
     except (ValueError, zlib.error) as error:
         raise ConfigError(f"the stored offset is invalid ({error}); correct or reset the connector's offsets") from None

@@ -32,6 +32,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from moldau.connect.runtime.tasks import TaskState
+from moldau.core.base.decoding import prepared
 
 logger = logging.getLogger("moldau.connect")
 
@@ -129,7 +130,7 @@ class ConfigState:
         elif name := after("logger-cluster-"):
             self.levels[name] = offset, str(value["level"])
         elif key == ASSIGNMENT_KEY:
-            members = msgspec.convert(value["members"], dict[str, list[TaskId]])
+            members = msgspec.convert(value["members"], prepared(dict[str, list[TaskId]]))
             self.assignment = {task: member for member, tasks in members.items() for task in tasks}
             self.group = msgspec.convert(value.get("group", ""), str)
 

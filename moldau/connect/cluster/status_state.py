@@ -18,6 +18,7 @@ import msgspec
 from moldau.client.pipeline.model import PipelineError
 from moldau.connect.cluster.config_state import TaskId, TopicRecord
 from moldau.connect.runtime.tasks import TaskState
+from moldau.core.base.decoding import prepared
 
 _CONNECTOR, _TASK, _TOPIC, _TOPIC_OF = "status-connector-", "status-task-", "status-topic-", ":connector-"
 _WRITERS_MAX = 8  # whose last status of a key is kept
@@ -64,7 +65,7 @@ class StatusState:
             self._statuses.pop(key, None)
         elif key.startswith((_CONNECTOR, _TASK)):
             with suppress(msgspec.DecodeError, UnicodeDecodeError):  # such as Kafka Connect's state DESTROYED
-                status = msgspec.json.decode(value, type=Status)
+                status = msgspec.json.decode(value, type=prepared(Status))
                 others = [each for each in self._statuses.get(key, {}).items() if each[0] != status.moldau.member]
                 self._statuses[key] = dict([*others[1 - _WRITERS_MAX :], (status.moldau.member, status)])
 

@@ -19,6 +19,7 @@ from moldau.connect.converters.json_payloads import PLAIN, payload_reader, to_js
 from moldau.connect.json_numbers import exact_number, has_few_fractions, may_need_decimals
 from moldau.connect.records import Rows, Schema, Texts, TypedTuples
 from moldau.connect.settings import Setting, declared, parse_settings
+from moldau.core.base.decoding import prepared
 
 _DECODER = msgspec.json.Decoder()
 _EXACT_DECODER = msgspec.json.Decoder(float_hook=exact_number)
@@ -137,7 +138,7 @@ class JsonConverter(Converter):
         try:
             if not self._with_schemas:
                 return Converted(self._decode_plain(content), None)
-            envelope = msgspec.json.decode(content, type=_Envelope)
+            envelope = msgspec.json.decode(content, type=prepared(_Envelope))
             schema, read = self._reader(bytes(envelope.schema))
             return Converted(read(envelope.payload), schema)
         except ConversionFailed:

@@ -20,6 +20,7 @@ from moldau.connect.converters.base import ConversionFailed
 from moldau.connect.converters.json_envelope import with_json_default
 from moldau.connect.converters.json_payloads import to_payload
 from moldau.connect.records import Schema, SchemaType
+from moldau.core.base.decoding import prepared
 from moldau.serialization.changes.headers import TYPES_HEADER
 
 BINARY_HEADER = "moldau.binary"  # capture's binary.handling.mode, if it writes bytes as text
@@ -93,7 +94,7 @@ def _unpacked(packed: Any) -> Schema:
         fields = {"before": row, "after": row, "source": _unpacked(packed["source"]), **_AFTER_SOURCE}
         return Schema("struct", name=f"{packed['envelope']}.Envelope", fields=fields, version=2)
     own = {name: packed[name] for name in _ATTRIBUTES if name in packed}
-    msgspec.convert({"type": "struct", **own}, Schema)  # checks their types
+    msgspec.convert({"type": "struct", **own}, prepared(Schema))  # checks their types
     own |= {name: _unpacked(packed[name]) for name in ("items", "keys") if name in packed}
     if "fields" in packed:
         own["fields"] = _unpacked_fields(packed["fields"])

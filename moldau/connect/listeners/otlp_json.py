@@ -22,6 +22,7 @@ from moldau.connect.listeners.otlp_messages import (
     ScopeLogs,
 )
 from moldau.connect.parsing.json_repair import repaired
+from moldau.core.base.decoding import prepared
 
 _JSON_DEPTH_MAX = 4 * (DEPTH_MAX + 2)  # a level of a map is four levels of JSON
 # Not strict: 64-bit numbers, NaN and the infinities come as strings.
@@ -95,7 +96,7 @@ def salvaged(kind: type[M], data: bytes) -> M | None:
         given["body"] = msgspec.to_builtins(_any_value(given["body"]))
     invalid = [name for name, value in given.items() if _converted({name: value}, kind) is None]
     attributes += [KeyValue(name, AnyValue(_as_text(given.pop(name)))) for name in invalid]
-    return msgspec.structs.replace(msgspec.convert(given, kind, strict=False), attributes=attributes)
+    return msgspec.structs.replace(msgspec.convert(given, prepared(kind), strict=False), attributes=attributes)
 
 
 def _resource_logs(data: bytes, budget: ValueBudget) -> ResourceLogs:
@@ -150,7 +151,7 @@ def _any_value(value: Any) -> AnyValue | None:
 
 def _converted(value: Any, kind: type[M]) -> M | None:
     try:
-        return msgspec.convert(value, kind, strict=False)
+        return msgspec.convert(value, prepared(kind), strict=False)
     except ValueError:
         return None
 

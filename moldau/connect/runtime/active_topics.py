@@ -16,6 +16,8 @@ from typing import Literal
 
 import msgspec
 
+from moldau.core.base.decoding import prepared
+
 logger = logging.getLogger("moldau.connect")
 
 
@@ -31,7 +33,7 @@ class ActiveTopicsFile:
         self._path = Path(f"{connector_file}.topics")
         self._has_warned = False
         try:
-            self._stored = msgspec.json.decode(self._path.read_bytes(), type=_Content).topics
+            self._stored = msgspec.json.decode(self._path.read_bytes(), type=prepared(_Content)).topics
         except (OSError, msgspec.DecodeError, UnicodeDecodeError):
             self._stored = {}
 

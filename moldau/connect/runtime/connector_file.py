@@ -37,6 +37,7 @@ from typing import Annotated, Literal
 import msgspec
 
 from moldau.connect.runtime.views import StorageUnavailable
+from moldau.core.base.decoding import prepared
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.syncs import sync_file
 
@@ -172,7 +173,7 @@ class ConnectorFile:
     @staticmethod
     def _read(path: Path) -> _Content:
         try:
-            return msgspec.json.decode(path.read_bytes(), type=_Content)
+            return msgspec.json.decode(path.read_bytes(), type=prepared(_Content))
         except OSError as error:
             raise ConfigError(f"cannot read the worker's connectors in {path}: {error.strerror}") from None
         except (msgspec.DecodeError, UnicodeDecodeError) as error:

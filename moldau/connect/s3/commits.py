@@ -42,6 +42,7 @@ from msgspec.structs import replace
 from moldau.connect.fingerprinting import LOST, LastRecord
 from moldau.connect.s3.errors import Conflict, StoreRejected, StoreUnavailable
 from moldau.connect.s3.workers import Workers
+from moldau.core.base.decoding import prepared
 from moldau.core.base.errors import MoldauError
 
 if TYPE_CHECKING:
@@ -241,7 +242,7 @@ class PartitionCommits:
 
     def _decoded(self, content: bytes) -> CommitRecord:
         try:
-            record = msgspec.json.decode(content, type=CommitRecord)
+            record = msgspec.json.decode(content, type=prepared(CommitRecord))
         except msgspec.DecodeError as error:
             raise StoreRejected(f"{self._key} is not a commit record ({error}); choose another commits.dir") from None
         if record.version != _VERSION:

@@ -23,6 +23,7 @@ from moldau.console.records.display import DisplayDecoder, json_text
 from moldau.console.records.masking import TopicMask
 from moldau.console.rendering.filters import plain
 from moldau.console.rendering.json_markup import highlighted
+from moldau.core.base.decoding import prepared
 from moldau.core.protocol.batch import Record
 from moldau.core.protocol.event_records import ID_HEADER
 from moldau.eventstore.events.personal import ENVELOPE
@@ -136,7 +137,7 @@ def _without_envelope(data: bytes) -> tuple[bytes, list[str] | None]:
     """The event without its ciphertext, and the paths of its encrypted fields."""
     if ENVELOPE.encode() in data and (members := _object(data)) and ENVELOPE in members:
         with suppress(*_UNREADABLE):
-            entries = msgspec.json.decode(members.pop(ENVELOPE), type=list[_Encrypted])
+            entries = msgspec.json.decode(members.pop(ENVELOPE), type=prepared(list[_Encrypted]))
             paths = [".".join(map(str, path)) for entry in entries for path, _ in entry.masks]
             return msgspec.json.encode(members), paths
     return data, None

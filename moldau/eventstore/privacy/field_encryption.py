@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from moldau.core.base.decoding import prepared
 from moldau.eventstore.errors import InvalidEvent, StoreError, SubjectForgotten, UnknownEvent
 from moldau.eventstore.events.codec import EventCodec, MaskedUpcast, is_encrypted, place_of
 from moldau.eventstore.events.event_types import WRAPPED
@@ -116,7 +117,7 @@ class FieldEncryption:
 
     def _is_news(self, stored: StoredEvent) -> bool:
         with contextlib.suppress(msgspec.MsgspecError, UnicodeError):  # decoding it will say what is wrong
-            return not self.keyring.knows_forgotten(msgspec.json.decode(stored.data, type=Forgotten).subject)
+            return not self.keyring.knows_forgotten(msgspec.json.decode(stored.data, type=prepared(Forgotten)).subject)
         return False
 
     async def _mask_unencrypted(self, events: list[StoredEvent]) -> set[str]:

@@ -26,6 +26,7 @@ import secrets
 
 import msgspec
 
+from moldau.core.base.decoding import prepared
 from moldau.eventstore.errors import Conflict
 from moldau.eventstore.events.personal import FORGOTTEN_TYPE, Forgotten
 from moldau.eventstore.logs.log import EncodedEvent, EventLog, StreamPage, StreamQuery
@@ -67,7 +68,7 @@ class Ledger:
     async def forgotten(self, after: int) -> tuple[list[str], int, int]:
         """Some of the subjects after the first `after`, the number of the last one returned, and the total."""
         page = await _read(self.log, StreamQuery(_FORGOTTEN, after))
-        subjects = [msgspec.json.decode(event.data, type=Forgotten).subject for event in page.events]
+        subjects = [msgspec.json.decode(event.data, type=prepared(Forgotten)).subject for event in page.events]
         return subjects, page.events[-1].version if page.events else page.version, page.version
 
     async def record_forgotten(self, subject: str) -> None:
@@ -100,7 +101,7 @@ class Ledger:
 
     async def _last_id(self, stream: str) -> tuple[str | None, int]:
         page = await _read(self.log, StreamQuery(stream, limit=1, backwards=True))
-        return (msgspec.json.decode(page.events[0].data, type=_Id).id if page.events else None), page.version
+        return (msgspec.json.decode(page.events[0].data, type=prepared(_Id)).id if page.events else None), page.version
 
     async def _claim(self, stream: str, id: str, *, replace: bool) -> str:
         retries = ConflictRetries(_CONFLICT_TIMEOUT_S)

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 
 import msgspec
 
+from moldau.core.base.decoding import prepared
 from moldau.eventstore.positions import Position
 
 EXTENDED = "see-lineage"  # in place of a checkpoint's topic id
@@ -94,7 +95,7 @@ class Lineage(msgspec.Struct, omit_defaults=True):
         return topic == own_topic and len(own.offsets) == len(position.offsets) and position.has_reached(own)
 
     def copy(self) -> Lineage:
-        return msgspec.json.decode(msgspec.json.encode(self), type=Lineage)
+        return msgspec.json.decode(msgspec.json.encode(self), type=prepared(Lineage))
 
 
 def joined(positions: Sequence[Position]) -> Position:

@@ -7,6 +7,7 @@ import uuid
 import msgspec
 from sqlalchemy import Connection, bindparam, select
 
+from moldau.core.base.decoding import prepared
 from moldau.eventstore.projections.checkpoints import LINEAGE
 from moldau.eventstore.projections.lineage import Lineage
 from moldau.eventstore.projections.parked_rows import ParkedRows
@@ -26,7 +27,7 @@ class LineageRow:
         if row is None:
             return None
         self.revision = row.revision
-        return msgspec.json.decode(row.lineage, type=Lineage)
+        return msgspec.json.decode(row.lineage, type=prepared(Lineage))
 
     def is_current(self, connection: Connection) -> bool:
         return bool(connection.scalar(select(LINEAGE.c.revision).where(self._row)) == self.revision)

@@ -23,6 +23,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from moldau.core.base.decoding import prepared
 from moldau.eventstore.logs.log import EncodedEvent, EventLog, StoredEvent, StreamPage, StreamQuery
 from moldau.eventstore.parts import StoreParts
 from moldau.eventstore.states.snapshots import Snapshots
@@ -159,5 +160,5 @@ class SnapshotLog:
 
 def _parse(page: StreamPage) -> Snapshot | None:
     with contextlib.suppress(IndexError, msgspec.MsgspecError, UnicodeError):
-        return msgspec.json.decode(page.events[0].data, type=Snapshot)
+        return msgspec.json.decode(page.events[0].data, type=prepared(Snapshot))
     return None

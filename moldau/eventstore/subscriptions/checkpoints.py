@@ -9,6 +9,7 @@ from __future__ import annotations
 import msgspec
 
 from moldau.client.errors import Unreachable
+from moldau.core.base.decoding import prepared
 from moldau.eventstore.errors import Conflict, StoreError
 from moldau.eventstore.logs.log import EncodedEvent, EventLog, StreamQuery
 from moldau.eventstore.subscriptions.basis import Basis, Place, Written
@@ -88,7 +89,9 @@ class CheckpointLog:
 
     async def _read(self, version: int | None) -> tuple[Checkpoint | None, int]:
         (page,) = await self._log.read_streams([StreamQuery(self._stream, upto=version, limit=1, backwards=True)])
+        if not page.events:
+            return None, page.version
         try:
-            return msgspec.json.decode(page.events[0].data, type=Checkpoint) if page.events else None, page.version
+            return msgspec.json.decode(page.events[0].data, type=prepared(Checkpoint)), page.version
         except msgspec.MsgspecError as error:
             raise StoreError(f"{self._stream!r} has a record that is not a checkpoint: {error}") from None

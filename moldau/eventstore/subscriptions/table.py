@@ -15,6 +15,7 @@ from typing import Any, Generic, TypeVar
 
 import msgspec
 
+from moldau.core.base.decoding import prepared
 from moldau.eventstore.errors import Conflict, StoreError
 from moldau.eventstore.logs.log import EncodedEvent, EventLog, StoredEvent, StreamQuery
 from moldau.eventstore.subscriptions.basis import Written
@@ -133,9 +134,9 @@ class StreamTable(Generic[V]):
 
     def _decode(self, stored: StoredEvent) -> _Record:
         try:
-            record = msgspec.json.decode(stored.data, type=_Record)
+            record = msgspec.json.decode(stored.data, type=prepared(_Record))
             if record.value is not None:
-                record.value = msgspec.convert(record.value, self._value_type)
+                record.value = msgspec.convert(record.value, prepared(self._value_type))
         except msgspec.MsgspecError as error:
             raise StoreError(
                 f"version {stored.version} of {self._stream!r} was not written by a subscription of this release: "

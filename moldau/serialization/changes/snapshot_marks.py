@@ -26,6 +26,8 @@ from functools import lru_cache
 import msgspec
 from msgspec import structs
 
+from moldau.core.base.decoding import prepared
+
 SNAPSHOT_HEADER = "moldau.snapshot"
 RENAMES_HEADER = "moldau.renames"
 # On the changes that wait for a snapshot of their whole table, and on the deletes while it is read. A sink may skip
@@ -105,6 +107,6 @@ def _with_deletes(content: bytes | None, forms: Deletes) -> bytes | None:
 @lru_cache(_CACHED_MARKS)
 def _decode(content: bytes | None) -> SnapshotMark | None:
     try:
-        return msgspec.json.decode(content or b"", type=SnapshotMark)
+        return msgspec.json.decode(content or b"", type=prepared(SnapshotMark))
     except msgspec.DecodeError:
         return None

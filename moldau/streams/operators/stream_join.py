@@ -34,6 +34,7 @@ import msgspec
 import numpy as np
 import polars as pl
 
+from moldau.core.base.decoding import prepared
 from moldau.streams.aggregation.partial.partial_aggregates import OFFSET, PARTITION
 from moldau.streams.columnar.batch import CHANGE, KEY, STREAM_TIME, TIME, ChangeKind, concat_rows, internal_columns
 from moldau.streams.columnar.frames import drop_columns, select_columns, take_columns, take_rows
@@ -88,7 +89,7 @@ class StreamJoinOperator:
         self._rows, self._waiting, self._unmatched = stores[:2], stores[2:4], stores[4:]
         self._output = RowQueue(context.store, b"")
         self._kept = context.store.get(_STATE_KEY) or msgspec.msgpack.encode(StreamJoinState())
-        self._state = msgspec.msgpack.decode(self._kept, type=StreamJoinState)
+        self._state = msgspec.msgpack.decode(self._kept, type=prepared(StreamJoinState))
         self._fields = [node.stored_fields(side) for side in _SIDES]
         self._columns = [{VALUE: "whole values"} if each is None else each for each in self._typed_fields()]
         self._check_columns()

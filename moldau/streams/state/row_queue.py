@@ -15,6 +15,7 @@ import msgspec
 import numpy as np
 import polars as pl
 
+from moldau.core.base.decoding import prepared
 from moldau.streams.columnar.batch import STREAM_TIME, concat_rows
 from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.state.formats.shuffle_format import frame_from_bytes, frame_to_bytes
@@ -45,7 +46,7 @@ class RowQueue:
         self._store = store
         self._name = name
         self._saved = store.get(_POSITION + name)
-        self._at = msgspec.msgpack.decode(self._saved, type=QueuePosition) if self._saved else QueuePosition()
+        self._at = msgspec.msgpack.decode(self._saved, type=prepared(QueuePosition)) if self._saved else QueuePosition()
         self._loaded: deque[pl.DataFrame] = deque()  # the first stored chunks
         self._new: deque[pl.DataFrame] = deque()  # after the stored chunks
 

@@ -19,6 +19,8 @@ from typing import TypeVar
 
 import msgspec
 
+from moldau.core.base.decoding import prepared
+
 M = TypeVar("M", bound=msgspec.Struct)
 
 
@@ -90,7 +92,7 @@ def encode(message: msgspec.Struct) -> bytes:
 
 
 def decode(line: bytes, kind: type[M]) -> M:
-    return msgspec.convert(json.loads(line), kind)
+    return msgspec.convert(json.loads(line), prepared(kind))
 
 
 def program_of(values: Mapping[str, str]) -> str:

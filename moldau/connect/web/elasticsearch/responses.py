@@ -29,6 +29,7 @@ import msgspec
 
 from moldau.client.net.http_client import HttpResponse
 from moldau.connect.web.base import WebSink
+from moldau.core.base.decoding import prepared
 
 _OUTAGE_TYPES = frozenset(
     {
@@ -118,7 +119,7 @@ class Verdict(Enum):
 def bulk_results(response: HttpResponse) -> list[Result]:
     """Return the items of a bulk response, or none if it is another response."""
     try:
-        items = msgspec.json.decode(response.body, type=_BulkResponse).items
+        items = msgspec.json.decode(response.body, type=prepared(_BulkResponse)).items
     except (msgspec.DecodeError, RecursionError):
         return []
     return [result for item in items for result in item.values()]
@@ -128,7 +129,7 @@ def request_error(response: HttpResponse) -> Result:
     """Return the error of a whole request. It has only the status if the response is not the cluster's own."""
     try:
         if response.status >= HTTPStatus.BAD_REQUEST:
-            return msgspec.json.decode(response.body, type=Result)
+            return msgspec.json.decode(response.body, type=prepared(Result))
     except (msgspec.DecodeError, RecursionError):
         pass
     return Result(response.status)

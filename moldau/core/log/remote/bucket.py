@@ -15,6 +15,7 @@ from google_crc32c import value as crc32c
 from msgspec.structs import replace
 
 from moldau.core.base.clock import Clock
+from moldau.core.base.decoding import prepared
 from moldau.core.log.remote.config import KEY_FILE, KEYS, TAKEOVER, URL
 from moldau.core.log.remote.manifest import (
     ABANDONED,
@@ -213,7 +214,7 @@ class Bucket:
     def index(self, path: str, segment: RemoteSegment) -> SegmentIndex:
         """Raises DamagedObject."""
         content = self.get(f"{path}/{segment.name}", INDEX, segment.key, segment.index_crc32c)
-        return msgspec.json.decode(content, type=SegmentIndex)
+        return msgspec.json.decode(content, type=prepared(SegmentIndex))
 
     def _cipher(self, folder: str, key: str) -> Cipher:
         try:

@@ -16,6 +16,7 @@ import msgspec
 from google_crc32c import value as crc32c
 from msgspec.structs import replace
 
+from moldau.core.base.decoding import prepared
 from moldau.core.log.remote.bucket import Bucket
 from moldau.core.log.remote.manifest import INDEX, Manifest, RemoteSegment, SegmentIndex, writer_of
 from moldau.core.offline.remote.catalog import StoredTopic
@@ -87,7 +88,7 @@ def _abandoned_segments(manifest: Manifest, abandoned: list[Manifest]) -> dict[i
 def _lost_segment(bucket: Bucket, path: str, name: str) -> RemoteSegment | None:
     """None for a stream index, or an upload that did not finish. Raises msgspec.DecodeError, UnicodeDecodeError."""
     stored = bucket.store.get(f"{path}/{name}/{INDEX}")
-    if stored is None or not (chunks := msgspec.json.decode(stored.content, type=SegmentIndex).chunks):
+    if stored is None or not (chunks := msgspec.json.decode(stored.content, type=prepared(SegmentIndex)).chunks):
         return None
     return RemoteSegment(
         name,

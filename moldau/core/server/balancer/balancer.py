@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 import msgspec
 
 from moldau.core.base.clock import Clock
+from moldau.core.base.decoding import prepared
 from moldau.core.base.errors import some_of
 from moldau.core.base.executors import DoneCallback
 from moldau.core.base.pending import Pending
@@ -189,7 +190,7 @@ class Balancer:
             self.moves.planned.clear()
             self._finish(Findings(problems=(f"planning has failed: {failure}",)))
             return
-        result, pause = msgspec.msgpack.decode(encoded, type=PlanResult), survey.pause()
+        result, pause = msgspec.msgpack.decode(encoded, type=prepared(PlanResult)), survey.pause()
         problems = [*survey.problems(), *result.plan.impossible, *result.plan.warnings]
         if stalled := [f"{topic}-{index}" for topic, index in self.moves.stalled()]:
             problems.append(

@@ -9,6 +9,7 @@ from itertools import count
 
 import msgspec
 
+from moldau.core.base.decoding import prepared
 from moldau.core.base.executors import DoneCallback
 from moldau.core.log.remote.config import RemoteConfig
 from moldau.core.log.remote.jobs import Job
@@ -119,7 +120,7 @@ class _Child:
         if reply.failure:
             self._loop.call_soon(done, None, FAILURES[reply.failure](msgspec.json.decode(reply.result)))
         else:
-            self._loop.call_soon(done, msgspec.json.decode(reply.result, type=job.result), None)
+            self._loop.call_soon(done, msgspec.json.decode(reply.result, type=prepared(job.result)), None)
         self._send_jobs()
 
     def _ended(self, process: ChildPipes) -> None:

@@ -32,6 +32,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from moldau.core.base.decoding import prepared
 from moldau.core.protocol.event_records import receipt_name
 from moldau.eventstore.errors import Conflict, StreamDeleted
 from moldau.eventstore.logs.log import EncodedEvent, EventLog, StoredEvent, StreamQuery, StreamWrite
@@ -203,7 +204,7 @@ async def _stored_outcome(
     written = Written.to(log, page.events[0].offset, name, 1, page.events[0].id)
     if is_own:
         return Outcome(written)
-    receipt = msgspec.json.decode(page.events[0].data, type=_Receipt)
+    receipt = msgspec.json.decode(page.events[0].data, type=prepared(_Receipt))
     if receipt.cause not in ("", digest(correlation_id)):
         return None
     for stream, version in receipt.versions.items():

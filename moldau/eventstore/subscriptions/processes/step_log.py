@@ -28,6 +28,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from moldau.core.base.decoding import prepared
 from moldau.core.protocol.event_records import DELETED_TYPE, DELETED_VERSION, receipt_name
 from moldau.eventstore.errors import Conflict, EventsDeleted, StoreError
 from moldau.eventstore.events.deleted import Deleted
@@ -220,7 +221,7 @@ def encode_step(step: Step) -> EncodedEvent:
 
 def decode_step(stored: StoredEvent) -> Step:
     try:
-        return msgspec.json.decode(stored.data, type=Step)
+        return msgspec.json.decode(stored.data, type=prepared(Step))
     except msgspec.MsgspecError as error:
         raise StoreError(f"version {stored.version} of {stored.stream!r} is not a process's step: {error}") from None
 

@@ -22,6 +22,7 @@ from typing import Any
 
 import msgspec
 
+from moldau.core.base.decoding import prepared
 from moldau.streams.engine.stream_time import FUTURE, UNKNOWN
 from moldau.streams.state.keyed_store import KeyedStore, key_prefix, key_time, time_key
 
@@ -221,7 +222,7 @@ class Retention(msgspec.Struct, array_like=True):
     @staticmethod
     def load(store: KeyedStore) -> Retention:
         data = store.get(_RETENTION)
-        return Retention() if data is None else msgspec.msgpack.decode(data, type=Retention)
+        return Retention() if data is None else msgspec.msgpack.decode(data, type=prepared(Retention))
 
     def save(self, store: KeyedStore) -> None:
         store.put(_RETENTION, _encode(self))

@@ -27,6 +27,7 @@ from typing import Any
 import msgspec
 import polars as pl
 
+from moldau.core.base.decoding import prepared
 from moldau.streams.aggregation.elements import sort_keys
 from moldau.streams.columnar.batch import HEADERS, ROW, STREAM_TIME, TIME, ColumnBatch, evaluated, row_numbers
 from moldau.streams.columnar.polars_expressions import to_polars
@@ -76,7 +77,7 @@ class AsofJoin:
         self._is_timed = node.grace_ms is not None
         self._order = [to_polars(node.order[side], node.sides[side].value.schema) for side in (LEFT, RIGHT)]
         self._tiebreaks = b"2" if node.comparison.endswith("=") else b"0", b"1"
-        self._state = msgspec.msgpack.decode(self._store.get(_STATE) or _encode(AsofState()), type=AsofState)
+        self._state = msgspec.msgpack.decode(self._store.get(_STATE) or _encode(AsofState()), type=prepared(AsofState))
         self._queues = [RowQueue(context.store, name) for name in (b"0", b"1")]
         self._values = StoredValues(context)
         self._results = Results(context, self._values, node.combine)

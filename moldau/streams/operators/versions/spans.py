@@ -20,6 +20,7 @@ from typing import Any
 import msgspec
 import polars as pl
 
+from moldau.core.base.decoding import prepared
 from moldau.streams.columnar.batch import CHANGE, KEY, TIME, ChangeKind
 from moldau.streams.dsl.row_metadata import (
     stored_metadata,
@@ -130,7 +131,7 @@ class VersionsOperator(ABC):
         self._results = SpanWriter(context, self._decode)
         self._queue = RowQueue(context.store, b"")
         stored = context.store.get(_HORIZON)
-        self._horizon = msgspec.msgpack.decode(stored, type=Horizon) if stored else Horizon()
+        self._horizon = msgspec.msgpack.decode(stored, type=prepared(Horizon)) if stored else Horizon()
         self._latest_time = UNKNOWN  # of the input since the horizon was noted
         self._warning = HistoryWarning(node.name, node.history_rows)
 

@@ -16,6 +16,7 @@ from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.diagnostics.permission_check import TOPIC, RequiredAcl, is_authorization_error, missing_permissions
 from moldau.client.errors import error_text
+from moldau.core.base.decoding import prepared
 from moldau.core.base.errors import ConfigError, ErrorCode
 from moldau.streams.editing.manifest import Manifest, manifest_topic
 from moldau.streams.errors import WriteFailed
@@ -50,7 +51,7 @@ class ManifestTopic:
                 elif record.key is not None and record.key.startswith(_ROUTE):
                     self.routes.add(record.key.removeprefix(_ROUTE).decode())
         try:
-            return None if manifest is None else msgspec.json.decode(manifest, type=Manifest)
+            return None if manifest is None else msgspec.json.decode(manifest, type=prepared(Manifest))
         except msgspec.DecodeError as error:
             raise ConfigError(f"topic {self.name} has no valid manifest ({error}): delete that topic") from None
 

@@ -20,6 +20,7 @@ from moldau.connect.records import SinkRecord
 from moldau.connect.sql.database import MIGRATIONS_TABLE, Database, TableName
 from moldau.connect.sql.sink.migrations.alterations import alterations_for
 from moldau.connect.sql.sink.tables import UnusableTable
+from moldau.core.base.decoding import prepared
 
 _NAME = TableName(None, MIGRATIONS_TABLE)
 _TABLE = sa.table(MIGRATIONS_TABLE, sa.column("id"), sa.column("content"))
@@ -97,7 +98,7 @@ class MigrationsTable:
             rows = self._db.connection.execute(sa.select(_TABLE)) if self._exists else ()
             self._contents = {row.id: row.content for row in rows}
         content = self._contents.get(self._id(name)) if self._contents else None
-        return Migrations() if content is None else msgspec.json.decode(content, type=Migrations)
+        return Migrations() if content is None else msgspec.json.decode(content, type=prepared(Migrations))
 
     def put(self, name: TableName, migrations: Migrations) -> None:
         row = {"id": self._id(name), "content": msgspec.json.encode(migrations).decode()}

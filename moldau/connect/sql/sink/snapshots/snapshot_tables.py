@@ -23,6 +23,7 @@ from moldau.connect.sql.database import KEYS_TABLE_PREFIX, SNAPSHOTS_TABLE, Data
 from moldau.connect.sql.sink.snapshots.snapshot_progress import Phase, SnapshotProgress
 from moldau.connect.sql.sink.snapshots.table_writers import Copy, is_copy
 from moldau.connect.sql.sink.tables import NeedsDdl, TargetTables
+from moldau.core.base.decoding import prepared
 
 logger = logging.getLogger("moldau.connect")
 
@@ -69,7 +70,7 @@ class SnapshotTables:
         # With a lock, or MySQL would read it as of the start of the transaction.
         select = sa.select(_PROGRESS.c.content).where(_PROGRESS.c.id == self._id(copy)).with_for_update(read=True)
         content = self._db.connection.scalar(select)
-        return None if content is None else msgspec.json.decode(content, type=SnapshotProgress)
+        return None if content is None else msgspec.json.decode(content, type=prepared(SnapshotProgress))
 
     def save(self, copy: Copy, progress: SnapshotProgress) -> None:
         """The caller has the copy's exclusive lock."""

@@ -1,0 +1,30 @@
+"""Makes a type safe to decode on several threads.
+
+At the first use of a struct, msgspec stores an incomplete description of it on the class, and completes that with
+Python code. Another thread that decodes the struct in between crashes the process.
+"""
+
+from __future__ import annotations
+
+import threading
+from typing import TypeVar
+
+import msgspec
+
+T = TypeVar("T")
+
+_lock = threading.RLock()
+_prepared: set[object] = set()
+
+
+def prepared(kind: T) -> T:
+    """Return `kind` once msgspec has described it, for `type=` of its functions.
+
+    The type is kept for good, so pass none that is created at run time. A decoder that a module creates at its import
+    does not need this.
+    """
+    if kind not in _prepared:
+        with _lock:
+            msgspec.msgpack.Decoder(kind)
+            _prepared.add(kind)
+    return kind
