@@ -181,9 +181,9 @@ def of_kafka_python(way: Way, topic: str, _: Path) -> list[str]:
     producer = kafka.KafkaProducer(**settings)
     producer.send(topic, b"logged in").get(PATIENCE_S)
     producer.close()
-    consumer = kafka.KafkaConsumer(
-        topic, auto_offset_reset="earliest", consumer_timeout_ms=int(PATIENCE_S * 1000), **settings
-    )
+    consumer = kafka.KafkaConsumer(auto_offset_reset="earliest", consumer_timeout_ms=int(PATIENCE_S * 1000), **settings)
+    # Without a group, a subscription that races with the client's first metadata stays without partitions.
+    consumer.assign([kafka.TopicPartition(topic, 0)])
     value: bytes = next(consumer).value
     consumer.close()
     return [value.decode()]

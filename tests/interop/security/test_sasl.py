@@ -87,8 +87,9 @@ def test_kafka_python_produces_and_consumes_with_scram(secured: InProcessBroker)
     producer.send(topic, b"v").get(PATIENCE_S)
     producer.close()
     consumer = kafka.KafkaConsumer(
-        topic, auto_offset_reset="earliest", consumer_timeout_ms=int(PATIENCE_S * 1000), **of_python(secured, SCRAM)
+        auto_offset_reset="earliest", consumer_timeout_ms=int(PATIENCE_S * 1000), **of_python(secured, SCRAM)
     )
+    consumer.assign([kafka.TopicPartition(topic, 0)])  # a subscription without a group can miss its partitions
     assert next(consumer).value == b"v"
     consumer.close()
 
