@@ -1,4 +1,4 @@
-"""The end of a child process leaves the broker's other descriptors alone."""
+"""The pipes between a broker and its child processes."""
 
 import asyncio
 import os
@@ -9,6 +9,19 @@ import uvloop
 
 from moldau.core.base.executors import do_nothing
 from moldau.core.server.subprocesses.child_pipes import ChildPipes
+
+STREAM = b"first\n\nthe third line\nunfinished"
+
+
+@pytest.mark.parametrize("size", [1, 2, 6, 7, len(STREAM)])
+def test_only_whole_lines_are_delivered_however_they_arrive(size):
+    lines = []
+    pipes = ChildPipes(("true",), lambda _, line: lines.append(line), do_nothing)
+    pipes.popen.wait()
+    pipes.close()
+    for start in range(0, len(STREAM), size):
+        pipes.data_received(STREAM[start : start + size])
+    assert lines == [b"first", b"", b"the third line"]
 
 
 @pytest.mark.parametrize("run", [uvloop.run, asyncio.run])
