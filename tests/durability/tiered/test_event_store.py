@@ -34,6 +34,7 @@ from tests.support.workloads.tiered_topic import (
     accept_loss,
     objects,
     tiered_settings,
+    wait_for_problem,
 )
 
 pytestmark = pytest.mark.slow
@@ -259,11 +260,7 @@ def test_old_copies_of_the_index_are_deleted_and_keys_are_rotated(tmp_path, fold
         model.check()
         assert DOWNLOADED in broker.log_tail(200)
         Commands(broker.bootstrap, capsys)("topic trim events --before 93 --yes")
-        wait_until(
-            "only the manifest is left",
-            lambda: not objects(folder, "0/*/*"),
-            PATIENCE_S,
-        )
+        wait_until("only the manifest is left", lambda: not objects(folder, "0/*/*"), PATIENCE_S)
 
 
 def test_a_new_replica_downloads_the_index_and_a_deleted_stream_stays_hidden(tmp_path, folder, caplog):
@@ -404,9 +401,10 @@ def test_without_the_cleaner_uploads_wait_for_an_earlier_deletion_and_say_so_onc
             store.delete("gone")
         moldau = Commands(broker.bootstrap, capsys)
         moldau("topic alter events -X remote.storage.enable=true -X local.retention.bytes=0")
-        wait_until("it warns", lambda: "log.cleaner.enable" in broker.log_tail(20), PATIENCE_S)
+        wait_for_problem(broker.bootstrap, "log.cleaner.enable")
         broker.restart()  # a new leader epoch knows from the manifest what to wait for
-        wait_until("it warns again", lambda: "log.cleaner.enable" in broker.log_tail(3), PATIENCE_S)
+        wait_for_problem(broker.bootstrap, "log.cleaner.enable")
+        assert broker.log_tail(200).count("nothing is uploaded or deleted") == 2
         moldau("cluster health", Exit.CHECK_FAILED)
         assert "first removes the events" in moldau.out
         assert "works again" not in broker.log_tail(200)
