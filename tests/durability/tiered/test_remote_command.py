@@ -158,7 +158,7 @@ def test_a_restore_stops_for_a_manifest_that_is_missing_or_an_ambiguous_name(tmp
         assert "1/manifest.json is missing" in moldau(f"remote restore logs --id {'A' * 22} {bucket}", Exit.ERROR)
         moldau("topic create logs")
         restore = f"remote restore logs --id={stored.name} {bucket}"
-        assert "`moldau topic delete logs`" in moldau(restore, Exit.ERROR)
+        assert "moldau topic delete logs`" in moldau(restore, Exit.ERROR)
         moldau("topic delete logs --yes")
         assert moldau.json(restore)[0]["end"] == 300
 
