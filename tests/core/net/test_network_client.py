@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 import ssl
-from contextlib import suppress
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -44,37 +45,6 @@ def ask(
     return uvloop.run(run())
 
 
-def ask_silent(*, hangs_up: bool, timeout_ms: int) -> RequestOutcome:
-    """What becomes of a request to a listener that answers nothing."""
-
-    async def run() -> RequestOutcome:
-        loop = asyncio.get_running_loop()
-        gone = asyncio.Event()
-        gone.set()
-
-        async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            gone.clear()
-            if not hangs_up:
-                await reader.read()
-            writer.close()
-            with suppress(ConnectionError):
-                await writer.wait_closed()
-            gone.set()
-
-        server = await asyncio.start_server(serve, "127.0.0.1", 0)
-        links = NetworkClient(loop, "test", lambda _listener: PLAINTEXT)
-        outcome: asyncio.Future[RequestOutcome] = loop.create_future()
-        address = NodeAddress("127.0.0.1", server.sockets[0].getsockname()[1], "PLAINTEXT")
-        links.send(address, MetadataRequest(topics=[]), outcome.set_result, timeout_ms)
-        heard = await outcome
-        links.close()
-        server.close()
-        await gone.wait()
-        return heard
-
-    return asyncio.run(run())
-
-
 def test_requests_to_a_broker_get_responses(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path) as broker:
         answers = ask(NodeAddress("127.0.0.1", broker.port, "PLAINTEXT"), requests=3)
@@ -112,11 +82,20 @@ def test_requests_to_a_closed_port_fail_as_refused() -> None:
 
 
 def test_a_request_to_a_silent_listener_times_out() -> None:
-    assert ask_silent(hangs_up=False, timeout_ms=20) is RequestFailure.TIMED_OUT
+    # Nothing is accepted: a connection that arrives as the request times out would be left open.
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        assert ask(NodeAddress(*silent.getsockname(), "PLAINTEXT"), timeout_ms=20) == [RequestFailure.TIMED_OUT]
 
 
 def test_a_request_to_a_listener_that_hangs_up_is_lost() -> None:
-    assert ask_silent(hangs_up=True, timeout_ms=LONG_MS) is RequestFailure.LOST
+    def hang_up(listener: socket.socket) -> None:
+        with listener.accept()[0] as accepted:
+            accepted.recv(1)
+
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
+        listener.settimeout(LONG_MS / 1000)
+        pool.submit(hang_up, listener)
+        assert ask(NodeAddress(*listener.getsockname(), "PLAINTEXT")) == [RequestFailure.LOST]
 
 
 @pytest.mark.parametrize(

@@ -106,6 +106,7 @@ def running(request: pytest.FixtureRequest) -> Iterator[Running]:
     loop.call_soon_threadsafe(found.server.close)
     loop.call_soon_threadsafe(loop.stop)
     thread.join()
+    loop.run_until_complete(asyncio.sleep(0))  # an aborted connection closes its socket in the next turn
     loop.close()
 
 
