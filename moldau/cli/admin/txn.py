@@ -11,13 +11,12 @@ import click
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
-from moldau.client.admin.transactions import abort_hanging, fence, find_hanging, transaction, transactions
+from moldau.client.admin.transactions import HANGING_MS, abort_hanging, fence, find_hanging, transaction, transactions
 from moldau.client.config import Connection
 from moldau.client.groups.offset_reset import duration_s
 
 ANY_DURATION = -1
-# Kafka's default transaction.max.timeout.ms: an older transaction hangs, or is about to be aborted.
-HANGING_AFTER = "PT15M"
+HANGING_AFTER = f"PT{HANGING_MS // 60_000}M"
 
 
 @click.group()

@@ -34,7 +34,7 @@ from moldau.cli.diagnostics.doctor_settings import static_settings
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.log_dirs import LogDirDescription, fenced_log_directories, log_directories
 from moldau.client.admin.quorum import QuorumNodeInfo, quorum
-from moldau.client.admin.transactions import find_hanging
+from moldau.client.admin.transactions import HANGING_MS, find_hanging
 from moldau.client.config import Connection, split_address
 from moldau.client.diagnostics.balancer_copies import NO_COPIES, Copies, lagging_replicas, read_copies
 from moldau.client.diagnostics.connectivity import PROBE_TIMEOUT_S, check_log_dirs, connect, tls_problem
@@ -57,7 +57,6 @@ from moldau.worker.listener import is_loopback
 SKEW_WARN_MS, SKEW_FAIL_MS = 1_000, 60_000
 REPLICAS_WANTED = 3
 VOTER_SILENT_MS = 10_000  # a healthy voter fetches at least twice a second
-HANGING_MS = 900_000  # as for `txn list --hanging`
 GROUP_TOPICS = {"__consumer_offsets": "consumer groups", "__share_group_state": "share groups"}
 PREFIX = "moldau-doctor-"
 

@@ -40,6 +40,9 @@ from moldau.core.protocol.messages.write_txn_markers import (
 
 ENDED_BY_COORDINATOR = ("Ongoing", "PrepareCommit", "PrepareAbort")
 
+# Kafka's default transaction.max.timeout.ms: an older transaction hangs, or is about to be aborted.
+HANGING_MS = 900_000
+
 
 @dataclass(frozen=True, slots=True)
 class TransactionListing:

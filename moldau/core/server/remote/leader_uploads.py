@@ -12,6 +12,7 @@ from moldau.core.base.errors import CorruptData
 from moldau.core.base.ids import uuid_text
 from moldau.core.log.file_names import LOG_SUFFIX
 from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.producer_state.late_transaction import TransactionWatch
 from moldau.core.log.remote import planning, run_transfer, stream_index
 from moldau.core.log.remote.bucket import StoredManifest, may_delete, takeover_hint
 from moldau.core.log.remote.config import URL
@@ -27,7 +28,7 @@ from moldau.core.log.remote.remote_log import RemoteLog
 from moldau.core.log.segments.damage import DamagedSegment
 from moldau.core.log.write_path.pending_write import PausedWrite
 from moldau.core.replication.partition import Partition
-from moldau.core.server.remote.lost_markers import HangingTransaction
+from moldau.core.server.remote.lost_markers import hanging_problem
 from moldau.core.server.remote.ownership import STAMP_WAIT
 from moldau.core.server.remote.task_context import TaskContext
 
@@ -65,7 +66,7 @@ class LeaderUploads:
         self._log = replica.log
         self._epoch = replica.leader_epoch
         self.sweep_ms = 0  # when the manifest is written even without a change
-        self._hanging = HangingTransaction()
+        self._transaction = TransactionWatch()
         self._needed = 0, 0
         self._has_logged_delay = False
 
@@ -77,8 +78,11 @@ class LeaderUploads:
             or planning.next_upload(log, manifest, self.replica.last_stable_offset) is not None
             or self._described(manifest) != manifest
             or bool(stream_index.runs_to_upload(manifest, log))
-            or bool(self._hanging.problem(log, now_ms))
+            or bool(self._hanging_problem(now_ms))
         )
+
+    def _hanging_problem(self, now_ms: int) -> str:
+        return hanging_problem(self._log, self._transaction, self._context.transaction_timeout_max_ms, now_ms)
 
     def write(self, stored: Manifest, version: str | None, claim: Claim) -> Generator[Job, Any, bool]:
         """Expire and upload segments. Returns False if it waits for the local log, and should soon be repeated."""
@@ -113,7 +117,7 @@ class LeaderUploads:
             manifest = planning.starting_at(stored, log.earliest_offset)
             offsets = planning.next_upload(log, manifest, self.replica.last_stable_offset)
             if offsets is None:
-                if problem := self._hanging.problem(log, clock.monotonic_ms()):
+                if problem := self._hanging_problem(clock.monotonic_ms()):
                     raise RemoteError(problem)
                 if has_copied_index or not (paths := stream_index.runs_to_upload(manifest, log)):
                     return True

@@ -12,6 +12,7 @@ from collections.abc import Generator
 from typing import Any, NamedTuple
 
 from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.producer_state.late_transaction import TransactionWatch
 from moldau.core.log.producer_state.state_manager import ProducerTxnState
 from moldau.core.log.producer_state.transactions import build_marker
 from moldau.core.log.remote.jobs import Job, LoadIndex
@@ -21,24 +22,13 @@ from moldau.core.replication.partition import Partition
 
 logger = logging.getLogger("moldau.server")
 
-HANGING_MS = 20 * 60_000  # longer than the default of transaction.max.timeout.ms
 
-
-class HangingTransaction:
-    """Notices that one transaction holds back the upload of closed segments for long."""
-
-    def __init__(self) -> None:
-        self._first_offset: int | None = None
-        self._since_ms = 0
-
-    def problem(self, log: PartitionLog, now_ms: int) -> str:
-        """Call it regularly, with monotonic time. Empty if there is none."""
-        first = log.producers.first_open()
-        if first != self._first_offset:
-            self._first_offset, self._since_ms = first, now_ms
-        if first is None or first >= log.segments[-1].base_offset or now_ms - self._since_ms < HANGING_MS:
-            return ""
-        return f"the transaction at offset {first} does not end: see `moldau txn list --hanging` and `moldau txn abort`"
+def hanging_problem(log: PartitionLog, watch: TransactionWatch, timeout_max_ms: int, now_ms: int) -> str:
+    """Empty unless a late transaction holds back the upload of closed segments."""
+    first = log.producers.first_open()
+    if not watch.is_late(first, timeout_max_ms, now_ms) or first is None or first >= log.segments[-1].base_offset:
+        return ""
+    return f"the transaction at offset {first} does not end: see `moldau txn list --hanging` and `moldau txn abort`"
 
 
 class LostMarker(NamedTuple):

@@ -64,6 +64,7 @@ class RemoteLogManager:
             lambda: self.ownership.url_problem,
             self._describe,
             self._start_rounds,
+            env.configs.transactions.timeout_max_ms,
         )
         self.tasks: dict[tuple[bytes, int], PartitionTask] = {}
         self._image = MetadataImage()

@@ -34,5 +34,6 @@ class TaskContext:
     url_problem: Callable[[], str]
     describe: Callable[[str], Manifest]
     on_loaded: Callable[[], None]  # a task has its manifest, or has failed or ended
+    transaction_timeout_max_ms: int
     uploaded_bytes: int = 0
     failures: int = 0

@@ -2,7 +2,8 @@
 
 from types import SimpleNamespace
 
-from moldau.core.server.metrics.late_transactions import PADDING_MS, LateTransactions
+from moldau.core.log.producer_state.late_transaction import PADDING_MS
+from moldau.core.server.metrics.late_transactions import LateTransactions
 
 TIMEOUT_MS = 1000
 LIMIT_MS = TIMEOUT_MS + PADDING_MS
