@@ -113,7 +113,8 @@ def test_a_partition_that_is_lost_before_its_first_upload_waits_for_acceptance_t
     # No regular round comes between the first record and the loss.
     settings = tiered_settings(folder) | {"remote.log.manager.task.interval.ms": "600000"}
     with MoldauBroker(tmp_path / "node", settings) as broker:
-        make_topic(broker.bootstrap, "logs", configs=TIERED)
+        # A local retention of 0 would close the segment at once, and its upload would race with the stop.
+        make_topic(broker.bootstrap, "logs", configs={"remote.storage.enable": "true"})
         topic = TieredTopic(broker.bootstrap)
         wait_until("it has a manifest", lambda: objects(folder, "manifest.json"), PATIENCE_S)
         manifests = objects(folder, "manifest.json")
