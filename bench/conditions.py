@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import ctypes
 import os
 import subprocess
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from bench import jit
@@ -16,6 +19,7 @@ ROUNDS_MIN = 3
 QUIET_BELOW_CORES = 0.15
 REPEATS_MAX = 3  # of a row's rounds in which the machine was not quiet
 _KERNEL_THREADS = 2  # their parent; they write back what the benchmark has written
+_PR_SET_CHILD_SUBREAPER = 36  # Linux: prctl.h
 _MEASURED_CODE = ("moldau", "bench", ":!bench/results.json")
 
 
@@ -48,6 +52,17 @@ class OtherLoad:
 
         stolen = int((self._proc / "stat").read_text().split()[8])
         return stolen + sum(used for pid, used in ticks.items() if not is_ours(pid))
+
+
+@contextmanager
+def adopting_orphans() -> Iterator[None]:
+    """Keep the children of a process that is killed meanwhile. Under init, all their CPU time would be other load."""
+    prctl = ctypes.CDLL(None).prctl
+    prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+    try:
+        yield
+    finally:
+        prctl(_PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0)
 
 
 def measured_commit(root: Path = ROOT) -> str | None:

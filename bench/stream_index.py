@@ -15,6 +15,7 @@ import time
 from collections.abc import Iterable
 from pathlib import Path
 
+from bench.conditions import adopting_orphans
 from bench.figures import Figure
 from bench.rows import Measured, Row, Scale
 from bench.sides import ClientFailed, Side, Usage
@@ -65,7 +66,8 @@ def measure(broker: BrokerProcess, streams: int) -> dict[str, float]:
             fill(wire, topic, range(streams), 1)
             fill(wire, topic, range(1, streams, max(1, streams // CONTINUED)), 2)
         found = {"memory_mb": broker.peak_rss_bytes() / 1e6, "cpu_s": broker.cpu_seconds()}
-        broker.kill()
+        with adopting_orphans():
+            broker.kill()
         begun = time.monotonic()
         broker.start()
         with Wire(broker.host, broker.port) as wire:

@@ -1,7 +1,9 @@
 """The benchmark stores only figures of enough rounds, a warm peer, a quiet machine and committed code."""
 
 import os
+import signal
 import subprocess
+import sys
 from dataclasses import replace
 
 import pytest
@@ -60,6 +62,17 @@ def test_only_other_processes_and_the_host_count_as_other_load(tmp_path):
     load = conditions.OtherLoad(tmp_path)
     spend(6)
     assert load.cpu_seconds() == 10 + 2 * 2
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="the benchmark needs Linux")
+def test_the_child_of_a_killed_process_stays_the_benchmarks():
+    with subprocess.Popen(["sh", "-c", "sleep 100 & echo $!; wait"], stdout=subprocess.PIPE) as parent:
+        child = int(parent.stdout.readline())
+        with conditions.adopting_orphans():
+            parent.kill()
+            parent.wait()
+    os.kill(child, signal.SIGKILL)
+    assert os.waitpid(child, 0) == (child, signal.SIGKILL)
 
 
 def test_storing_figures_keeps_the_commit_and_editing_code_does_not(tmp_path):
