@@ -66,7 +66,7 @@ def test_it_resumes_inside_a_transaction(database: Database, metadata: str) -> N
         run.drain()
         with database.connection.cursor().copy("COPY t FROM STDIN") as copy:  # its rows share one LSN
             copy.write("".join(f"{number}\tx\n" for number in range(30)))
-        for count in (1, 12, 25):
+        for count in (1, 12, 23):  # the last batch of 7 must end before the 30th row, or it may include the commit
             run.until(lambda count=count: run.position.get("moldau_changes", 0) >= count)
             run.restart()
         run.drain()
