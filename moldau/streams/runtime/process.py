@@ -74,6 +74,7 @@ def run(
         connection = replace(connection, settings={**connection.settings, "moldau.state.memory.bytes": str(share)})
     worker = StreamWorker(plan, connection, stopping, once=once, edits=edits)
     worker.delayed = delayed or worker.delayed
+    worker.is_child = parent is not None
     worker.ends_itself = pool is None and parent is None
     security = (security or ListenerSecurity()).over(worker.options.security)
     peers = _peers(plan.app, worker, security)

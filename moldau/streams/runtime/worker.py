@@ -103,6 +103,7 @@ class StreamWorker:
             fingerprints=partial(fetch_fingerprints, self.connection),
         )
         self.delayed = Event()  # set if the start takes long, because an input is missing or state is rebuilt
+        self.is_child = False  # of `--processes`: the first process has connected with the same settings
         self._once = once
         # With `once`, the summary reports late records.
         self._warns_of_late = not once and not any(isinstance(step.what, LateNode) for step in plan.steps)
@@ -256,6 +257,10 @@ class StreamWorker:
                 *(self._plan.app, count),
             )
 
+    def _has_connected(self) -> bool:
+        """Whether the program has reached the cluster with its settings."""
+        return self.session is not None or self.delayed.is_set() or self.is_child
+
     def _run(self, identity: ProcessIdentity) -> None:
         backoff = Backoff(_FIRST_WAIT_S, _LONGEST_WAIT_S)
 
@@ -279,8 +284,8 @@ class StreamWorker:
                 session.run(engine, committed)
                 self._snapshots.take(engine.states, last=True)
             except (KafkaException, KafkaError, TlsFailed, Unreachable, WriteFailed) as error:
-                if isinstance(error, TlsFailed) and self.session is None:
-                    raise  # wrong settings; later it means that a broker's certificate changed before our files did
+                if isinstance(error, TlsFailed) and not self._has_connected():
+                    raise  # wrong settings; later a broker is restarting, or its certificate changed before ours
                 self._timeout.failed()
                 self._refusals.transaction_failed()
                 if isinstance(error, KafkaException) and error.args[0].code() == ErrorCode.INVALID_TRANSACTION_TIMEOUT:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import sqlite3
 import subprocess
 import sys
@@ -18,6 +19,7 @@ from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
+from moldau.client.groups.group_admin import CLASSIC, describe_group
 from moldau.core.base.errors import MoldauError
 from moldau.eventstore import Store
 from moldau.serialization.registry_client import RegistryClient
@@ -113,12 +115,19 @@ def program(directory: Path, port: int, *words: str) -> Iterator[subprocess.Pope
     environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[3]), "XDG_STATE_HOME": str(directory)}
     with (
         (directory / f"{words[0]}.out").open("ab") as output,
-        subprocess.Popen(command, cwd=directory, env=environment, stdin=subprocess.PIPE, stdout=output) as process,
+        (directory / f"{'-'.join(words[:2])}.err").open("a") as errors,
+        subprocess.Popen(
+            command, cwd=directory, env=environment, stdin=subprocess.PIPE, stdout=output, stderr=errors
+        ) as process,
     ):
         try:
             yield process
         finally:
+            code = process.poll()
             process.kill()
+            text = Path(errors.name).read_text()
+            sys.stderr.write(text)
+            assert code is None, f"{' '.join(words[:2])} ended with code {code}: {text[-300:]}"
 
 
 def eventually(processes: list[subprocess.Popen[bytes]], condition: Callable[[], object]) -> None:
@@ -267,3 +276,52 @@ def test_a_sink_whose_ca_is_late_says_so_and_recovers(tmp_path: Path) -> None:
         put(tmp_path / "trusted.pem", Path(site.ca).read_bytes())
         rig.produce(b"2")
         until(lambda: task.records >= 2)
+
+
+LATE_CHILD = """
+import logging
+import sys
+import time
+from pathlib import Path
+
+from moldau.streams import App
+
+is_child = "stream_child" in sys.argv[0]
+logging.getLogger("moldau.streams").addHandler(logging.FileHandler("child.log" if is_child else "first.log"))
+while is_child and not Path("go").exists():
+    time.sleep(0.05)
+
+app = App("copy", settings={"state.dir": "state"})
+app.stream("lines", value=str).to("copied")
+"""
+
+
+@pytest.mark.parametrize("waiting", ["first", "child"])
+def test_a_stream_process_that_is_still_starting_waits_for_its_ca(tmp_path: Path, waiting: str) -> None:
+    """The first process waits for its input, or the child for its import. The settings have worked by then."""
+    port = free_port()
+    issue(tmp_path, by="old", trusted=["old"])
+    (tmp_path / "programs.py").write_text(LATE_CHILD)
+    broker = {"listeners": f"SSL://127.0.0.1:{port}", **broker_tls(tmp_path)}
+    connection = client_connection(tmp_path, port)
+    log = tmp_path / f"{waiting}.log"
+
+    def members() -> int:
+        return len(describe_group(connection, "copy", CLASSIC).members)
+
+    with ExitStack() as stack:
+        running = stack.enter_context(InProcessBroker(tmp_path / "data", broker))
+        if waiting == "child":
+            Admin(connection).create_topic("lines", 2, 1, {})
+        processes = [stack.enter_context(program(tmp_path, port, "streams", "run", "programs:app", "--processes=2"))]
+        eventually(processes, lambda: members() if waiting == "child" else "waiting for an input" in log.read_text())
+        running.stop()
+        other = issued("broker", "127.0.0.1", by="new")
+        put(tmp_path / "broker.pem", other.key + other.certificate)
+        stack.enter_context(running := InProcessBroker(tmp_path / "data", broker))
+        (tmp_path / "go").touch()
+        eventually(processes, lambda: re.search("TLS with .* failed: .*trying again", log.read_text()))
+        issue(tmp_path, by="new", trusted=["old", "new"])
+        running.on_loop(running.broker.listeners.tls.reload)
+        Admin(connection).create_unless_exists("lines", 2, 1, {})
+        eventually(processes, lambda: members() == 2)
