@@ -11,6 +11,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
+from dataclasses import replace
 from http.client import HTTPConnection
 from pathlib import Path
 
@@ -19,10 +20,14 @@ from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
+from moldau.client.errors import TlsFailed
 from moldau.client.groups.group_admin import CLASSIC, describe_group
 from moldau.core.base.errors import MoldauError
 from moldau.eventstore import Store
 from moldau.serialization.registry_client import RegistryClient
+from moldau.streams import App
+from moldau.streams.runtime.worker import StreamWorker
+from moldau.worker.shutdown import ShutdownFlag
 from tests.support.apps.accounts import EVENTS, Opened
 from tests.support.apps.connect_rig import ConnectRig, until
 from tests.support.brokers.cluster import CLUSTER_ID
@@ -325,3 +330,18 @@ def test_a_stream_process_that_is_still_starting_waits_for_its_ca(tmp_path: Path
         running.on_loop(running.broker.listeners.tls.reload)
         Admin(connection).create_unless_exists("lines", 2, 1, {})
         eventually(processes, lambda: members() == 2)
+
+
+def test_a_stream_program_that_never_trusted_its_broker_stops(tmp_path: Path) -> None:
+    port = free_port()
+    issue(tmp_path, by="new", trusted=["old"])
+    app = App("copy")
+    app.stream("lines", value=str).to("copied")
+    connection = client_connection(tmp_path, port)
+    connection = replace(connection, settings={**connection.settings, "state.dir": str(tmp_path / "state")})
+    stopping = ShutdownFlag()
+    worker = StreamWorker(app.plan(), connection, stopping)
+    stopping.wait = lambda _: pytest.fail("it tries again")
+    broker = {"listeners": f"SSL://127.0.0.1:{port}", **broker_tls(tmp_path)}
+    with InProcessBroker(tmp_path / "data", broker), pytest.raises(TlsFailed, match="TLS with"):
+        worker.run()
