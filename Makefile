@@ -35,7 +35,7 @@ check: setup-check ## style, types, layers, unit tests
 # More workers than cores: tests with processes wait much of their time.
 test: setup check ## check, then real clients, durability, malformed input, the wheel
 	@$(STAGE) 'types on macOS' $(VENV_PYTHON) -m mypy --platform darwin --cache-dir .mypy_cache/darwin & types=$$!; \
-	$(STAGE) slow $(PYTEST) -n 5 -p tests.support.scheduling -m "(interop or peer or slow) and not alone and not prove" --durations=10 @$(LATER_FILES) && wait $$types
+	$(STAGE) slow $(PYTEST) -n 5 -p tests.support.scheduling -m "(slow or external) and not alone and not prove" --durations=10 @$(LATER_FILES) && wait $$types
 	@$(STAGE) alone $(PYTEST) -m "alone and not prove" tests/durability
 
 prove: setup-prove ## the tests marked `prove`, then long runs of simulations, fuzzers and fault tests

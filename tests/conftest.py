@@ -21,7 +21,7 @@ from tests.support import requirements, scale
 from tests.support.simulation import seeds
 from tests.support.threads import OwnThreads, own_threads
 
-LONG, LONG_S = ("interop", "peer", "slow", "prove"), 400
+LONG, LONG_S = ("slow", "external", "prove"), 400
 DATABASE_FIXTURES = ("postgresql", "postgresql_server", "mariadb", "mariadb_server")
 
 # Figures that tests hand over with the `result` fixture, in the order they came.

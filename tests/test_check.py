@@ -12,7 +12,7 @@ import pytest
 pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parent.parent
-MARKERS = "[pytest]\nmarkers =\n  slow\n  peer\n"
+MARKERS = "[pytest]\nmarkers =\n  slow\n  external\n"
 RECORDED = "def test_it():\n    with open('ran', 'a') as ran:\n        ran.write(__name__ + '\\n')\n"
 UNIT_FILES = [f"test_unit_{number}" for number in range(8)]
 
@@ -34,7 +34,7 @@ def check(project: Path) -> subprocess.CompletedProcess[str]:
 
 def test_each_unit_test_runs_once_and_files_with_other_tests_are_listed(project: Path) -> None:
     (project / "test_mixed.py").write_text(f"import pytest\n{RECORDED}@pytest.mark.slow\ndef test_slow():\n    1 / 0\n")
-    (project / "test_never_imported.py").write_text("import pytest\npytestmark = [pytest.mark.peer]\n1 / 0\n")
+    (project / "test_never_imported.py").write_text("import pytest\npytestmark = pytest.mark.external\n1 / 0\n")
     done = check(project)
     assert done.returncode == 0, done.stdout
     assert sorted((project / "ran").read_text().split()) == ["test_mixed", *UNIT_FILES]

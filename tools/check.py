@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 
 STAGE = Path(__file__).with_name("stage.sh")
-UNIT_TESTS = "not interop and not peer and not slow and not prove"
+UNIT_TESTS = "not slow and not external and not prove"
 PROGRESS_LINE = re.compile(r"^[.sxXFE]+ *\[ *\d+%\]\n", re.MULTILINE)
 
 

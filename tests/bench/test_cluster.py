@@ -19,7 +19,9 @@ KINDS = ("small-10-page-cache-nodes-3", "bulk-produce-1024-synced-nodes-3")
 ONE_OF_EACH_KIND = [row for row in cluster_rows() if row.name in KINDS]
 
 
-@pytest.fixture(scope="module", params=["moldau", pytest.param("peer", marks=[pytest.mark.peer, pytest.mark.prove])])
+@pytest.fixture(
+    scope="module", params=["moldau", pytest.param("peer", marks=[pytest.mark.external, pytest.mark.prove])]
+)
 def side(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterSide]:
     made = ClusterSide(request.param, tmp_path_factory.mktemp("nodes"))
     made.cluster.start()

@@ -39,7 +39,7 @@ def test_a_failover_run_replaces_a_killed_process_and_not_a_frozen_one(side: Clu
     assert replaced_processes(side, row) == (0 if "frozen" in row.name else 1)
 
 
-@pytest.mark.peer
+@pytest.mark.external
 def test_a_failover_run_replaces_one_process_under_a_kafka_controller(tmp_path: Path) -> None:
     with closing(KafkaControlledSide("moldau", tmp_path)) as side:
         side.start()

@@ -20,7 +20,7 @@ FIXTURES = {"transcripts", "cluster_transcripts"}
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if HERE in item.path.parents and FIXTURES & set(getattr(item, "fixturenames", ())):
-            item.add_marker(pytest.mark.peer)
+            item.add_marker(pytest.mark.external)
             item.add_marker(pytest.mark.timeout(600))  # the first of them has all scenarios told
 
 

@@ -36,7 +36,7 @@ def twins(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[BrokerProc
         yield first, second
 
 
-@pytest.mark.interop
+@pytest.mark.slow
 @pytest.mark.parametrize("scenario", sorted(LIES))
 def test_an_altered_response_is_reported_as_a_difference(
     scenario: str, twins: tuple[BrokerProcess, BrokerProcess]
@@ -47,7 +47,7 @@ def test_an_altered_response_is_reported_as_a_difference(
     assert list(differences(scenario, truth.transcript, told.transcript))
 
 
-@pytest.mark.interop
+@pytest.mark.slow
 @pytest.mark.parametrize("scenario", ["produce_append_time_topic", "static_comes_back_unchanged", "producer_id_used"])
 def test_two_runs_of_a_scenario_show_no_difference(scenario: str, twins: tuple[BrokerProcess, BrokerProcess]) -> None:
     first, again = (_told(each, scenario, bytes) for each in twins)

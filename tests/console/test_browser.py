@@ -26,7 +26,7 @@ from tests.support.console.browser_user import Visitor
 from tests.support.security.sasl_listener import add_sasl
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = pytest.mark.interop
+pytestmark = pytest.mark.slow
 
 EVIL = "<img src=x onerror=alert(1)>"
 PASSWORD = "correct horse"

@@ -96,7 +96,7 @@ def ready(address: str) -> bool:
         return False
 
 
-@pytest.mark.interop
+@pytest.mark.slow
 def test_an_alert_inhibits_those_that_follow_from_it(tmp_path: Path) -> None:
     with alertmanager(tmp_path) as (address, heard):
 

@@ -396,7 +396,6 @@ class Pods:
         return folder
 
 
-@pytest.mark.interop
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_three_nodes_form_a_cluster_with_logins_and_serve_the_rest(tmp_path: Path) -> None:
@@ -445,7 +444,6 @@ def test_three_nodes_form_a_cluster_with_logins_and_serve_the_rest(tmp_path: Pat
         assert [node.stop() for node in nodes] == [[0]] * 3
 
 
-@pytest.mark.interop
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_scaling_down_drains_and_removes_nodes_and_scaling_up_adds_them_again(tmp_path: Path) -> None:
@@ -477,7 +475,6 @@ def test_scaling_down_drains_and_removes_nodes_and_scaling_up_adds_them_again(tm
         moldau("topic", "create", "both", "-r", "2")  # it is not cordoned
 
 
-@pytest.mark.interop
 @pytest.mark.slow
 def test_a_single_node_confirms_records(tmp_path: Path) -> None:
     containers.need()
@@ -491,7 +488,6 @@ def test_a_single_node_confirms_records(tmp_path: Path) -> None:
         assert "one" in node.call("moldau", "consume", "orders", "--exit", **client).stdout
 
 
-@pytest.mark.interop
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_collectors_send_all_logs_but_their_own_and_workers_share_connectors(tmp_path: Path) -> None:

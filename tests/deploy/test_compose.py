@@ -147,7 +147,6 @@ def healthy(made: Container) -> bool:
     return made.call(*command("HEALTHCHECK")).returncode == 0
 
 
-@pytest.mark.interop
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_three_nodes_form_a_cluster(tmp_path: Path) -> None:
@@ -168,7 +167,6 @@ def test_three_nodes_form_a_cluster(tmp_path: Path) -> None:
         assert [node.stop() for node in nodes] == [[0]] * 3
 
 
-@pytest.mark.interop
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_the_secure_broker_serves_clients_that_log_in(tmp_path: Path) -> None:
@@ -216,7 +214,6 @@ def test_the_secure_broker_serves_clients_that_log_in(tmp_path: Path) -> None:
         assert NO_SCHEMAS in page, page
 
 
-@pytest.mark.interop
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_a_read_only_project_runs_in_one_container(tmp_path: Path) -> None:

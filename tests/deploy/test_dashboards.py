@@ -186,7 +186,6 @@ def monitored(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]:
         yield stack.enter_context(prometheus.running(directory, targets))
 
 
-@pytest.mark.interop
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_every_expression_gives_a_value(monitored: Prometheus) -> None:
@@ -195,7 +194,6 @@ def test_every_expression_gives_a_value(monitored: Prometheus) -> None:
     require_values(monitored, expressions)
 
 
-@pytest.mark.interop
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_every_expression_about_tenants_gives_a_value(tmp_path: Path) -> None:
@@ -227,7 +225,6 @@ def require_values(monitored: Prometheus, expressions: list[tuple[str, str]]) ->
         pytest.fail("\n".join(f"{where}: {expression}" for where, expression in left))
 
 
-@pytest.mark.interop
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_no_groups_lag_is_missing(monitored: Prometheus) -> None:

@@ -19,7 +19,7 @@ from tests.support.clients.group_members import wait_until
 from tests.support.deploy.deploy_files import command
 from tests.support.wire.connection import Wire
 
-pytestmark = pytest.mark.interop
+pytestmark = pytest.mark.slow
 
 # A namespace of its own, if we may have one: then the entry point is process 1, as in a container.
 ALONE = ["unshare", "--pid", "--fork", "--mount-proc", "--kill-child"]

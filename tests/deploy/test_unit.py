@@ -142,7 +142,7 @@ def test_instances_run_side_by_side(tmp_path: Path) -> None:
     assert sorted(each.name for each in (tmp_path / "var/lib").iterdir()) == ["moldau-first", "moldau-second"]
 
 
-@pytest.mark.interop
+@pytest.mark.slow
 def test_a_platform_notifies_systemd_and_writes_only_to_its_state_directories(tmp_path: Path) -> None:
     found = service(PLATFORM)
     assert (found["Type"], found["KillMode"]) == (["notify"], ["mixed"])
@@ -227,7 +227,6 @@ class Host:
         return folder
 
 
-@pytest.mark.interop
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_three_nodes_form_a_cluster(tmp_path: Path) -> None:

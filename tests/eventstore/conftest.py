@@ -29,7 +29,7 @@ def store_kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProc
         yield running
 
 
-@pytest.fixture(params=["memory", "native", pytest.param("kafka", marks=pytest.mark.peer)])
+@pytest.fixture(params=["memory", "native", pytest.param("kafka", marks=pytest.mark.external)])
 def backend(request: pytest.FixtureRequest) -> str:
     """Parametrize `backend` to run a test on fewer of them."""
     return str(request.param)

@@ -11,7 +11,7 @@ import pytest
 
 ROOT = Path(__file__).parents[2]
 
-pytestmark = pytest.mark.interop
+pytestmark = pytest.mark.slow
 
 
 def run(folder: Path, logs: Path) -> dict[str, int]:

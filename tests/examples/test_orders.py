@@ -23,7 +23,7 @@ EXAMPLE = Path(__file__).parents[2] / "examples" / "orders"
 ANN = {"customer": "c1", "email": "ann@example.com", "sku": "tea", "quantity": 2}
 BO = {**ANN, "customer": "c2", "email": "bo@example.com"}
 
-pytestmark = pytest.mark.interop
+pytestmark = pytest.mark.slow
 
 
 class Service:

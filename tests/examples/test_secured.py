@@ -10,7 +10,7 @@ import pytest
 
 ROOT = Path(__file__).parents[2]
 
-pytestmark = pytest.mark.interop
+pytestmark = pytest.mark.slow
 
 
 def run_example(*flags: str) -> subprocess.CompletedProcess[str]:

@@ -23,7 +23,7 @@ NewTopic = Callable[..., str]
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if HERE in item.path.parents:
-            item.add_marker(pytest.mark.interop)
+            item.add_marker(pytest.mark.slow)
             # Warnings inside other people's clients are theirs.
             item.add_marker(pytest.mark.filterwarnings("default"))
 

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 # A file that is marked in another way is imported, and its tests are deselected as usual.
-NO_UNIT_TESTS = re.compile(r"^pytestmark = [^#\n]*\bpytest\.mark\.(?:interop|peer|slow|prove)\b", re.MULTILINE)
+NO_UNIT_TESTS = re.compile(r"^pytestmark = [^#\n]*\bpytest\.mark\.(?:slow|external|prove)\b", re.MULTILINE)
 
 _later_files: set[Path] = set()
 

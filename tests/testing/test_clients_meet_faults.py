@@ -13,7 +13,7 @@ from moldau.testing.faults import Faults
 from moldau.testing.threaded import ThreadedBroker
 from tests.support.clients.group_members import wait_until
 
-pytestmark = pytest.mark.interop
+pytestmark = pytest.mark.slow
 
 PATIENCE_S = 40.0
 # An error that the clients try again after, or get over otherwise.

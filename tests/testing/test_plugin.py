@@ -132,7 +132,7 @@ def test_a_member_that_time_overtakes(moldau_topic, moldau_producer, moldau_cons
 """
 
 
-@pytest.mark.interop
+@pytest.mark.slow
 def test_the_fixtures_work_with_confluent_kafka(run: Run) -> None:
     assert run(CONFLUENT) == {"passed": 8}
 
@@ -181,13 +181,13 @@ async def test_a_blocking_client_and_the_loop_of_the_test(moldau_topic, moldau_p
 """
 
 
-@pytest.mark.interop
+@pytest.mark.slow
 def test_the_fixtures_work_with_the_pure_python_clients(run: Run) -> None:
     ini = "    ignore:(read|open)_text is deprecated:DeprecationWarning\n"  # kafka-python at import
     assert run(PYTHON_CLIENTS, ini=ini) == {"passed": 2}
 
 
-@pytest.mark.interop
+@pytest.mark.slow
 def test_the_fixtures_work_under_pytest_asyncio(run: Run) -> None:
     ini = "asyncio_mode = auto\nasyncio_default_fixture_loop_scope = function\n"
     assert run(ASYNCIO, ini=ini, other_plugins=()) == {"passed": 2}
@@ -206,7 +206,7 @@ def test_it(moldau_broker, moldau_topic, moldau_producer, worker_id, n):
 """
 
 
-@pytest.mark.interop
+@pytest.mark.slow
 def test_under_pytest_xdist_each_worker_has_its_own(run: Run, tmp_path: Path) -> None:
     assert run(WORKERS, "-n", "2", "--dist", "each") == {"passed": 8}
     seen = [path.name.split("-")[1:] for path in tmp_path.glob("seen-*")]
@@ -261,7 +261,7 @@ def test_an_invalid_marker_or_ini_option_is_reported(pytester: pytest.Pytester) 
     ini.stdout.fnmatch_lines("*expected KEY=VALUE, not 'nonsense'*")
 
 
-@pytest.mark.interop
+@pytest.mark.slow
 def test_the_broker_is_imported_without_rewriting_and_tests_with_it(run: Run) -> None:
     text = (
         "import gc\n"

@@ -75,7 +75,7 @@ def test_the_next_steps_name_missing_extras(
     assert "moldau up " in start
 
 
-@pytest.mark.interop
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", list(init.PROJECT_EXTRAS))
 def test_a_new_project_passes_its_tests_and_shows_a_result(kind: str, tmp_path: Path) -> None:
     assert run(["init", kind, str(tmp_path)]) == Exit.OK

@@ -26,7 +26,7 @@ from moldau.client.errors import LogDirUnwritable
 from moldau.connect.files.positions import HEADER
 from tests.support.brokers.in_process import InProcessBroker
 
-pytestmark = pytest.mark.interop
+pytestmark = pytest.mark.slow
 
 
 class FakeBroker:

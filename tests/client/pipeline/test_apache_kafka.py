@@ -20,7 +20,7 @@ from tests.support.clients.group_members import wait_until
 from tests.support.peer import ApacheKafka
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = [pytest.mark.peer, pytest.mark.prove, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.external, pytest.mark.prove, pytest.mark.timeout(600)]
 
 WORKER = """
 key.converter=org.apache.kafka.connect.storage.StringConverter

@@ -168,7 +168,7 @@ def compare(cases: list[Case], *more_jars: Path) -> None:
     assert all(transformed[name] >= count for name, count in Counter(case["type"] for case in cases).items())
 
 
-@pytest.mark.peer
+@pytest.mark.external
 @pytest.mark.parametrize(
     ("seed", "rounds"), [(1, 20), pytest.param(2, 100, marks=[pytest.mark.prove, pytest.mark.timeout(600)])]
 )

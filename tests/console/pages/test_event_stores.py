@@ -237,7 +237,7 @@ def test_a_scan_is_bounded_and_can_be_continued(monkeypatch: pytest.MonkeyPatch)
 
 
 @pytest.mark.prove
-@pytest.mark.peer
+@pytest.mark.external
 def test_event_store_pages_work_on_apache_kafka(tmp_path: Path) -> None:
     requirements.need_peer()
     with peer.ApacheKafka(tmp_path) as kafka:
@@ -255,7 +255,7 @@ def test_event_store_pages_work_on_apache_kafka(tmp_path: Path) -> None:
             assert "will replay 2 events" in web.post("/topics/notes/parked", replay).text
 
 
-@pytest.mark.interop
+@pytest.mark.slow
 def test_a_parked_event_is_replayed_from_the_browser(chromium: Chromium, tmp_path: Path) -> None:
     with (
         InProcessBroker(tmp_path / "data", {"group.initial.rebalance.delay.ms": "0"}) as broker,

@@ -184,7 +184,7 @@ def test_without_a_url_the_page_names_the_flag(shop: Shop) -> None:
     assert "sales-by-city-changelog" in text
 
 
-@pytest.mark.interop
+@pytest.mark.slow
 def test_in_a_browser_an_error_leads_to_its_record(shop: Shop, chromium: Chromium, tmp_path: Path) -> None:
     flags = ["-b", shop.team.admin.bootstrap, "--program", shop.sales.url, f"--projection=deposits={shop.deposits.url}"]
     with (

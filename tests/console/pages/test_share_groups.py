@@ -101,7 +101,7 @@ def test_an_empty_group_is_reset_and_deleted(queue, web):
     reset_and_delete(web, queue, work(queue))
 
 
-@pytest.mark.peer
+@pytest.mark.external
 @pytest.mark.prove
 def test_apache_kafka_has_everything_but_records_in_flight(tmp_path):
     requirements.need_peer()
@@ -148,7 +148,7 @@ def test_records_in_flight_need_describe_on_the_group_and_topic_of_the_own_tenan
         assert f"is red.{queue.topic.name}," in web.get("/topics/red.dlq.jobs/record?partition=0&offset=0").text
 
 
-@pytest.mark.interop
+@pytest.mark.slow
 def test_the_pages_render_cleanly_in_a_browser(queue, chromium, tmp_path):
     address = f"127.0.0.1:{queue.broker.port}"
     with Console(tmp_path, ["-b", address]) as served, chromium.tab() as tab:

@@ -167,7 +167,7 @@ def submit(page: Page, text: str) -> None:
     page.keyboard.press("Control+Enter")
 
 
-@pytest.mark.interop
+@pytest.mark.slow
 def test_a_tenant_queries_masked_records_in_a_browser(
     site: Site, rules: str, chromium: Chromium, tmp_path: Path
 ) -> None:

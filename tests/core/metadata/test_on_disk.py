@@ -121,7 +121,7 @@ def dumped(path: str) -> str:
     return text
 
 
-@pytest.mark.peer
+@pytest.mark.external
 def test_apache_kafka_dumps_log_and_snapshots(tmp_path: Path) -> None:
     need_peer()
     node = DiskNode(tmp_path)
@@ -165,8 +165,7 @@ def described(kafka: peer.ApacheKafka) -> str:
     return peer.run_tool("org.apache.kafka.tools.TopicCommand", "--bootstrap-server", kafka.bootstrap, "--describe")
 
 
-@pytest.mark.peer
-@pytest.mark.slow
+@pytest.mark.external
 def test_apache_kafka_carries_on_our_metadata_and_we_its(tmp_path: Path) -> None:
     need_peer()
     (tmp_path / "data").mkdir()
@@ -187,7 +186,7 @@ def test_apache_kafka_carries_on_our_metadata_and_we_its(tmp_path: Path) -> None
     again.stop()
 
 
-@pytest.mark.peer
+@pytest.mark.external
 @pytest.mark.prove  # `make test` has it with whole brokers: tests/interop/storage/test_kafka_directory.py
 def test_a_directory_of_apache_kafka_with_static_voters_is_opened_and_given_back(tmp_path: Path) -> None:
     need_peer()

@@ -50,7 +50,7 @@ from tests.support.workloads.producer_load import (
 )
 from tests.support.workloads.transaction_history import problems_of_reader
 
-pytestmark = [pytest.mark.slow, pytest.mark.peer]
+pytestmark = pytest.mark.external
 
 TOPIC, PAYMENTS, GROUP, PARTITIONS = "orders", "payments", "readers", 3
 FAULTS_MIN = 3  # however short the run is

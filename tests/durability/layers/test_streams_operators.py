@@ -57,7 +57,9 @@ class Clicks(Worker):
 
 
 @pytest.mark.parametrize(
-    "kind", [MoldauBroker, pytest.param(ApacheKafka, marks=[pytest.mark.peer, pytest.mark.prove])], ids=lambda k: k.name
+    "kind",
+    [MoldauBroker, pytest.param(ApacheKafka, marks=[pytest.mark.external, pytest.mark.prove])],
+    ids=lambda k: k.name,
 )
 def test_each_result_is_written_once(kind: type[MoldauBroker | ApacheKafka], tmp_path: Path, result: Result) -> None:
     rounds = amount("operator_kills", test=1, prove=30)

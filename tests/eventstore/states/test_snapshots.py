@@ -119,7 +119,7 @@ def test_a_snapshot_does_not_hide_that_events_were_deleted() -> None:
 
 
 @pytest.mark.parametrize(
-    "backend", [pytest.param("native", marks=pytest.mark.slow), pytest.param("kafka", marks=pytest.mark.peer)]
+    "backend", [pytest.param("native", marks=pytest.mark.slow), pytest.param("kafka", marks=pytest.mark.external)]
 )
 def test_a_snapshot_ends_with_its_events_on_a_broker(run: Run, backend: str) -> None:
     async def case(logs: Logs) -> None:

@@ -86,7 +86,7 @@ def test_invalid_states_handlers_and_timeouts_are_rejected() -> None:
 
 
 @pytest.mark.parametrize(
-    "server", ["", pytest.param("broker", marks=pytest.mark.slow), pytest.param("kafka", marks=pytest.mark.peer)]
+    "server", ["", pytest.param("broker", marks=pytest.mark.slow), pytest.param("kafka", marks=pytest.mark.external)]
 )
 def test_transfers_are_approved_refused_or_time_out(server: str, request: pytest.FixtureRequest) -> None:
     where: dict[str, Any] = {"log": MemoryLog(2)}

@@ -55,7 +55,7 @@ def test_processes_keep_the_order_of_the_log_through_parking_and_redelivery(seed
     with_store(case)
 
 
-@pytest.mark.parametrize("backend", ["memory", pytest.param("kafka", marks=pytest.mark.peer)])
+@pytest.mark.parametrize("backend", ["memory", pytest.param("kafka", marks=pytest.mark.external)])
 @pytest.mark.parametrize(("action", "result"), [("replay", "a? a!"), ("discard", "a? timeout")])
 def test_a_parked_event_holds_only_its_process_and_its_timeouts(run: Run, action: str, result: str) -> None:
     async def case(logs: Callable[[], Any]) -> None:

@@ -169,7 +169,7 @@ def test_a_new_event_at_a_lost_version_sends_its_own_command(parts: tuple[str, .
     with_store(case)
 
 
-@pytest.mark.peer
+@pytest.mark.external
 def test_a_stream_that_starts_again_on_kafka_is_handled(store_kafka: BrokerProcess) -> None:
     async def main() -> None:
         topic, server = f"shop-{uuid.uuid4().hex[:8]}", f"127.0.0.1:{store_kafka.port}"

@@ -27,7 +27,7 @@ from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
 from tests.support.wire.topic_admin import delete_records
 
-BROKERS = [pytest.param("broker", marks=pytest.mark.slow), pytest.param("kafka", marks=pytest.mark.peer)]
+BROKERS = [pytest.param("broker", marks=pytest.mark.slow), pytest.param("kafka", marks=pytest.mark.external)]
 
 
 class Notes:

@@ -20,7 +20,7 @@ from tests.support.clients.group_members import wait_until
 from tests.support.console.browser import Chromium, Console
 from tests.support.deploy.metrics_scrape import Samples, ask
 
-pytestmark = [pytest.mark.interop, pytest.mark.slow]
+pytestmark = pytest.mark.slow
 
 SETTINGS = {"broker.heartbeat.interval.ms": "200", "moldau.balancer.interval.ms": "300", THROTTLE: "1000"}
 SETTINGS |= {"moldau.balancer.traffic.window.ms": "1000"}

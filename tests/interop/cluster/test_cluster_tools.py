@@ -19,7 +19,7 @@ from tests.support.brokers.cluster import Nodes
 from tests.support.brokers.process import BrokerProcess
 from tests.support.peer import ApacheKafka, run_source
 
-pytestmark = [pytest.mark.peer, pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.external, pytest.mark.timeout(600)]
 
 TOOLS = {
     "topics": "org.apache.kafka.tools.TopicCommand",

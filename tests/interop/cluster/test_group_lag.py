@@ -19,7 +19,7 @@ from tests.support.peer import ApacheKafka
 from tests.support.wire.connection import Wire
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = [pytest.mark.peer, pytest.mark.slow]
+pytestmark = pytest.mark.external
 
 TOPIC, RECORDS, COMMITTED = "orders", 20, 7
 MOLDAU, KAFKA = 1, 2

@@ -25,7 +25,7 @@ from tests.support.clients.group_members import wait_until
 from tests.support.peer import ApacheKafka, run_tool
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = [pytest.mark.peer, pytest.mark.slow]
+pytestmark = pytest.mark.external
 
 OLD = 1
 NEW = (2, 3)

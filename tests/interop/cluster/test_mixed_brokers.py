@@ -53,7 +53,7 @@ from tests.support.wire import batches
 from tests.support.wire.connection import Wire
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = [pytest.mark.peer, pytest.mark.slow]
+pytestmark = pytest.mark.external
 
 TOPIC, COMPACTED, MOVED, TRANSACTIONS = "orders", "prices", "parcels", "__transaction_state"
 WHOLE = (TOPIC, "__consumer_offsets", TRANSACTIONS)  # nothing of these is removed in so short a time

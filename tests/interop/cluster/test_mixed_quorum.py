@@ -32,7 +32,7 @@ from tests.support.metadata.record_kinds import Stored, image_of, records_in
 from tests.support.peer import ApacheKafka, run_tool
 from tests.support.wire.connection import Wire
 
-pytestmark = pytest.mark.peer
+pytestmark = pytest.mark.external
 
 # What both sides know: see docs/migration.md.
 FEATURES = ("--feature", "share.version=0", "--feature", "streams.version=0")

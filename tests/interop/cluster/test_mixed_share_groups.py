@@ -26,7 +26,7 @@ from tests.support.wire.simple_requests import fetch_one, produce, wait_for_topi
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.share_workers import ACCEPTING, DELIVERED, GROUP, TOPIC, Workers
 
-pytestmark = [pytest.mark.interop, pytest.mark.slow]
+pytestmark = pytest.mark.slow
 
 MOLDAU, KAFKA = 1, 2
 MOVES = (0, 1, 0, 2, 0, 1, 0, 2)  # the role that changes sides: a cycle through all eight placements
@@ -137,7 +137,7 @@ def check_unfinished_records_move(cluster, offset):
             released, offset = {offset: 2}, offset + 3
 
 
-@pytest.mark.peer
+@pytest.mark.external
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("controller", [MOLDAU, *only_in_prove(KAFKA)])
 def test_the_leader_and_both_coordinators_move_between_kafka_and_moldau(tmp_path, controller):

@@ -16,7 +16,7 @@ from tests.support.clients.group_members import wait_until
 from tests.support.peer import ApacheKafka
 from tests.support.wire.topic_admin import admin_client, make_topic
 
-pytestmark = [pytest.mark.peer, pytest.mark.slow]
+pytestmark = pytest.mark.external
 
 
 def test_a_crashed_broker_is_fenced_by_its_supervisor_or_its_next_process(tmp_path: Path) -> None:

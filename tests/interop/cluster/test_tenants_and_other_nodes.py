@@ -21,7 +21,7 @@ from tests.support.brokers.quorum_status import wait_for_voters
 from tests.support.clients.group_members import wait_until
 from tests.support.peer import run_tool
 
-pytestmark = [pytest.mark.peer, pytest.mark.prove]
+pytestmark = [pytest.mark.external, pytest.mark.prove]
 
 WITHOUT_TENANTS = "e7dcdba1"
 SECURED = {"authorizer.class.name": STANDARD_AUTHORIZER, "super.users": "User:ANONYMOUS"}

@@ -11,7 +11,7 @@ from tests.interop.commands.test_cli import Shell, cluster, moldau
 
 __all__ = ["cluster", "moldau"]
 
-pytestmark = pytest.mark.interop
+pytestmark = pytest.mark.slow
 
 RESOURCES = """
 apiVersion: kafka.strimzi.io/v1

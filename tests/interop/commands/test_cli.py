@@ -21,7 +21,9 @@ from tests.support.scale import only_in_prove
 from tests.support.wire.topic_admin import wait_until_served
 
 
-@pytest.fixture(params=["broker", pytest.param("apache_kafka", marks=pytest.mark.peer)], ids=["moldau", "apache-kafka"])
+@pytest.fixture(
+    params=["broker", pytest.param("apache_kafka", marks=pytest.mark.external)], ids=["moldau", "apache-kafka"]
+)
 def cluster(request: pytest.FixtureRequest) -> BrokerProcess:
     running: BrokerProcess = request.getfixturevalue(request.param)
     return running

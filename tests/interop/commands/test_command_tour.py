@@ -84,7 +84,7 @@ class Terminal:
         return done.returncode, done.stdout, done.stderr
 
 
-@pytest.mark.interop
+@pytest.mark.slow
 def test_the_commands_of_the_tour_run_as_shown(tmp_path: Path) -> None:
     port, metrics = free_port(), free_port()
     text = TOUR.read_text()

@@ -106,7 +106,7 @@ def test_kafka_python_lists_the_dynamic_broker_configs(broker: BrokerProcess) ->
         admin.close()
 
 
-@pytest.mark.peer
+@pytest.mark.external
 @pytest.mark.usefixtures("configs_tool")
 def test_kafka_configs_alters_a_topic(broker: BrokerProcess, new_topic: NewTopic) -> None:
     topic = new_topic()
@@ -119,7 +119,7 @@ def test_kafka_configs_alters_a_topic(broker: BrokerProcess, new_topic: NewTopic
     wait_for(broker, topic, "retention.ms", "604800000")
 
 
-@pytest.mark.peer
+@pytest.mark.external
 @pytest.mark.usefixtures("configs_tool")
 def test_kafka_configs_alters_brokers_and_groups(broker: BrokerProcess) -> None:
     everything = settings(tool(broker, "--entity-type", "brokers", "--entity-name", "1", "--describe", "--all"))

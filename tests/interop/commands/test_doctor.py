@@ -14,7 +14,7 @@ from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.process import BrokerProcess
 from tests.support.clients.group_members import wait_until
 
-pytestmark = pytest.mark.interop
+pytestmark = pytest.mark.slow
 
 
 def test_a_healthy_broker_passes_and_the_test_topic_is_removed(

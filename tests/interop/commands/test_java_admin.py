@@ -16,7 +16,7 @@ from tests.support.clients.group_members import ConfluentMember, wait_until
 from tests.support.clients.libraries import Confluent
 from tests.support.wire.connection import Wire
 
-pytestmark = pytest.mark.peer
+pytestmark = pytest.mark.external
 
 TOOLS = "org.apache.kafka.tools."
 GROUPS = "consumer.group.ConsumerGroupCommand"

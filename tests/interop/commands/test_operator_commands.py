@@ -30,7 +30,7 @@ SETTINGS = {"auto.leader.rebalance.enable": "false", "replica.fetch.max.bytes": 
 @pytest.fixture(
     params=[
         pytest.param("moldau", marks=pytest.mark.slow),
-        pytest.param("kafka", marks=[pytest.mark.peer, pytest.mark.prove]),
+        pytest.param("kafka", marks=[pytest.mark.external, pytest.mark.prove]),
     ],
 )
 def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Nodes[Any]]:

@@ -78,7 +78,7 @@ def test_hanging_transactions_are_found_and_aborted(moldau: Shell, cluster: Brok
         assert fetch_one(wire, topic).last_stable_offset == 2
 
 
-@pytest.mark.peer
+@pytest.mark.external
 def test_kafkas_tool_aborts_what_hangs(broker: BrokerProcess) -> None:
     requirements.need_peer()
     with Wire(broker.host, broker.port) as wire:

@@ -16,7 +16,7 @@ from tests.support.registry.avro_schemas import Endless, SchemaMaker, ValueMaker
 
 PAIRS = 4000
 VALUES = 4
-pytestmark = [pytest.mark.interop, pytest.mark.peer]
+pytestmark = pytest.mark.external
 
 
 def parsed(text: str) -> AvroSchema | None:

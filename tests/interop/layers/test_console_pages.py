@@ -32,7 +32,7 @@ from tests.support.console.browser_user import Visitor
 from tests.support.console.full_stack import BROKER, ORDER, fill, skipping_sink, surroundings
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = pytest.mark.interop
+pytestmark = pytest.mark.slow
 
 LOOK_PAIRS = [pytest.param(LOOKS[:2], id="usual"), pytest.param(LOOKS[2:], id="swapped", marks=pytest.mark.prove)]
 
@@ -221,7 +221,7 @@ def test_several_problems_above_the_map_are_far_enough_apart_to_be_tapped(world:
     window.look_at(looks=[PHONE])
 
 
-@pytest.mark.peer
+@pytest.mark.external
 def test_the_map_of_an_apache_kafka_cluster_links_to_working_pages(apache_kafka: BrokerProcess) -> None:
     """Without a worker or a program to ask, groups and topic names tell what is there."""
     for topic in ("mapped", "mapped-app-counts-changelog"):

@@ -9,7 +9,7 @@ import pytest
 from moldau.cli.main import run
 from tests.support.brokers.process import BrokerProcess
 
-pytestmark = pytest.mark.peer
+pytestmark = pytest.mark.external
 
 
 def test_events_are_appended_and_read(apache_kafka: BrokerProcess, capsys: pytest.CaptureFixture[str]) -> None:

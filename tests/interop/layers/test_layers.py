@@ -15,7 +15,7 @@ from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.process import BrokerProcess
 from tests.support.security.certificates import Site
 
-pytestmark = pytest.mark.interop
+pytestmark = pytest.mark.slow
 
 USERS = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="secret";'
 PROGRAM = """
@@ -78,7 +78,7 @@ def test_every_layer_logs_in(login: list[str], capsys: pytest.CaptureFixture[str
     assert run(["eventstore", "append", "events", "one", "--expected", "0", '{"type": "made"}', *login]) == Exit.OK
 
 
-@pytest.mark.peer
+@pytest.mark.external
 def test_connectors_and_a_stream_program_run_on_apache_kafka(
     directory: Path, apache_kafka: BrokerProcess, capsys: pytest.CaptureFixture[str]
 ) -> None:

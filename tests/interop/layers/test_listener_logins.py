@@ -105,7 +105,9 @@ class Cluster(NamedTuple):
                 process.send_signal(signal.SIGTERM)
 
 
-@pytest.fixture(scope="module", params=["moldau", pytest.param("kafka", marks=[pytest.mark.peer, pytest.mark.prove])])
+@pytest.fixture(
+    scope="module", params=["moldau", pytest.param("kafka", marks=[pytest.mark.external, pytest.mark.prove])]
+)
 def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     directory = tmp_path_factory.mktemp("logins")
     settings = {

@@ -20,7 +20,7 @@ from moldau.connect.testing import MemoryTopics
 LOGROTATE = shutil.which("logrotate", path=f"{os.environ['PATH']}:/usr/sbin:/sbin")
 ROTATIONS = 12
 
-pytestmark = [pytest.mark.interop, pytest.mark.skipif(LOGROTATE is None, reason="needs logrotate")]
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(LOGROTATE is None, reason="needs logrotate")]
 
 
 class Program:

@@ -9,7 +9,7 @@ from moldau import sql
 from tests.support.stored_topics import Sent, Topics
 
 
-@pytest.mark.parametrize("server", ["broker", pytest.param("apache_kafka", marks=pytest.mark.peer)])
+@pytest.mark.parametrize("server", ["broker", pytest.param("apache_kafka", marks=pytest.mark.external)])
 def test_a_query_reads_only_committed_records(request: pytest.FixtureRequest, server: str) -> None:
     bootstrap = request.getfixturevalue(server).bootstrap
     topic = Topics(bootstrap).new([Sent({"n": n}, "a", timestamp=n * 1000) for n in (1, 5, 2)], 2)

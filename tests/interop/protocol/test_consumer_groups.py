@@ -35,7 +35,7 @@ def quick(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
         yield running
 
 
-@pytest.fixture(scope="module", params=[librdkafka, pytest.param(java_client, marks=pytest.mark.peer)])
+@pytest.fixture(scope="module", params=[librdkafka, pytest.param(java_client, marks=pytest.mark.external)])
 def process(request: pytest.FixtureRequest, quick: BrokerProcess) -> Iterator[Host]:
     """One process of each client for all members that nobody kills."""
     with Host(request.param(quick.bootstrap), Watch()) as running:
@@ -83,7 +83,7 @@ class Story:
         assert self.watch.overlaps() == []
 
 
-@pytest.mark.peer
+@pytest.mark.external
 @pytest.mark.timeout(300)
 def test_members_of_two_clients_come_go_and_are_killed(quick: BrokerProcess, story: Story) -> None:
     with story.host(librdkafka) as stays, story.host(librdkafka) as falls, story.host(java_client) as java:

@@ -82,14 +82,14 @@ WORKERS: dict[str, Callable[[str, str], list[str]]] = {
 
 @pytest.mark.parametrize(
     "client",
-    ["confluent-kafka", "franz-go", pytest.param("java", marks=pytest.mark.peer), *only_in_prove("java-batches")],
+    ["confluent-kafka", "franz-go", pytest.param("java", marks=pytest.mark.external), *only_in_prove("java-batches")],
 )
 def test_only_released_records_come_again(client: str, broker: BrokerProcess, wire: Wire, queue: str) -> None:
     assert sorted(WORKERS[client](broker.bootstrap, queue)) == sorted(DELIVERIES)
     assert progress(wire, queue)[queue, 0][1] == 0
 
 
-@pytest.mark.peer
+@pytest.mark.external
 @pytest.mark.timeout(300)
 def test_kafkas_tools_consume_describe_reset_and_delete(broker: BrokerProcess, queue: str) -> None:
     requirements.need_peer()

@@ -117,8 +117,7 @@ class Site:
             self.run("bash", "-ec", "\n".join(command.text for command in commands_of(text)))
 
 
-@pytest.mark.interop
-@pytest.mark.peer
+@pytest.mark.external
 def test_each_example_of_the_clients_page_writes_its_record(tmp_path: Path) -> None:
     requirements.need("kcat")
     requirements.need_peer()

@@ -30,7 +30,7 @@ SETTINGS = {
 PATIENCE_S = 30.0
 SCRAM = "SCRAM-SHA-256"
 MECHANISMS = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"]
-pytestmark = pytest.mark.interop
+pytestmark = pytest.mark.slow
 
 
 def of_librdkafka(broker: InProcessBroker, mechanism: str, password: str = "secret") -> dict[str, Any]:

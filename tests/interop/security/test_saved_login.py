@@ -17,7 +17,7 @@ from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
 from tests.support.peer import run_tool
 
-pytestmark = [pytest.mark.peer, pytest.mark.slow]
+pytestmark = pytest.mark.external
 
 
 def test_kafkas_tools_log_in_with_the_saved_file(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from tests.support.security.certificates import Site
 
 USERS = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="secret";'
 PATIENCE_S = 30.0
-pytestmark = pytest.mark.interop
+pytestmark = pytest.mark.slow
 
 
 def both_ways(settings: dict[str, Any]) -> None:

@@ -30,7 +30,7 @@ from tests.support.log.cleaning_rig import CleaningRig
 from tests.support.scale import amount
 from tests.support.wire.topic_admin import admin_client, end_offsets, make_topic
 
-pytestmark = [pytest.mark.peer, pytest.mark.slow]
+pytestmark = pytest.mark.external
 
 SEGMENT_BYTES = 1 << 20
 TOPICS = {

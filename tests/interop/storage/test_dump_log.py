@@ -23,7 +23,7 @@ VALUES = [b"record %d " % number + b"abcdefgh" * 60 for number in range(3_000)]
 # So often that the test sees some.
 SNAPSHOTS = {"metadata.log.max.record.bytes.between.snapshots": "1000"}
 
-pytestmark = pytest.mark.peer
+pytestmark = pytest.mark.external
 
 
 @pytest.fixture(scope="module")

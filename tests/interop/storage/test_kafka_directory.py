@@ -37,7 +37,7 @@ from tests.support.wire.simple_requests import Topic, fetch_one, new_topic
 from tests.support.wire.topic_admin import admin_client, delete_topic, end_offsets, make_topic
 from tests.support.wire.transactional_producer import Producer
 
-pytestmark = pytest.mark.peer
+pytestmark = pytest.mark.external
 
 PARTITIONS = 3
 PATIENCE_S = 60.0

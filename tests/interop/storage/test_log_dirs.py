@@ -214,7 +214,7 @@ def refused(wire: Wire) -> int:
     return code
 
 
-@pytest.mark.peer
+@pytest.mark.external
 def test_kafkas_tool_moves_a_partition(tmp_path: Path) -> None:
     """kafka-reassign-partitions.sh with log directories in its plan, unchanged."""
     requirements.need_peer()

@@ -19,7 +19,7 @@ from tests.support.brokers.cluster import CLUSTER_ID
 from tests.support.brokers.kafka_properties import CONTROLLER, properties
 from tests.support.peer import run_tool
 
-pytestmark = [pytest.mark.peer, pytest.mark.slow]
+pytestmark = pytest.mark.external
 
 CONTROLLERS = "1@localhost:9093:JEXY6aqzQY-32P5TStzaFg,2@b:9093:MvDxzVmcRsaTz33bUuRU6A,3@c:9093:07R5amHmR32VDA6jHkGbTA"
 FEATURES = ("share.version=0", "streams.version=0", "transaction.version=1")

@@ -85,7 +85,7 @@ def test_an_earlier_release_takes_turns_on_a_directory(tmp_path: Path) -> None:
 
 
 @pytest.mark.prove
-@pytest.mark.peer
+@pytest.mark.external
 def test_apache_kafka_takes_a_turn_on_a_directory(tmp_path: Path) -> None:
     settings = {"node.id": "1", "log.dirs": f"{tmp_path}/data"}
     kafka = ApacheKafka(tmp_path, settings)

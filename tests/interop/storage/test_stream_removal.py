@@ -104,7 +104,7 @@ def test_every_replica_removes_deleted_events_and_remembers_trimmed_streams(tmp_
 
 
 @pytest.mark.prove
-@pytest.mark.peer
+@pytest.mark.external
 def test_a_cleaned_log_is_backed_up_and_opened_by_apache_kafka(tmp_path: Path) -> None:
     settings = {"node.id": "1", "log.dirs": f"{tmp_path}/data"}
     kafka = ApacheKafka(tmp_path, settings)

@@ -28,7 +28,7 @@ from tests.support.workloads.producer_load import (
     read_all,
 )
 
-pytestmark = [pytest.mark.interop, pytest.mark.slow]
+pytestmark = pytest.mark.slow
 
 ONE_NODE = "e63c651"
 CLUSTER = "549e2db"

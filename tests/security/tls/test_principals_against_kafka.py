@@ -13,7 +13,7 @@ from moldau.security.tls.principal_mapping import NoRuleMatches, SslPrincipalMap
 from tests.support import requirements
 from tests.support.peer import run_source
 
-pytestmark = pytest.mark.peer
+pytestmark = pytest.mark.external
 
 CN, C, L, ST, O, OU = (bytes([0x55, 4, last]) for last in (3, 6, 7, 8, 10, 11))  # noqa: E741
 OTHERS = [

@@ -196,7 +196,9 @@ def test_added_partitions_never_split_a_count(by_key: bool, tmp_path: Path) -> N
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
-    "kind", [MoldauBroker, pytest.param(ApacheKafka, marks=[pytest.mark.peer, pytest.mark.prove])], ids=lambda k: k.name
+    "kind",
+    [MoldauBroker, pytest.param(ApacheKafka, marks=[pytest.mark.external, pytest.mark.prove])],
+    ids=lambda k: k.name,
 )
 def test_a_joining_process_takes_only_its_share_of_all_topics(
     kind: type[MoldauBroker | ApacheKafka], tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -17,7 +17,7 @@ from tests.support.peer import ApacheKafka
 from tests.support.wire.topic_admin import make_topic
 
 # `make test` has the same with whole brokers: tests/interop/storage/test_kafka_directory.py.
-pytestmark = [pytest.mark.peer, pytest.mark.prove]
+pytestmark = [pytest.mark.external, pytest.mark.prove]
 
 
 def produce(bootstrap: str, count: int) -> None:

@@ -236,7 +236,7 @@ def comparable(record: dict[str, Any] | None, given: dict[str, Any]) -> dict[str
     return rows
 
 
-@pytest.mark.peer
+@pytest.mark.external
 def test_partition_changes_equal_those_of_apache_kafka() -> None:
     requirements.need_peer()
     requirements.need("javac")

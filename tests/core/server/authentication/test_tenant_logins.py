@@ -228,7 +228,7 @@ def test_group_acls_and_suspension_apply_on_every_broker(tmp_path: Path) -> None
         assert all(wire.closed_by_broker() for wire in members)
 
 
-@pytest.mark.peer
+@pytest.mark.external
 def test_kafka_reads_a_forwarded_principal_with_groups() -> None:
     ctx: Any = SimpleNamespace(principal="User:dana", by_token=False, principal_groups=frozenset({"Group:devs"}))
     packed = pack_principal(ctx)

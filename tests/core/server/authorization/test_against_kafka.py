@@ -76,7 +76,7 @@ from tests.support.security.authorized_broker import ME, SETTINGS, allow
 from tests.support.wire.batches import build
 from tests.support.wire.connection import Wire
 
-pytestmark = pytest.mark.peer
+pytestmark = pytest.mark.external
 
 TOPICS = ["a", "ab", "abc", "b"]
 OPERATIONS = [*AclOperation][2:15]

@@ -58,7 +58,7 @@ def test_dynamic_and_security_keys_are_classified() -> None:
     assert not kafka_keys.is_security("max.connections")
 
 
-@pytest.mark.peer
+@pytest.mark.external
 def test_public_names_are_those_of_the_peer() -> None:
     if (missing := peer.missing()) is not None:
         pytest.skip(f"needs {missing}")

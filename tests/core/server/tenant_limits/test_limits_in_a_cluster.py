@@ -79,7 +79,7 @@ def test_limits_hold_across_three_nodes(tmp_path: Path) -> None:
             )
 
 
-@pytest.mark.peer
+@pytest.mark.external
 @pytest.mark.prove
 def test_java_clients_give_up_with_a_reason(tmp_path: Path) -> None:
     limits = {

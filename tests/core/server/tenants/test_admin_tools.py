@@ -16,7 +16,7 @@ ACLS = "org.apache.kafka.tools.AclCommand"
 CONFIGS = "kafka.admin.ConfigCommand"
 
 
-@pytest.mark.peer
+@pytest.mark.external
 @pytest.mark.prove
 def test_the_kafka_tools_manage_groups_acls_and_configs_inside_a_tenant(tmp_path: Path) -> None:
     with tenant_broker(tmp_path / "data") as site:

@@ -24,7 +24,7 @@ from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.process import BrokerProcess
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = pytest.mark.peer
+pytestmark = pytest.mark.external
 
 EVENT = [EncodedEvent("t", b"{}")]
 

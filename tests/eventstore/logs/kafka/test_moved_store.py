@@ -43,7 +43,7 @@ def test_missing_rights_are_named(tmp_path: Path) -> None:
 
 
 @pytest.mark.prove
-@pytest.mark.peer
+@pytest.mark.external
 @pytest.mark.timeout(600)
 def test_open_stores_follow_a_data_directory_to_apache_kafka_and_back(tmp_path: Path) -> None:
     if (missing := peer.missing()) is not None:

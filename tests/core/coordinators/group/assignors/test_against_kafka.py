@@ -14,7 +14,7 @@ from moldau.core.coordinators.group.assignors.uniform import UniformAssignor
 from tests.support import requirements
 from tests.support.peer import run_source
 
-pytestmark = pytest.mark.peer
+pytestmark = pytest.mark.external
 
 CASES = 1500
 TOPICS = [number.to_bytes(16, "big") for number in range(1, 9)]

@@ -11,7 +11,7 @@ from moldau.core.coordinators.group.regex.matcher import InvalidPattern, matchin
 from tests.support import requirements
 from tests.support.peer import run_source
 
-pytestmark = pytest.mark.peer
+pytestmark = pytest.mark.external
 
 COUNT = 6000
 TOPICS = [
