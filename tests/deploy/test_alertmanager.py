@@ -18,8 +18,8 @@ import yaml
 
 from tests.support import requirements
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
 from tests.support.deploy.deploy_files import DEPLOY
+from tests.support.waiting import wait_until
 
 CONFIG = DEPLOY / "alertmanager.yml"
 RULES = {
@@ -80,7 +80,7 @@ def alertmanager(directory: Path) -> Iterator[tuple[str, list[dict[str, Any]]]]:
         with (directory / "alertmanager.log").open("wb") as log:
             process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         try:
-            wait_until("Alertmanager is ready", lambda: ready(address))
+            wait_until(lambda: ready(address), "Alertmanager is ready")
             yield address, server.heard  # type: ignore[attr-defined]
         finally:
             process.terminate()
@@ -110,10 +110,10 @@ def test_an_alert_inhibits_those_that_follow_from_it(tmp_path: Path) -> None:
             urlopen(post, timeout=30).close()
 
         fire("MoldauBrokerAway")
-        wait_until("somebody is told", lambda: len(heard) == 1)
+        wait_until(lambda: len(heard) == 1, "somebody is told")
         for name in ("MoldauUnderReplicated", "MoldauUnderMinIsr"):
             fire(name, instance="broker:9644")
         fire("MoldauDiskFillsUp", instance="broker:9644", directory="/data")
-        wait_until("the disk is told too", lambda: len(heard) >= 2)
+        wait_until(lambda: len(heard) >= 2, "the disk is told too")
     assert [each["labels"]["alertname"] for each in heard] == ["MoldauBrokerAway", "MoldauDiskFillsUp"]
     assert all(each["annotations"]["action"] for each in heard)

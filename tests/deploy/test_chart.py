@@ -16,11 +16,11 @@ import yaml
 
 from tests.deploy.test_compose import NO_SCHEMAS, console_page, get
 from tests.support import foreign
-from tests.support.clients.group_members import wait_until
 from tests.support.deploy import containers
 from tests.support.deploy.containers import PATIENCE_S, Container, Network
 from tests.support.deploy.deploy_files import DEPLOY
 from tests.support.security.certificates import authority, issued
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.prove  # Helm takes minutes to build
 
@@ -407,7 +407,7 @@ def test_three_nodes_form_a_cluster_with_logins_and_serve_the_rest(tmp_path: Pat
         pods = Pods(network, "everything", {"certificate": certificate, "users": {"password": b"a-secret"}})
         nodes = pods.nodes()
         for node in nodes:
-            wait_until("a node is ready", lambda node=node: _is_ready(node), PATIENCE_S)  # type: ignore[misc]
+            wait_until(lambda node=node: _is_ready(node), "a node is ready", timeout_s=PATIENCE_S)  # type: ignore[misc]
         found = variables("everything")
         administrator = {name: found[name] for name in ("MOLDAU_BOOTSTRAP", "MOLDAU_COMMAND_CONFIG")}
         said = nodes[1].call("moldau", "user", "create", "alice", "--generate", **administrator)
@@ -416,17 +416,19 @@ def test_three_nodes_form_a_cluster_with_logins_and_serve_the_rest(tmp_path: Pat
         console, connect = (pods.deployment(each) for each in ("console", "connect"))
         trust = ["--cacert", "/etc/moldau/tls/ca.crt"]
         schemas, login = f"https://{NAME}-registry.{NAMESPACE}:8081/subjects", ["-u", "admin:a-secret"]
-        wait_until("the registry answers", lambda: get(console, schemas, *trust, *login) == "[]200", PATIENCE_S)
+        wait_until(
+            lambda: get(console, schemas, *trust, *login) == "[]200", "the registry answers", timeout_s=PATIENCE_S
+        )
         # Other registries reach it by the name that it advertises.
         assert f"https://$POD_NAME.{REGISTRIES}:8081" in json.dumps(only("everything", "StatefulSet", "-registry"))
         assert get(console, f"https://{registry.names[0]}.{REGISTRIES}:8081/subjects", *trust).endswith("401")
         wait_until(
-            "the console answers",
             lambda: get(registry, f"http://{NAME}-console:8080/")[-3:] in ("200", "303"),
-            PATIENCE_S,
+            "the console answers",
+            timeout_s=PATIENCE_S,
         )
         status = f"http://{NAME}-connect:8083/connectors/lines/status"
-        wait_until("the connector runs", lambda: '"RUNNING"' in get(console, status), PATIENCE_S)
+        wait_until(lambda: '"RUNNING"' in get(console, status), "the connector runs", timeout_s=PATIENCE_S)
         assert connect.running
         for path, shown in (("schemas", NO_SCHEMAS), ("connectors", ">lines<")):
             page = console_page(registry, f"http://{NAME}-console:8080", path, "a-secret", f"/tmp/cookies-{path}")
@@ -460,7 +462,7 @@ def test_scaling_down_drains_and_removes_nodes_and_scaling_up_adds_them_again(tm
             assert said.returncode == 0, said.stderr
             return said.stdout
 
-        wait_until("all are ready", lambda: all(map(_is_ready, (first, second, third))), PATIENCE_S)
+        wait_until(lambda: all(map(_is_ready, (first, second, third))), "all are ready", timeout_s=PATIENCE_S)
         moldau("topic", "create", "orders", "-p", "3", "-r", "1")
         moldau("produce", "orders")
         hook = upgraded(only("three secure nodes", "StatefulSet"), VALUES["scaled down"])["Job"]
@@ -471,7 +473,7 @@ def test_scaling_down_drains_and_removes_nodes_and_scaling_up_adds_them_again(tm
         assert len(json.loads(moldau("cluster", "brokers", "--output", "json"))) == 1
         assert "one" in moldau("consume", "orders", "--exit")
         pods.restart(second, in_new_pod=True)
-        wait_until("it has joined again", lambda: _is_ready(second), PATIENCE_S)
+        wait_until(lambda: _is_ready(second), "it has joined again", timeout_s=PATIENCE_S)
         moldau("topic", "create", "both", "-r", "2")  # it is not cordoned
 
 
@@ -480,7 +482,7 @@ def test_a_single_node_confirms_records(tmp_path: Path) -> None:
     containers.need()
     with Network(tmp_path) as network:
         (node,) = Pods(network, "one node", {}).nodes()
-        wait_until("the node is ready", lambda: _is_ready(node), PATIENCE_S)
+        wait_until(lambda: _is_ready(node), "the node is ready", timeout_s=PATIENCE_S)
         client = {name: variables("one node")[name] for name in ("MOLDAU_BOOTSTRAP", "MOLDAU_COMMAND_CONFIG")}
         for command in (["topic", "create", "orders"], ["produce", "orders"]):
             said = node.call("moldau", *command, text="one\n", **client)
@@ -496,7 +498,7 @@ def test_collectors_send_all_logs_but_their_own_and_workers_share_connectors(tmp
     with Network(tmp_path) as network:
         pods = Pods(network, "logs and workers", secrets)
         (node,) = pods.nodes()
-        wait_until("the node is ready", lambda: _is_ready(node), PATIENCE_S)
+        wait_until(lambda: _is_ready(node), "the node is ready", timeout_s=PATIENCE_S)
         client = {name: variables("logs and workers")[name] for name in ("MOLDAU_BOOTSTRAP", "MOLDAU_COMMAND_CONFIG")}
         for command in COLLECTOR_SETUP:
             said = node.call("moldau", *command.split(), text="its-secret\n", **client)
@@ -512,13 +514,15 @@ def test_collectors_send_all_logs_but_their_own_and_workers_share_connectors(tmp
             said = node.call("moldau", "consume", "container-logs", "--exit", **client).stdout
             return sorted((each["node"], each["pod"]) for each in map(json.loads, re.findall(r"\{.*\}", said)))
 
-        wait_until("both machines' lines arrive", lambda: len(origins()) >= 2, PATIENCE_S)
+        wait_until(lambda: len(origins()) >= 2, "both machines' lines arrive", timeout_s=PATIENCE_S)
         assert origins() == [("north", "web"), ("south", "web")]
         workers = [pods.deployment("connect", replica) for replica in ("", "-2")]
         post = ["-H", "Content-Type: application/json", "-X", "PUT", "-d", CONNECTOR]
         url = "http://localhost:8083/connectors/lines"
-        wait_until("one takes it", lambda: get(workers[0], f"{url}/config", *post)[-3:] in ("200", "201"), PATIENCE_S)
-        wait_until("the other knows it", lambda: '"RUNNING"' in get(workers[1], f"{url}/status"), PATIENCE_S)
+        wait_until(
+            lambda: get(workers[0], f"{url}/config", *post)[-3:] in ("200", "201"), "one takes it", timeout_s=PATIENCE_S
+        )
+        wait_until(lambda: '"RUNNING"' in get(workers[1], f"{url}/status"), "the other knows it", timeout_s=PATIENCE_S)
 
 
 def _is_ready(node: Container) -> bool:

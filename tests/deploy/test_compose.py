@@ -19,10 +19,10 @@ from moldau.core.server.config.cluster_config import advertised_controllers, int
 from moldau.core.server.config.node_config import options, parse_node_config
 from moldau.core.server.config.sources import load
 from tests.support import foreign
-from tests.support.clients.group_members import wait_until
 from tests.support.deploy import containers
 from tests.support.deploy.containers import PATIENCE_S, Container, Network
 from tests.support.deploy.deploy_files import DEPLOY, command, last_stage
+from tests.support.waiting import wait_until
 
 FILES = ["apache-kafka.yaml", "cluster.yaml", "compose.yaml", "secure.yaml"]  # with monitoring
 DATA = "/var/lib/moldau"
@@ -155,7 +155,7 @@ def test_three_nodes_form_a_cluster(tmp_path: Path) -> None:
     with Network(tmp_path) as network:
         nodes = [start(network, name, service) for name, service in services.items()]
         for node in nodes:
-            wait_until(f"{node.names[0]} is healthy", lambda node=node: healthy(node), PATIENCE_S)  # type: ignore[misc]
+            wait_until(lambda node=node: healthy(node), f"{node.names[0]} is healthy", timeout_s=PATIENCE_S)  # type: ignore[misc]
         client = {"MOLDAU_BOOTSTRAP": "node-2:19092"}
         said = nodes[0].call("moldau", "topic", "create", "orders", **client)
         assert said.returncode == 0, said.stderr
@@ -174,21 +174,21 @@ def test_the_secure_broker_serves_clients_that_log_in(tmp_path: Path) -> None:
     services = project("secure.yaml")["services"]
     with Network(tmp_path) as network:
         prepare = start(network, "prepare", services["prepare"])
-        wait_until("everything is prepared", lambda: not prepare.running, PATIENCE_S)
+        wait_until(lambda: not prepare.running, "everything is prepared", timeout_s=PATIENCE_S)
         assert prepare.stop() == [0], prepare.log.read_text()
         # It runs again at every update, on volumes that may be older than the registry's certificate.
         settings = network.folder("settings")
         (settings / "registry.pem").unlink()
         before = {path: path.read_bytes() for path in settings.iterdir()}
         again = start(network, "prepare-again", services["prepare"])
-        wait_until("everything is prepared again", lambda: not again.running, PATIENCE_S)
+        wait_until(lambda: not again.running, "everything is prepared again", timeout_s=PATIENCE_S)
         assert again.stop() == [0], again.log.read_text()
         assert {path: path.read_bytes() for path in before} == before
         broker = start(network, "moldau", services["moldau"])
-        wait_until("the broker is healthy", lambda: healthy(broker), PATIENCE_S)
+        wait_until(lambda: healthy(broker), "the broker is healthy", timeout_s=PATIENCE_S)
         emptied = {**services["prepare"], "volumes": [{"source": "settings", "target": "/etc/moldau"}]}
         refusing = start(network, "prepare-without-data", emptied)
-        wait_until("it has seen the empty volume", lambda: not refusing.running, PATIENCE_S)
+        wait_until(lambda: not refusing.running, "it has seen the empty volume", timeout_s=PATIENCE_S)
         assert refusing.stop() == [1]
         assert "this node had data" in refusing.log.read_text()
         # What the registry is given is enough for every command.
@@ -205,10 +205,14 @@ def test_the_secure_broker_serves_clients_that_log_in(tmp_path: Path) -> None:
         registry, password = services["console"]["entrypoint"][-1], os.environ["ADMIN_PASSWORD"]
         trust = ["--cacert", "/etc/moldau/ca.pem"]
         login = [*trust, "-u", f"admin:{password}"]
-        wait_until("the registry answers", lambda: get(broker, f"{registry}/subjects", *login) == "[]200", PATIENCE_S)
+        wait_until(
+            lambda: get(broker, f"{registry}/subjects", *login) == "[]200", "the registry answers", timeout_s=PATIENCE_S
+        )
         assert get(broker, f"{registry}/subjects", *trust).endswith("401")
         wait_until(
-            "the console answers", lambda: get(console, "http://localhost:8080/")[-3:] in ("200", "303"), PATIENCE_S
+            lambda: get(console, "http://localhost:8080/")[-3:] in ("200", "303"),
+            "the console answers",
+            timeout_s=PATIENCE_S,
         )
         page = console_page(console, "http://localhost:8080", "schemas", password, f"{DATA}/cookies")
         assert NO_SCHEMAS in page, page
@@ -230,8 +234,8 @@ def test_a_read_only_project_runs_in_one_container(tmp_path: Path) -> None:
             assert made.running
             return "customer-" in made.call("python", f"{source['target']}/report.py", **service["environment"]).stdout
 
-        wait_until("it is ready", lambda: not made.running or "\nready" in made.log.read_text(), PATIENCE_S)
-        wait_until("the view has rows", has_results, PATIENCE_S)
+        wait_until(lambda: not made.running or "\nready" in made.log.read_text(), "it is ready", timeout_s=PATIENCE_S)
+        wait_until(has_results, "the view has rows", timeout_s=PATIENCE_S)
         assert get(made, "http://localhost:8080/", "--location").endswith("200")
         assert made.stop() == [0]
         assert list(network.folder("formatted").iterdir())

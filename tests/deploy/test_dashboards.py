@@ -20,12 +20,12 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
-from tests.support.clients.group_members import wait_until
 from tests.support.deploy import prometheus
 from tests.support.deploy.deploy_files import DEPLOY, ROOT
 from tests.support.deploy.prometheus import Prometheus
 from tests.support.security.certificates import Site
 from tests.support.tenants import tenant_process
+from tests.support.waiting import wait_until
 from tests.support.workloads.tiered_topic import tiered_settings
 
 BOARDS = {path.name: json.loads(path.read_text()) for path in (DEPLOY / "grafana" / "dashboards").glob("*.json")}
@@ -220,7 +220,7 @@ def require_values(monitored: Prometheus, expressions: list[tuple[str, str]]) ->
         return not left
 
     try:
-        wait_until("every panel shows something", all_have_values, 200)
+        wait_until(all_have_values, "every panel shows something", timeout_s=200)
     except AssertionError:
         pytest.fail("\n".join(f"{where}: {expression}" for where, expression in left))
 
@@ -230,14 +230,14 @@ def require_values(monitored: Prometheus, expressions: list[tuple[str, str]]) ->
 def test_no_groups_lag_is_missing(monitored: Prometheus) -> None:
     """Each partition of `alone` has one replica, on another broker."""
     leaders = 'count by (instance) (kafka_topic_partition_leader{topic="alone"})'
-    wait_until("three brokers lead", lambda: len(monitored.query(leaders)) == 3)
+    wait_until(lambda: len(monitored.query(leaders)) == 3, "three brokers lead")
     wanted = '{consumergroup="slow",topic="alone"}'
 
     def lags() -> dict[str, Any]:
         found = monitored.query(f"kafka_consumergroup_lag{wanted} and moldau_consumergroup_lag_seconds{wanted} > 0")
         return {each["metric"]["partition"]: float(each["value"][1]) for each in found}
 
-    wait_until("the lag of all partitions is there, in records and seconds", lambda: set(lags()) == {"0", "1", "2"})
+    wait_until(lambda: set(lags()) == {"0", "1", "2"}, "the lag of all partitions is there, in records and seconds")
     ends = monitored.query('sum(kafka_topic_partition_current_offset{topic="alone"})')
     assert 0 < sum(lags().values()) <= float(ends[0]["value"][1]) + 10_000
     firing = {each["metric"]["alertname"] for each in monitored.query('ALERTS{alertstate="firing"}')}

@@ -15,8 +15,8 @@ import pytest
 
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
-from tests.support.clients.group_members import wait_until
 from tests.support.deploy.deploy_files import command
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 
 pytestmark = pytest.mark.slow
@@ -137,9 +137,9 @@ def test_process_1_waits_for_orphans(tmp_path: Path) -> None:
         os.mkfifo(end)
         inside = ["nsenter", "--target", str(container.pid), "--pid", "sh", "-c", 'cat "$0" &', str(end)]
         subprocess.run(inside, check=True, timeout=60, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
-        wait_until("the orphan is process 1's", lambda: len(children_of(container.pid)) == 2)
+        wait_until(lambda: len(children_of(container.pid)) == 2, "the orphan is process 1's")
         end.write_bytes(b"")
-        wait_until("it is waited for", lambda: children_of(container.pid) == broker)
+        wait_until(lambda: children_of(container.pid) == broker, "it is waited for")
         os.kill(container.pid, signal.SIGTERM)
         assert container.process.wait(60) == 0, container.log.read_text()
     finally:

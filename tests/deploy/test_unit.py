@@ -20,10 +20,10 @@ from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
 from tests.support.cli.projects import free_ports, running
-from tests.support.clients.group_members import wait_until
 from tests.support.deploy import containers
 from tests.support.deploy.containers import PATIENCE_S, Container, Network
 from tests.support.deploy.deploy_files import DEPLOY
+from tests.support.waiting import wait_until
 
 BROKER, BACKUP = DEPLOY / "moldau.service", DEPLOY / "moldau-backup.service"
 INSTANCE = DEPLOY / "moldau@.service"
@@ -160,7 +160,7 @@ def test_a_platform_notifies_systemd_and_writes_only_to_its_state_directories(tm
     with NotifyListener() as systemd:
         with running([*command, *free_ports(project)], Path("/"), state, {**variables, VARIABLE: systemd.address}):
             assert "READY" in systemd.receive(60.0)
-            wait_until("the view exists", (state / "results.db").exists)
+            wait_until((state / "results.db").exists, "the view exists")
         assert "STOPPING" in systemd.receive(60.0)
     assert set(project.iterdir()) - {project / "__pycache__"} == files
     assert (state / "broker" / "meta.properties").exists()
@@ -240,7 +240,7 @@ def test_three_nodes_form_a_cluster(tmp_path: Path) -> None:
             hosts.append(Host(network, f"node-{number}", files))
             hosts[-1].start(BROKER)
         for host in hosts:
-            wait_until("a node is ready", lambda host=host: _is_ready(host), PATIENCE_S)  # type: ignore[misc]
+            wait_until(lambda host=host: _is_ready(host), "a node is ready", timeout_s=PATIENCE_S)  # type: ignore[misc]
         client = {"MOLDAU_COMMAND_CONFIG": "/etc/moldau/client.properties", "MOLDAU_BOOTSTRAP": "node-2:9092"}
         said = hosts[0].container.call("moldau", "cluster", "brokers", "--output", "json", **client)
         assert len(json.loads(said.stdout)) == 3, said

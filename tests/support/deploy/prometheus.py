@@ -15,8 +15,8 @@ import yaml
 
 from tests.support import requirements
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
 from tests.support.deploy.deploy_files import DEPLOY
+from tests.support.waiting import wait_until
 
 
 class Prometheus:
@@ -63,7 +63,7 @@ def running(directory: Path, targets: Mapping[str, Sequence[str]]) -> Iterator[P
     with (directory / "prometheus.log").open("wb") as log:
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
     try:
-        wait_until("Prometheus answers", found.answers)
+        wait_until(found.answers, "Prometheus answers")
         yield found
     finally:
         process.terminate()
