@@ -21,7 +21,7 @@ from moldau.client.admin.configs import alter_broker_configs
 from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.placement.config import ENABLE, BalancerConfig
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import Topic
 from tests.support.wire.topic_admin import make_topic
@@ -82,7 +82,7 @@ class ProduceDuringMoves:
             latencies_ms(wire, MEASURED, scale.warm_up_seconds)
             quiet = p99(latencies_ms(wire, MEASURED, seconds))
             alter_broker_configs(brokers, None, {ENABLE: "true"})
-            wait_until("the moves have started", lambda: _is_moving(brokers))
+            wait_until(lambda: _is_moving(brokers), "the moves have started")
             with side.usage() as used:
                 moving = p99(latencies_ms(wire, MEASURED, seconds))
             if not _is_moving(brokers):

@@ -14,7 +14,7 @@ from bench.sides import Side, run_program
 from bench.transactional import set_topic_mode
 from moldau.core.metadata.topics.topic_names import SHARE_STATE
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 from tests.support.wire import batches
 from tests.support.wire.connection import Wire
 from tests.support.wire.share_member import call, reset_offset
@@ -61,7 +61,7 @@ class ShareConsume:
         with Wire(side.broker.host, side.broker.port) as wire:
             topic = wait_for_topic(wire, self.name)
             call(wire, FindCoordinatorRequest(coordinator_keys=[group]))
-            wait_until("the group has its start offset", lambda: reset_offset(wire, group, topic, 0) == 0)
+            wait_until(lambda: reset_offset(wire, group, topic, 0) == 0, "the group has its start offset")
         options = {"topic-id": topic.id.hex(), "at-once": self.at_once, "records": self._records(scale)}
         options["max-bytes"] = self.at_once * (RECORD_BYTES + RECORD_OVERHEAD_BYTES)
         with side.usage() as used:

@@ -33,7 +33,7 @@ from moldau.core.log.remote.config import ENABLE, ENDPOINT, URL, RemoteConfig
 from moldau.core.log.remote.manifest import MANIFEST, Manifest, RemoteSegment, decode, encode, segment_name
 from tests.support.apps.s3_server import S3Server, broker_settings, client_for
 from tests.support.brokers.process import BrokerProcess, children_of, cpu_seconds_of
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import Topic
 from tests.support.wire.topic_admin import make_topic
@@ -104,7 +104,7 @@ class ProduceDuringUploads:
             latencies_ms(wire, MEASURED, scale.warm_up_seconds)
             quiet = p99(latencies_ms(wire, MEASURED, 5 * scale.seconds))
             alter_configs(brokers.any, TOPIC_RESOURCE, ARCHIVE, TIERED, ())
-            wait_until("a segment is uploaded", lambda: (archive.offset(LATEST_TIERED) or 0) > 0, PATIENCE_S)
+            wait_until(lambda: (archive.offset(LATEST_TIERED) or 0) > 0, "a segment is uploaded", timeout_s=PATIENCE_S)
             latencies: list[float] = []
             first = uploaded = archive.offset(LATEST_TIERED) or 0
             deadline_s, cpu_before = time.monotonic() + PATIENCE_S, _children_cpu_seconds(side.broker)
@@ -178,7 +178,7 @@ class ColdRead:
         with side.broker:
             self._records = _fill_archive(side, scale.bulk_bytes, {**TIERED, "local.retention.bytes": "0"})
             archive = TieredTopic(side.broker.bootstrap, ARCHIVE)
-            wait_until("all is remote", lambda: archive.offset(EARLIEST_LOCAL) == self._records, PATIENCE_S)
+            wait_until(lambda: archive.offset(EARLIEST_LOCAL) == self._records, "all is remote", timeout_s=PATIENCE_S)
         self._endpoint = server.url
         if self.delay_ms:
             proxy = delaying_proxy(urlsplit(server.url).port or 0, self.delay_ms / 1000)
@@ -244,11 +244,15 @@ class SegmentMemory:
             with broker:
                 configs = {**TIERED, "retention.ms": "-1", "unclean.leader.election.enable": "true"}
                 make_topic(broker.bootstrap, ARCHIVE, self.partitions, configs)
-                wait_until("each partition has a manifest", lambda: len(paths()) == self.partitions, PATIENCE_S)
+                wait_until(
+                    lambda: len(paths()) == self.partitions, "each partition has a manifest", timeout_s=PATIENCE_S
+                )
             for path in paths():
                 path.write_bytes(encode(_with_segments(decode(path.read_bytes(), Manifest, MANIFEST), count)))
             with broker:  # with unclean elections, an empty log continues after its remote records
-                wait_until("the new leader has each manifest", lambda: all(map(is_rewritten, paths())), PATIENCE_S)
+                wait_until(
+                    lambda: all(map(is_rewritten, paths())), "the new leader has each manifest", timeout_s=PATIENCE_S
+                )
                 time.sleep(scale.idle_seconds)
                 return broker.rss_bytes()
 

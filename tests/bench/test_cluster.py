@@ -10,7 +10,7 @@ import pytest
 from bench.cluster import NODES, ClusterSide, cluster_rows
 from bench.rows import Row, Scale
 from tests.support.brokers.process import CLOCK_TICKS
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -44,7 +44,7 @@ def test_memory_and_cpu_are_those_of_all_nodes(side: ClusterSide) -> None:
     nodes = side.cluster.nodes.values()
     with side.usage() as used:
         before = [node.cpu_seconds() for node in nodes]
-        wait_until("each node used some CPU", lambda: all(map(gt, (node.cpu_seconds() for node in nodes), before)))
+        wait_until(lambda: all(map(gt, (node.cpu_seconds() for node in nodes), before)), "each node used some CPU")
     assert used.cpu_seconds > (NODES - 0.5) / CLOCK_TICKS  # one tick each
 
 

@@ -14,7 +14,7 @@ import pytest
 from moldau.client.config import Connection
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 TOPIC = "subscribed"
@@ -85,5 +85,5 @@ def test_a_consumer_joins_after_the_broker_died_during_its_join(tmp_path: Path) 
         with closing(Connection.build(f"127.0.0.1:{port}", "").consumer({"group.id": "readers"})) as consumer:
             relay.is_armed = True
             consumer.subscribe([TOPIC])
-            wait_until("it has its partition", lambda: consumer.poll(0.1) or consumer.assignment(), 90)
+            wait_until(lambda: consumer.poll(0.1) or consumer.assignment(), "it has its partition")
         assert relay.was_interrupted

@@ -20,10 +20,10 @@ from moldau.console.forms.produce_form import send
 from moldau.security.sasl.scram import ScramMechanism
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
 from tests.support.console.browser import DESKTOP, PHONE, Chromium, Tab
 from tests.support.console.browser_user import Visitor
 from tests.support.security.sasl_listener import add_sasl
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
@@ -67,7 +67,7 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
     found = Served(tmp_path_factory.mktemp("served"))
     with found.broker:
         found.fill()
-        wait_until("the console answers", found.answers)
+        wait_until(found.answers, "the console answers")
         yield found
 
 

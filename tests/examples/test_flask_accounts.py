@@ -14,7 +14,7 @@ import pytest
 
 from tests.support.brokers.ports import free_port
 from tests.support.cli.projects import running
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "flask_accounts"
 
@@ -39,7 +39,7 @@ def test_concurrent_transfers_neither_overdraw_nor_repeat(tmp_path: Path) -> Non
 
     variables = {"PLATFORM_DATA": str(data), "ACCOUNTS_PORT": str(port)}
     with running([sys.executable, "-m", "moldau", "up"], EXAMPLE, data, variables), ThreadPoolExecutor(8) as clients:
-        wait_until("the opening balance", lambda: balance("bank") == 1000, 100)
+        wait_until(lambda: balance("bank") == 1000, "the opening balance", timeout_s=100)
         assert (transfer(0, "-5"), transfer(0, "many")) == (400, 400)
         assert list(clients.map(transfer, [1, 1, 2, 2, 3, 3])) == [200] * 6
         assert (balance("bank"), balance("ann")) == (700, 300)

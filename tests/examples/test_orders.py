@@ -17,7 +17,7 @@ import pytest
 
 from tests.support.brokers.ports import free_port
 from tests.support.cli.projects import running
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "orders"
 ANN = {"customer": "c1", "email": "ann@example.com", "sku": "tea", "quantity": 2}
@@ -54,7 +54,7 @@ def started(data: Path, payment_s: int) -> Iterator[Service]:
     service = Service()
     variables = {"PLATFORM_DATA": str(data), "ORDERS_PORT": str(service.port), "ORDERS_PAYMENT_SECONDS": str(payment_s)}
     with running([sys.executable, "-m", "moldau", "up", "--without=console"], EXAMPLE, data, variables):
-        wait_until("the service responds", service.is_up, 100)
+        wait_until(service.is_up, "the service responds", timeout_s=100)
         yield service
 
 
@@ -82,7 +82,7 @@ def test_orders_are_reserved_confirmed_forgotten_and_expired(tmp_path: Path) -> 
         assert ask("POST", "/orders/1/payment", {"reference": "p1"})[0] == 200
         assert ask("POST", "/orders/1/cancellation") == (409, {"detail": "the order is paid"})
         mail = data / "outbox" / "c1.order-1@1.txt"
-        wait_until("the mail", lambda: mail.exists() and "To: ann@example.com" in mail.read_text(), 100)
+        wait_until(lambda: mail.exists() and "To: ann@example.com" in mail.read_text(), "the mail", timeout_s=100)
         assert not [path for path in (data / "broker").rglob("*.log") if b"ann@example" in path.read_bytes()]
 
     with started(data, payment_s=1) as ask:
@@ -92,9 +92,9 @@ def test_orders_are_reserved_confirmed_forgotten_and_expired(tmp_path: Path) -> 
         (row,) = ask("GET", f"/customers/c1/orders?after={position}")[1]
         assert (row["email"], row["status"]) == ("(forgotten)", "paid")
         assert ask("POST", "/orders/3", {**ANN, "quantity": 1})[0] == 409
-        wait_until("the mail is deleted", lambda: not mail.exists(), 100)
+        wait_until(lambda: not mail.exists(), "the mail is deleted", timeout_s=100)
 
         assert ask("POST", "/orders/2", {**BO, "quantity": 1})[0] == 200
-        wait_until("the stock is released", lambda: ask.available() == 1, 100)
+        wait_until(lambda: ask.available() == 1, "the stock is released", timeout_s=100)
         assert ask("GET", "/orders/2")[1] == {"status": "cancelled"}
         assert ask("POST", "/orders/2/payment", {"reference": "p2"})[0] == 409

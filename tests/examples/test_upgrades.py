@@ -33,8 +33,8 @@ from tests.support.apps.web_server import WebServer
 from tests.support.brokers.earlier_releases import RELEASES, REPOSITORY, source_of
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
 from tests.support.requirements import need
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.prove, pytest.mark.timeout(900)]
 
@@ -58,7 +58,7 @@ def announced(log: Path, process: subprocess.Popen[bytes], pattern: str) -> str:
         assert process.poll() is None, log.read_text()
         return re.search(pattern, log.read_text()) is not None
 
-    wait_until(pattern, is_written, PATIENCE_S)
+    wait_until(is_written, pattern, timeout_s=PATIENCE_S)
     return re.findall(pattern, log.read_text())[0]
 
 
@@ -136,11 +136,11 @@ def clickstream(old: Version, today: Version, directory: Path) -> None:
     broker.source = None
     with broker, ExitStack() as todays:
         with program(old, "old"):
-            wait_until("the first minute", lambda: counts().get(0) == 20, PATIENCE_S)
+            wait_until(lambda: counts().get(0) == 20, "the first minute", timeout_s=PATIENCE_S)
             todays.enter_context(program(today, "today"))
         view(71)
         view(130)
-        wait_until("the second minute", lambda: counts().get(1, 0) >= 40, PATIENCE_S)
+        wait_until(lambda: counts().get(1, 0) >= 40, "the second minute", timeout_s=PATIENCE_S)
         assert (counts()[0], counts()[1]) == (20, 40)
     assert "views of a page" in today.python("run.py", "--once", "--http", f"127.0.0.1:{free_port()}")
 
@@ -164,7 +164,9 @@ def orders_service(old: Version, today: Version, directory: Path) -> None:
             orders = announced(log, service, r"orders at (\S+),")
             assert ask(f"{orders}/{number}", b'{"customer": "Ann", "cents": 500}')["version"] == 1
             assert ask(f"{orders}/0/payments", b'{"cents": 200}', **payment)["version"] == 2
-            wait_until("the view", lambda orders=orders: [row["due"] for row in ask(orders)][:1] == [300], PATIENCE_S)
+            wait_until(
+                lambda orders=orders: [row["due"] for row in ask(orders)][:1] == [300], "the view", timeout_s=PATIENCE_S
+            )
     rows = map(json.loads, today.python("run.py", "--once", "--data-dir", old.data).splitlines())
     assert [(row["id"], row["due"]) for row in rows] == [("0", 300), ("1", 500)]
 
@@ -174,7 +176,7 @@ def orders_platform(old: Version, today: Version, directory: Path) -> None:
     for number, version in enumerate((old, today), 1):
         service = Service()
         with version.up("--without=console", ORDERS_PORT=str(service.port)):
-            wait_until("the service responds", service.is_up, PATIENCE_S)
+            wait_until(service.is_up, "the service responds", timeout_s=PATIENCE_S)
             assert service("POST", "/stock/tea", {"quantity": 3})[0] == 200
             assert service("POST", "/orders/1", ANN, key)[0] == 200  # repeated after the upgrade, without effect
             assert version is old or service("POST", "/orders/2", ANN)[0] == 200
@@ -182,14 +184,14 @@ def orders_platform(old: Version, today: Version, directory: Path) -> None:
             rows = service("GET", f"/customers/c1/orders?after={position}")[1]
             assert [(row["status"], row["email"]) for row in rows] == [("paid", ANN["email"])] * number
             assert service.available() == number
-            wait_until("the mail", (old.data / "outbox" / f"c1.order-{number}@1.txt").exists, PATIENCE_S)
+            wait_until((old.data / "outbox" / f"c1.order-{number}@1.txt").exists, "the mail", timeout_s=PATIENCE_S)
 
 
 def flask_accounts(old: Version, today: Version, directory: Path) -> None:
     for number, version in enumerate((old, today), 1):
         port = free_port()
         with version.up(ACCOUNTS_PORT=str(port)):
-            wait_until("the service listens", lambda port=port: is_open(port), PATIENCE_S)
+            wait_until(lambda port=port: is_open(port), "the service listens", timeout_s=PATIENCE_S)
             for transfer in ("first", f"run-{number}"):
                 ask(f"http://127.0.0.1:{port}/transfers/{transfer}", b"from=bank&to=ann&cents=100", "PUT")
             assert ask(f"http://127.0.0.1:{port}/accounts/ann")["balance"] == 100 + 100 * number
@@ -223,7 +225,7 @@ def syslog_archive(old: Version, today: Version, directory: Path) -> None:
         for version in (old, today):
             port = free_port()
             with version.up("--set=up.drain.timeout.ms=40000", SYSLOG_ADDRESS=f"127.0.0.1:{port}", **variables):
-                wait_until("the listener", lambda port=port: is_open(port), PATIENCE_S)
+                wait_until(lambda port=port: is_open(port), "the listener", timeout_s=PATIENCE_S)
                 logger = [need("logger"), "--tcp", "--server", "127.0.0.1", "--port", str(port), "--prio-prefix"]
                 subprocess.run(logger, input=old.python("sample.py"), text=True, check=True)
         files = [str(path) for path in download(client_for(store.url), "topics/syslog", directory / "files")]

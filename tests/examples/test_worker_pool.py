@@ -8,7 +8,7 @@ import pytest
 
 from tests.interop.commands.test_cli import Shell
 from tests.support.cli.projects import running
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "worker_pool"
 
@@ -26,5 +26,5 @@ def test_every_job_is_done_or_becomes_a_dead_letter(tmp_path):
             if header["key"] == "__dlq.errors.delivery.count"
         }
         assert deliveries == {".": "1", "missing.txt": "3"}
-        wait_until("no job is left", lambda: moldau.json("group", "describe", "hashers")["lag"] == 0)
+        wait_until(lambda: moldau.json("group", "describe", "hashers")["lag"] == 0, "no job is left")
     assert hashlib.sha256((EXAMPLE / "workers.py").read_bytes()).hexdigest() in (tmp_path / "up.out").read_text()

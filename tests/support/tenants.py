@@ -23,9 +23,9 @@ from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
 from tests.support.security.sasl_listener import SaslListener
 from tests.support.security.sasl_logins import SHA256, by_password, by_scram
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 
 ROOT, PASSWORD = "root", "secret"
@@ -87,7 +87,7 @@ class Site:
         users.set_password(self.root, user, PASSWORD, [SHA256])
         for each in self.listeners:
             there = self.root.with_settings({"bootstrap.servers": each.bootstrap})
-            wait_until(f"{user} exists", lambda at=there: user in [one.name for one in users.users(at)])  # type: ignore[misc]
+            wait_until(lambda at=there: user in [one.name for one in users.users(at)], f"{user} exists")  # type: ignore[misc]
 
 
 def _mechanism(user: str) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from moldau.security.tenants.settings import TENANT_RESOURCE, USAGE
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 from tests.tenants.parties import GROUP, TOPIC, Party
 from tests.tenants.samples import ANY_ACL, BROKER
 
@@ -21,7 +21,7 @@ def settled_snapshot(root: Party, without: str) -> Snapshot:
         taken.append(_snapshot(root, without))
         return taken[-1] == taken[-2] and not any("'Prepare" in state for state in taken[-1].values())
 
-    wait_until("the cluster is at rest", is_settled)
+    wait_until(is_settled, "the cluster is at rest")
     return taken[-1]
 
 

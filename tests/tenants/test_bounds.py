@@ -33,8 +33,8 @@ from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
 from tests.support.apps.accounts import ACCOUNTS, EVENTS, Account, Deposit, Deposited, Opened
 from tests.support.apps.connect_cluster import committed_values
-from tests.support.clients.group_members import wait_until
 from tests.support.tenants import PASSWORD, Site, tenant_broker
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import delete_records
 from tests.tenants.test_layers import SETTINGS, file_source, worker_of
 
@@ -158,7 +158,7 @@ def test_a_stream_program_with_a_backlog_names_the_limit_on_its_output(
     produce(red, "words", noise(20_000))
     limit(site, {setting: value})
     with running(red.with_settings({"transaction.timeout.ms": "3000"}), copying) as worker:
-        wait_until("it is named", lambda: f"limited by {setting}={value}" in str(worker.retried_error))
+        wait_until(lambda: f"limited by {setting}={value}" in str(worker.retried_error), "it is named")
 
 
 def test_the_key_for_queries_does_not_expire_under_a_bound(site: Site, red: Connection) -> None:
@@ -178,7 +178,7 @@ def test_a_stream_program_names_its_limit(site: Site, red: Connection, setting: 
     write(red, "words", b"nut")
     limit(site, {setting: "0"})
     with running(red) as worker:
-        wait_until("it is named", lambda: f"limited by {setting}=0" in str(worker.retried_error))
+        wait_until(lambda: f"limited by {setting}=0" in str(worker.retried_error), "it is named")
 
 
 @pytest.mark.parametrize(
@@ -193,14 +193,14 @@ def test_connectors_run_within_bounds_and_name_their_limit(
     with worker_of(site, "red", tmp_path, {"offset.storage.partitions": "1", **worker_settings}) as worker:
         worker.await_ready()
         assert worker.put(file_source(lines, "lines")) == 201
-        wait_until("it is copied", lambda: Admin(red).has_topic("lines") and bool(committed_values(red, "lines")))
+        wait_until(lambda: Admin(red).has_topic("lines") and bool(committed_values(red, "lines")), "it is copied")
         limit(site, {setting: "0"})
         lines.write_text("one\ntwo\n")
         sink = {"connector.class": "FileStreamSink", "topics": "lines", "file": str(tmp_path / "out")}
         response = worker("PUT", "/connectors/out/config", sink)
         if not worker_settings:  # a cluster can store neither the new connector nor a status
             name = "out" if setting == "max.groups" else "logs"
-            wait_until("it fails", lambda: "FAILED" in worker.states(name))
+            wait_until(lambda: "FAILED" in worker.states(name), "it fails")
             response = worker("GET", f"/connectors/{name}/status")
         assert f"limited by {setting}=0" in str(response)
 
@@ -248,7 +248,7 @@ def test_a_tenants_registry_runs_within_bounds_and_names_its_limit(site: Site, r
     limit(site, BOUNDS)
     with closing(RegistryServer(red, RegistrySettings(port=0))) as registry:
         registry.start()
-        wait_until("it leads", lambda: registry.leadership.leads)
+        wait_until(lambda: registry.leadership.leads, "it leads")
         with RegistryClient(registry.url, user="red/admin", password=PASSWORD, timeout_s=60) as client:
             client.register("first", '"int"')
             limit(site, {"max.storage.bytes": "0"})
@@ -279,4 +279,4 @@ def test_a_user_who_may_not_see_the_usage_gets_the_possible_limits(site: Site) -
 def test_a_worker_of_a_cluster_says_why_it_cannot_join_its_group(site: Site, tmp_path: Path) -> None:
     limit(site, {"max.groups": "0"})
     with worker_of(site, "red", tmp_path, CLUSTER) as worker:
-        wait_until("it is named", lambda: "limited by max.groups=0" in worker.log.read_text())
+        wait_until(lambda: "limited by max.groups=0" in worker.log.read_text(), "it is named")

@@ -6,9 +6,9 @@ import pytest
 
 from moldau.core.coordinators.share.in_flight import REJECT
 from moldau.security.acl import CLUSTER_NAME, AclOperation, AclResourceType
-from tests.support.clients.group_members import wait_until
 from tests.support.security.user_queue import DEAD_LETTER_TOPIC
 from tests.support.tenants import ROOT, tenant_cluster
+from tests.support.waiting import wait_until
 from tests.support.wire.share_member import ShareMember
 from tests.support.wire.simple_requests import Topic
 from tests.tenants.messages import texts
@@ -31,8 +31,8 @@ def add_dead_letter_topic(red):
     red.do("IncrementalAlterConfigs", 1, **group, configs__name=DEAD_LETTER_TOPIC, configs__value=DEAD)
     request = red.request("DescribeConfigs", 4, **group, configuration_keys=DEAD_LETTER_TOPIC)
     wait_until(
-        "every node has the setting",
         lambda: all(DEAD.encode() in texts(red.ask("DescribeConfigs", request, 4, node)) for node in red.nodes),
+        "every node has the setting",
     )
 
 
@@ -54,6 +54,6 @@ def test_the_documented_rights_of_nodes_suffice_for_share_state_and_dead_letters
             red.do("AlterShareGroupOffsets", 0, partition_index=index, start_offset=0)
             with site.wire(red.user, leader - 1) as wire:
                 member = ShareMember(wire, SAME, topic, index)
-                wait_until("it has the record", member.fetch)
+                wait_until(member.fetch, "it has the record")
                 assert member.acknowledge(0, 0, REJECT) == 0
         assert red.do("ListOffsets", 7, DEAD, replica_id=-1, timestamp=-1).topics[0].partitions[0].offset == 3

@@ -11,7 +11,7 @@ import pytest
 
 from moldau.testing.faults import Faults
 from moldau.testing.threaded import ThreadedBroker
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -63,7 +63,7 @@ def by_kafka_python(bootstrap: str, topic: str) -> bytes | None:
     )
     try:
         # It forgets a topic that it first hears of while it joins.
-        wait_until("it knows the topic", lambda: bool(consumer.partitions_for_topic(topic)))
+        wait_until(lambda: bool(consumer.partitions_for_topic(topic)), "it knows the topic")
         consumer.subscribe([topic])
         value: bytes = next(consumer).value
         consumer.commit()

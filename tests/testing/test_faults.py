@@ -19,8 +19,8 @@ from moldau.embedded import Broker
 from moldau.testing.faults import Faults, _DelayedResponse
 from moldau.testing.moved_clock import MovedClock
 from moldau.testing.threaded import ThreadedBroker
-from tests.support.clients.group_members import wait_until
 from tests.support.log.log_batches import make_batch
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Closed, Wire, frame
 from tests.support.wire.simple_requests import Place, Topic, fetch_one, fetch_request, produce, produce_request
 
@@ -258,7 +258,7 @@ def test_advancing_time_expires_a_waiting_request(
     assert partition is not None
     with faults.freeze(topic):
         waits = wire.send(produce_request(Topic(topic), BATCH, timeout_ms=30_000), 9)
-        wait_until("the request waits", lambda: partition.waiting)
+        wait_until(lambda: partition.waiting, "the request waits")
         begun = time.monotonic()
         faults.advance(31.0)
         (answer,) = wire.receive(waits, ProduceResponse, 9).responses[0].partition_responses

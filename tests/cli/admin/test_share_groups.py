@@ -22,8 +22,8 @@ from moldau.console.forms.offset_reset import plan_reset
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from moldau.testing.threaded import ThreadedBroker
 from tests.support.cli.commands import Commands
-from tests.support.clients.group_members import wait_until
 from tests.support.coordinators.share_queue import Queue, share_broker
+from tests.support.waiting import wait_until
 from tests.support.wire.simple_requests import new_topic
 
 ACCEPT, REJECT = 1, 3
@@ -228,7 +228,7 @@ def test_aborted_records_are_lag_if_the_group_gets_them(moldau, queue, isolation
         producer.produce(queue.topic.name, b"job")
     producer.flush(30)
     producer.abort_transaction(30)
-    wait_until("it is aborted", lambda: moldau.json(f"group describe {queue.group}")["offsets"][0]["end"] == 4)
+    wait_until(lambda: moldau.json(f"group describe {queue.group}")["offsets"][0]["end"] == 4, "it is aborted")
     described = moldau.json(f"group describe {queue.group}")
     assert (described["lag"], described["lag_is_exact"]) == (lag, True)
     assert [node.lag for node in pipeline(moldau).nodes if node.group == queue.group] == [lag]
@@ -300,7 +300,7 @@ def test_a_pipe_that_is_not_read_takes_one_batch(moldau, queue):
     command = [sys.executable, "-m", "moldau", "consume", queue.topic.name, "--share-group", queue.group]
     with subprocess.Popen([*command, "-b", moldau.bootstrap], stdout=subprocess.PIPE) as process:
         try:
-            wait_until("a job is accepted", lambda: (queue.progress() or (0,))[0] > 0)
+            wait_until(lambda: (queue.progress() or (0,))[0] > 0, "a job is accepted")
             time.sleep(0.5)  # the reader is busy
             process.stdout.close()
             process.wait(30)

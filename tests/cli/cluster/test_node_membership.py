@@ -24,8 +24,8 @@ from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
 from tests.support.cli.fake_cluster import FakeCluster
-from tests.support.clients.group_members import wait_until
 from tests.support.security.certificates import Site
+from tests.support.waiting import wait_until
 
 ADDRESSES = {1: ("here", 9092), 2: ("there", 9092), 3: ("gone", 9092)}
 KNOWN = ClusterNodes("its-id", {"kraft.version": 1}, ADDRESSES, frozenset({3}), {1: ("here", 9093)}, "CONTROLLER")
@@ -300,4 +300,4 @@ def test_a_node_joins_a_secured_cluster_with_the_printed_settings(
         assert saved.read_text().splitlines()[-2:] == [f"#{name}=" for name in secrets]
         with InProcessBroker(tmp_path / "two", {**printed, **secrets, "listeners": "INSIDE://127.0.0.1:0"}):
             connection = Connection.build(f"127.0.0.1:{port}", "", overrides=login)
-            wait_until("it has joined", lambda: len(admin_quorum.nodes(connection).brokers) == 2)
+            wait_until(lambda: len(admin_quorum.nodes(connection).brokers) == 2, "it has joined")

@@ -31,8 +31,8 @@ from moldau.core.base.files import OsFiles
 from moldau.testing.full_disk import FullDisk
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port, refusing_port
-from tests.support.clients.group_members import wait_until
 from tests.support.security.certificates import Site
+from tests.support.waiting import wait_until
 
 
 def connection(port: int) -> Connection:
@@ -209,7 +209,7 @@ def test_a_broker_that_is_fenced_for_its_full_disk_is_reported(tmp_path: Path) -
         joining = {"node.id": "2", "process.roles": "broker", "controller.quorum.bootstrap.servers": controller}
         joining |= {"moldau.cluster.id": nodes(patient).cluster_id, "listeners": f"PLAINTEXT://127.0.0.1:{free_port()}"}
         with InProcessBroker(tmp_path / "two", {**common, **joining}, files=disk):
-            wait_until("it has joined", lambda: len(nodes(patient).brokers) == 2 and not nodes(patient).away)
+            wait_until(lambda: len(nodes(patient).brokers) == 2 and not nodes(patient).away, "it has joined")
             Admin(patient).create_topic("t", 2, 2, {})
             disk.full = True
             producer = patient.producer({"acks": 1})
@@ -219,13 +219,13 @@ def test_a_broker_that_is_fenced_for_its_full_disk_is_reported(tmp_path: Path) -
                     producer.produce("t", b"x", partition=partition)
                 return bool(nodes(patient).away)
 
-            wait_until("it is fenced", is_fenced)
-            wait_until("its disk is named", lambda: "of broker 2" in log_dirs(patient).found)
+            wait_until(is_fenced, "it is fenced")
+            wait_until(lambda: "of broker 2" in log_dirs(patient).found, "its disk is named")
             assert log_dirs(patient).status is CheckStatus.FAIL
             producer.purge()
             producer.flush(0)
             disk.full = False
-        wait_until("it is missed", lambda: "broker 2 is fenced, and does not respond" in log_dirs(patient).found)
+        wait_until(lambda: "broker 2 is fenced, and does not respond" in log_dirs(patient).found, "it is missed")
 
 
 @pytest.mark.parametrize(

@@ -26,8 +26,8 @@ from moldau.client.errors import Unreachable
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ConfigError
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
 from tests.support.tenants import ROOT, Site, tenant_broker
+from tests.support.waiting import wait_until
 
 
 class Shell:
@@ -76,7 +76,7 @@ def test_three_commands_onboard_a_team_and_share_its_topic(moldau: Shell, site: 
     red = moldau.json("tenant describe red")
     assert (red["limits"]["partitions"], red["limits"]["storage_bytes"]) == (200, 50 << 30)
     assert red["shared_with"] == [{"topic": "orders", "with": "blue", "as": "red-orders"}]
-    wait_until("the partition is counted", lambda: "1 of 200" in moldau("tenant list"))
+    wait_until(lambda: "1 of 200" in moldau("tenant list"), "the partition is counted")
     assert " of 50GiB" in moldau.out
     assert "User:admin" in moldau("tenant describe red --command-config red.properties")
     moldau("tenant alter red --partitions 999 --command-config red.properties", Exit.DENIED)
@@ -127,10 +127,10 @@ def test_errors_point_to_the_limit_and_not_to_acls_or_passwords(
     assert "logs in as blue/alice" in moldau(f"user create alice --generate {blue}")
     moldau(f"topic create orders --partitions 2 {blue}")
     produce(Exit.OK)
-    wait_until("the partitions are counted", lambda: moldau.json("tenant describe blue")["usage"]["partitions"] == 2)
+    wait_until(lambda: moldau.json("tenant describe blue")["usage"]["partitions"] == 2, "the partitions are counted")
     assert "over its limit on partitions: 2 of 1" in moldau("tenant alter blue --partitions 1 --groups 0")
     assert "limited by max.groups=0" in moldau(f"consume orders --group billing --exit {blue}", Exit.ERROR)
-    wait_until("the record is counted", lambda: moldau.json("tenant describe blue")["usage"]["storage_bytes"] > 1)
+    wait_until(lambda: moldau.json("tenant describe blue")["usage"]["storage_bytes"] > 1, "the record is counted")
     moldau("tenant alter blue --storage 1")
     assert "limited by max.storage.bytes=1" in produce(Exit.ERROR)
     moldau("tenant alter blue --storage unlimited --producer-ids 1")

@@ -12,7 +12,7 @@ from moldau.client.config import Connection
 from moldau.eventstore import Store
 from tests.support.apps.accounts import EVENTS
 from tests.support.brokers.cluster import Cluster as Nodes
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -27,7 +27,7 @@ def test_our_topics_get_a_replication_factor_that_fits_the_cluster(
 
     with Nodes(tmp_path, {"default.replication.factor": str(default)}, nodes=brokers) as nodes:
         cluster = Admin(Connection.build(nodes.bootstrap, ""))
-        wait_until("all brokers are known", lambda: len(cluster.description().brokers) == brokers)
+        wait_until(lambda: len(cluster.description().brokers) == brokers, "all brokers are known")
         cluster.create_replicated_topic("offsets", 1, -1, {})
         cluster.create_replicated_topic("chosen", 1, 1, {})
         asyncio.run(create_event_topic(nodes.bootstrap))

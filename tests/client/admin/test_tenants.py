@@ -20,8 +20,8 @@ from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import KafkaError
 from moldau.security import acl_text
 from tests.support.brokers.in_process import InProcessBroker
-from tests.support.clients.group_members import wait_until
 from tests.support.tenants import Site, tenant_broker, tenant_cluster
+from tests.support.waiting import wait_until
 
 SMALL = {"offsets.topic.num.partitions": "3", "transaction.state.log.num.partitions": "3"}
 
@@ -88,7 +88,7 @@ def fill(site: Site, name: str) -> tuple[Producer, list[Consumer]]:
     ]
     for each in consumers:
         each.subscribe(["orders"])
-    wait_until("both groups have a member", lambda: all([each.poll(0.01) or each.assignment() for each in consumers]))  # noqa: C419
+    wait_until(lambda: all([each.poll(0.01) or each.assignment() for each in consumers]), "both groups have a member")  # noqa: C419
     producer = own.producer({"transactional.id": "job", "transaction.timeout.ms": 600_000})
     producer.init_transactions(60)
     producer.begin_transaction()

@@ -13,7 +13,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.group_consumer import GroupConsumer
 from tests.support.brokers.in_process import InProcessBroker
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -61,7 +61,7 @@ def test_an_assignment_that_was_not_polled_is_settled_before_the_close(
     consumer = WatchedConsumer({"bootstrap.servers": connection.bootstrap, **QUICK, **settings})
     calls: list[str] = []
     consumer.subscribe(["t"], lambda *_: calls.append("assign"), lambda *_: calls.append("revoke"))
-    wait_until("the member has its assignment", lambda: states(connection) == ["stable"])
+    wait_until(lambda: states(connection) == ["stable"], "the member has its assignment")
     consumer.close()
     assert not calls
     assert not Admin(connection).committed("g")
@@ -77,7 +77,7 @@ def test_closing_commits_only_the_records_that_were_returned(connection: Connect
     assert isinstance(consumer, GroupConsumer)
     revoked: list[TopicPartition] = []
     consumer.subscribe(["t"], on_revoke=lambda _, partitions: revoked.extend(partitions))
-    wait_until("it has read one record", lambda: consumer.poll(0.1) is not None)
+    wait_until(lambda: consumer.poll(0.1) is not None, "it has read one record")
     consumer.close()
     consumer.close()
     assert Admin(connection).committed("g") == {("t", 0): 1}
@@ -87,7 +87,7 @@ def test_closing_commits_only_the_records_that_were_returned(connection: Connect
 def test_a_cooperative_member_leaves_before_the_close(connection: Connection) -> None:
     consumer = WatchedConsumer({"bootstrap.servers": connection.bootstrap, **QUICK, **COOPERATIVE})
     consumer.subscribe(["t"])
-    wait_until("it has read one record", lambda: consumer.poll(0.1) is not None)
+    wait_until(lambda: consumer.poll(0.1) is not None, "it has read one record")
     consumer.close()
     assert not consumer.member_at_close
     assert states(connection) == ["empty"]

@@ -16,8 +16,8 @@ from tests.support import foreign
 from tests.support.apps.shop_processes import produce
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
-from tests.support.clients.group_members import wait_until
 from tests.support.peer import ApacheKafka
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = [pytest.mark.external, pytest.mark.prove, pytest.mark.timeout(600)]
@@ -74,7 +74,7 @@ def test_kafka_streams_and_kafka_connect_appear_in_the_pipeline(tmp_path: Path) 
             running("kafka-connect", *(str(tmp_path / f"{name}.properties") for name in files)),
             closing(PipelineMonitor(connection, connect)) as monitor,
         ):
-            wait_until("the pipeline drains", has_drained, 400)
+            wait_until(has_drained, "the pipeline drains", timeout_s=400)
     graph = graphs[-1]
     assert [node.id for node in graph.nodes] == [
         "topic:sums-in",

@@ -11,8 +11,8 @@ from moldau.client.pipeline.model import RecordPosition
 from moldau.client.pipeline.parts import PartAddress, PartPoller, PartStatus
 from moldau.client.pipeline.reports import ProgramReport
 from tests.support.apps.shop_processes import ShopProcess
-from tests.support.clients.group_members import wait_until
 from tests.support.security.limited_user import team_in
+from tests.support.waiting import wait_until
 
 
 @pytest.mark.slow
@@ -35,7 +35,7 @@ def test_a_program_s_status_follows_the_acls(tmp_path: Path) -> None:
 
         team.allow("describe on group strict", "describe on topic numbers")
         with strict.running(SHOP_IS_FIXED="1"):
-            wait_until("the dropped record", lambda: bool(message(team.admin.settings)))
+            wait_until(lambda: bool(message(team.admin.settings)), "the dropped record")
             assert "JSON is malformed" in message(team.admin.settings)
             assert "needs READ on its topic" in message(team.bob.settings)
             anonymous = status({})

@@ -26,7 +26,7 @@ from tests.support.apps.connect_rig import QUICK, ConnectRig
 from tests.support.apps.shop_processes import BROKER, ShopProcess, fill_shop, produce
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 JSON = {"value.converter": "org.apache.kafka.connect.json.JsonConverter", "value.converter.schemas.enable": "false"}
@@ -57,7 +57,7 @@ def node_when(
         return bool(seen and holds(seen[-1]))
 
     try:
-        wait_until(name, is_there)
+        wait_until(is_there, name)
     except AssertionError as error:
         raise AssertionError(seen[-1:]) from error
     return seen[-1]

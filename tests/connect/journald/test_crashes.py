@@ -13,7 +13,7 @@ from tests.connect.files.records.test_containers import Node, cri
 from tests.connect.journald.test_source import REMOTE, Journal
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.prove, pytest.mark.skipif(not REMOTE, reason="needs systemd-journal-remote")]
 ROUNDS, EACH = 3, 3000
@@ -44,7 +44,9 @@ def test_each_record_arrives_once_through_kill_9(rig: ConnectRig, tmp_path: Path
             node.write(cri(str(number)))
         with subprocess.Popen(command) as worker:
             try:
-                wait_until("it is at work", lambda: min(len(numbers("pod")), len(numbers("unit"))) > first, 120)  # noqa: B023
+                wait_until(
+                    lambda: min(len(numbers("pod")), len(numbers("unit"))) > first, "it is at work", timeout_s=120
+                )  # noqa: B023
             finally:
                 worker.kill()
     subprocess.run([*command, "--once"], check=True, timeout=120)

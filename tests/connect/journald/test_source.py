@@ -20,7 +20,7 @@ from moldau.connect.journald import source as journald
 from moldau.connect.journald.journalctl import JournalError
 from moldau.connect.journald.source import JournaldSource
 from moldau.connect.testing import MemoryTopics, SourceContract
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 REMOTE = shutil.which("systemd-journal-remote", path="/lib/systemd:/usr/lib/systemd")
 pytestmark = [
@@ -128,14 +128,14 @@ class TestJournaldSource(SourceContract):
 
         source.start(Positions())
         try:
-            wait_until("both boots are read", lambda: has_read(2), 60)
+            wait_until(lambda: has_read(2), "both boots are read")
             self.journal.say(2)
-            wait_until("the file's new entry is read", lambda: has_read(3), 60)
+            wait_until(lambda: has_read(3), "the file's new entry is read")
             self.journal.say(3, name="next")
-            wait_until("the new file is read", lambda: has_read(4), 60)
+            wait_until(lambda: has_read(4), "the new file is read")
             self.journal.count = 0
             self.journal.say(4, name="late")
-            wait_until("an entry that is older than all others is read", lambda: has_read(5), 60)
+            wait_until(lambda: has_read(5), "an entry that is older than all others is read")
             source.interrupt()
             self.journal.say(5, name="late")
             with pytest.raises(JournalError, match="interrupted"):
@@ -445,7 +445,7 @@ sys.stdin.read()
         except OSError:
             return True
 
-    wait_until("journalctl has ended", has_ended, 60)
+    wait_until(has_ended, "journalctl has ended")
 
 
 @pytest.mark.parametrize("count", [0, 1, 3, 4])

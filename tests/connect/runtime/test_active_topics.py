@@ -13,7 +13,7 @@ from moldau.connect.runtime.worker import ConnectWorker
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from tests.support.apps.connect_rig import QUICK
 from tests.support.brokers.in_process import InProcessBroker
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 
 def test_topics_outlast_a_restart_until_they_are_reset_or_their_connector_is_deleted(tmp_path: Path) -> None:
@@ -30,7 +30,7 @@ def test_topics_outlast_a_restart_until_they_are_reset_or_their_connector_is_del
             return worker
 
         with closing(started(TaskState.RUNNING)) as first:
-            wait_until("the records", lambda: all(first.get(name).topics for name in names))
+            wait_until(lambda: all(first.get(name).topics for name in names), "the records")
         with closing(started(TaskState.STOPPED)) as second:
             assert [second.get(name).topics for name in names] == [{"boats"}] * 3
             second.forget_topics("reset")

@@ -21,11 +21,11 @@ from moldau.eventstore import Store
 from moldau.streams.runtime.status import _table
 from tests.support.apps.accounts import EVENTS, Deposited
 from tests.support.apps.shop_processes import HOSTILE, START_MS, ShopProcess, fill_shop
-from tests.support.clients.group_members import wait_until
 from tests.support.console.asgi_client import Answer, Web
 from tests.support.console.browser import Chromium, Console
 from tests.support.console.sql_queries import run_query
 from tests.support.security.limited_user import Team, team_in
+from tests.support.waiting import wait_until
 
 BY_CITY = f"/programs/table?program=sales&table=by-city&window={START_MS}"
 BY_CUSTOMER = "/programs/table?program=sales&table=by-customer"
@@ -63,8 +63,8 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
         with sales.running(), deposits.running() as failing, Web({"here": team.admin}, found.options()) as web:
             assert failing.wait(100) == 1
             log_in(web, "alice", "secret")
-            wait_until("the rows", lambda: HOSTILE in web.get(BY_CITY).text and "ann@" in web.get(BY_CUSTOMER).text)
-            wait_until("the join", lambda: "unmatched" in web.get("/programs/show?program=sales").text)
+            wait_until(lambda: HOSTILE in web.get(BY_CITY).text and "ann@" in web.get(BY_CUSTOMER).text, "the rows")
+            wait_until(lambda: "unmatched" in web.get("/programs/show?program=sales").text, "the join")
             yield found
 
 

@@ -12,12 +12,12 @@ from moldau.core.coordinators.share.in_flight import ACCEPT, REJECT
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from moldau.security import acl_text
 from tests.support import requirements
-from tests.support.clients.group_members import wait_until
 from tests.support.console.asgi_client import Web
 from tests.support.console.browser import Console
 from tests.support.coordinators.share_queue import SETTINGS, Queue, share_broker
 from tests.support.peer import ApacheKafka
 from tests.support.tenants import PASSWORD, tenant_broker
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.wire.share_member import call
 from tests.support.wire.simple_requests import new_topic
@@ -48,7 +48,7 @@ def work(queue):
     """Of 10 records, one is accepted and one rejected. Returns the member, which holds three."""
     queue.produce(5, 5)
     member = queue.member()
-    wait_until("the member has records", lambda: member.fetch(5))
+    wait_until(lambda: member.fetch(5), "the member has records")
     assert member.acknowledge(1, 2, ACCEPT, REJECT) == 0
     return member
 

@@ -13,7 +13,7 @@ from moldau.console.records.masking import MaskingRules
 from moldau.console.sql.child_processes import ChildProcesses
 from moldau.console.sql.messages import QueryFailure, QueryJob, QueryProgress, SqlLimits
 from moldau.console.sql.query_process import QueryProcess, QuerySlots
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 REPORTS_ITS_PID = """print('{"type": "progress", "records": %d}' % os.getpid(), flush=True)"""
 
@@ -49,9 +49,9 @@ def test_logging_out_ends_the_process() -> None:
     with children_that_run(REPORTS_ITS_PID) as children:
         process = QueryProcess(job_with(SqlLimits()), children, lambda: bool(pids))
         process.start(QuerySlots(1), "")
-        wait_until("it runs", lambda: process.latest != QueryProgress())
+        wait_until(lambda: process.latest != QueryProgress(), "it runs")
         pids.append(process.latest.records)
-        wait_until("it has ended", lambda: process.latest == QueryFailure("The query was cancelled."))
+        wait_until(lambda: process.latest == QueryFailure("The query was cancelled."), "it has ended")
         with pytest.raises(ProcessLookupError):
             os.getpgid(pids[0])
 

@@ -29,7 +29,7 @@ from moldau.eventstore import SyncStore
 from tests.support.apps.accounts import EVENTS, Opened
 from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.process import BrokerProcess
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 
 EPOCH = 7
@@ -131,7 +131,7 @@ def test_a_frozen_leader_that_wakes_up_alone_answers_no_query(tmp_path: Path) ->
     with Cluster(tmp_path) as cluster:
         create_stream(cluster, 3)
         leader = cluster.leader("accounts")
-        wait_until("a lease", lambda: not query_error(leader))
+        wait_until(lambda: not query_error(leader), "a lease")
         os.kill(leader.pid, signal.SIGSTOP)
         time.sleep(LEASE_MS / 1000 + 0.2)
         for node in set(cluster.nodes.values()) - {leader}:
@@ -151,7 +151,7 @@ def test_an_idle_leader_answers_without_a_controller_while_its_follower_fetches(
         for id in cluster.nodes.keys() - replicas:
             cluster.nodes[id].kill()
         time.sleep(2 * LEASE_MS / 1000)
-        wait_until("a lease", lambda: not query_error(leader))
+        wait_until(lambda: not query_error(leader), "a lease")
         for node in {cluster.nodes[id] for id in replicas} - {leader}:
             node.kill()
-        wait_until("the end of the lease", lambda: query_error(leader) == ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        wait_until(lambda: query_error(leader) == ErrorCode.NOT_LEADER_OR_FOLLOWER, "the end of the lease")

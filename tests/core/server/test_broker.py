@@ -34,9 +34,9 @@ from moldau.core.server.node.environment import wait_for_pending
 from moldau.security.acl import CLUSTER_NAME, AclBinding, AclOperation, AclPermissionType, AclResourceType, PatternType
 from tests.support.brokers.in_process import HeldFiles, InProcessBroker
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
 from tests.support.log.log_batches import make_batch
 from tests.support.threads import OwnThreads
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Closed, Wire
 from tests.support.wire.simple_requests import fetch_one, fetch_request, new_topic, produce, produce_request
 
@@ -70,9 +70,9 @@ def test_a_controller_without_a_broker_takes_dynamic_settings(tmp_path: Path) ->
     )
     with InProcessBroker(tmp_path, controller_only()) as running:
         node = running.broker
-        wait_until("it leads", lambda: node.controller.writer.active)
+        wait_until(lambda: node.controller.writer.active, "it leads")
         running.on_loop(lambda: node.controller.alter_configs([alteration], node.live.view.options))
-        wait_until("the setting holds", lambda: node.live.current.given.get("compression.gzip.level") == "3")
+        wait_until(lambda: node.live.current.given.get("compression.gzip.level") == "3", "the setting holds")
 
 
 def test_a_controller_without_a_broker_goes_by_new_rights(tmp_path: Path) -> None:
@@ -94,11 +94,11 @@ def test_a_controller_without_a_broker_goes_by_new_rights(tmp_path: Path) -> Non
     with InProcessBroker(tmp_path, settings) as running:
         services = running.broker.member.services
         assert services is not None
-        wait_until("it leads", lambda: running.broker.controller.writer.active)
+        wait_until(lambda: running.broker.controller.writer.active, "it leads")
         assert services.authorizer is not None
         assert not services.authorizer.allows(*alice)
         running.on_loop(lambda: running.broker.controller.create_acls([right]))
-        wait_until("the right holds", lambda: services.authorizer is not None and services.authorizer.allows(*alice))
+        wait_until(lambda: services.authorizer is not None and services.authorizer.allows(*alice), "the right holds")
 
 
 def test_a_controller_goes_by_stored_rights_until_it_finds_the_others(tmp_path: Path) -> None:
@@ -124,9 +124,9 @@ def test_a_controller_goes_by_stored_rights_until_it_finds_the_others(tmp_path: 
             assert services.authorizer is not None
             assert services.authorizer.allows(*mallory) == (start == 0)
             if start == 0:
-                wait_until("it leads", lambda: running.broker.controller.writer.active)
+                wait_until(lambda: running.broker.controller.writer.active, "it leads")
                 made = running.on_loop(lambda: running.broker.controller.create_acls([right]))
-                wait_until("the right is committed", lambda made=made: made.done)
+                wait_until(lambda made=made: made.done, "the right is committed")
         settings["controller.quorum.voters"] += f",2@127.0.0.1:{free_port()}"  # who never comes
 
 
@@ -228,14 +228,14 @@ def test_the_loop_syncs_for_a_lone_producer_of_a_lone_node(tmp_path: Path, monke
             produce(wire, place, BATCH)
             return files.by is broker.on_loop(threading.current_thread)
 
-        wait_until("a tick has found the node alone, and the loop syncs", synced_by_loop)
+        wait_until(synced_by_loop, "a tick has found the node alone, and the loop syncs")
         other.call(MetadataRequest(), MetadataResponse, 9)
         assert not synced_by_loop()
         assert any(synced_by_loop() for _ in range(MANY))
         image = broker.broker.controller.image
         cluster = replace(image, brokers={**image.brokers, 2: replace(image.brokers[1], id=2)})
         monkeypatch.setattr(QuorumController, "image", cluster)
-        wait_until("the thread syncs again", lambda: not synced_by_loop())
+        wait_until(lambda: not synced_by_loop(), "the thread syncs again")
 
 
 def test_housekeeping_runs_every_five_seconds(tmp_path: Path) -> None:

@@ -10,8 +10,8 @@ import pytest
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
 from moldau.security.audit.verification import verify
 from tests.support.brokers.moldau_broker import MoldauBroker
-from tests.support.clients.group_members import wait_until
 from tests.support.scale import amount
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 
 pytestmark = pytest.mark.slow
@@ -39,7 +39,7 @@ def test_a_kill_loses_only_the_last_events_of_a_run(tmp_path: Path) -> None:
             with Wire(broker.host, broker.port) as wire:
                 for number in range(CHANGES):
                     if number == CHANGES // 2:
-                        wait_until("the log tells of the first", lambda run=run: bool(changes(lines_in(audit), run)))
+                        wait_until(lambda run=run: bool(changes(lines_in(audit), run)), "the log tells of the first")
                     made = CreateTopicsRequest([CreatableTopic(f"run-{run}-{number}", 1, 1)])
                     assert wire.call(made, CreateTopicsResponse, 7).topics[0].error_code == 0
             broker.kill()

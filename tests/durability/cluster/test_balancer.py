@@ -22,7 +22,7 @@ from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.placement.config import ENABLE, THROTTLE
 from tests.support.brokers.cluster import Cluster, segments
 from tests.support.brokers.moldau_broker import MoldauBroker
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 from tests.support.wire import batches
 from tests.support.wire.connection import Closed, Wire
 from tests.support.wire.simple_requests import Place, Topic, produce
@@ -151,9 +151,9 @@ def copy_rate(node: MoldauBroker) -> float:
         paths = (path for topic in (TRIPLE, SINGLE) for index in PARTITIONS for path in segments(node, topic, index))
         return sum(len(path.read_bytes().rstrip(b"\0")) for path in paths)  # without preallocated space
 
-    wait_until("the throttle's first credit is spent", lambda: stored() > RATE)
+    wait_until(lambda: stored() > RATE, "the throttle's first credit is spent")
     began, before = time.monotonic(), stored()
-    wait_until("the new node copies", lambda: stored() > before + 3 * RATE)
+    wait_until(lambda: stored() > before + 3 * RATE, "the new node copies")
     return (stored() - before) / (time.monotonic() - began)
 
 
@@ -165,7 +165,7 @@ def test_a_new_node_gets_its_share_and_a_killed_controller_is_replaced_under_loa
             make_topic(cluster.bootstrap, TRIPLE, 4, replicas=[[1, 2, 3], [2, 3, 1], [3, 1, 2], [1, 3, 2]])
             loads = {topic: pool.submit(load, cluster.bootstrap, topic, ahead[topic], stop) for topic in ahead}
             assert all(event.wait(60) for event in ahead.values())
-            wait_until("the first records no longer count as traffic", lambda: is_traffic_low(cluster))
+            wait_until(lambda: is_traffic_low(cluster), "the first records no longer count as traffic")
             probing = pool.submit(probe, cluster, stop_probe)
 
             new = add_broker(cluster, tmp_path / f"node-{NEW}")
@@ -174,11 +174,11 @@ def test_a_new_node_gets_its_share_and_a_killed_controller_is_replaced_under_loa
             set_throttle(cluster, 1)  # so that the moves outlast the controller
             controller, moving = cluster.active_controller(), running_moves(cluster)
             cluster.nodes[controller].kill()
-            wait_until("the next controller continues a move", lambda: bool(moving & running_moves(cluster)))
+            wait_until(lambda: bool(moving & running_moves(cluster)), "the next controller continues a move")
             cluster.nodes[controller].start()
             set_throttle(cluster, 5 * RATE)
             shares = {TRIPLE: dict.fromkeys(cluster.nodes, 3), SINGLE: dict.fromkeys(cluster.nodes, 1)}
-            wait_until("each node has its share", lambda: {t: counts(cluster, t) for t in shares} == shares)
+            wait_until(lambda: {t: counts(cluster, t) for t in shares} == shares, "each node has its share")
             stop_probe.set()
             results = probing.result(60)
             assert results[ErrorCode.NONE] > 0
@@ -187,7 +187,7 @@ def test_a_new_node_gets_its_share_and_a_killed_controller_is_replaced_under_loa
             controller = cluster.active_controller()
             cluster.nodes[controller].kill()
             healed = dict.fromkeys(cluster.running, len(PARTITIONS))
-            wait_until("the killed node's replicas are replaced", lambda: counts(cluster, TRIPLE) == healed)
+            wait_until(lambda: counts(cluster, TRIPLE) == healed, "the killed node's replicas are replaced")
             cluster.nodes[controller].start()  # it has the only replica of a partition
         finally:
             stop.set()

@@ -13,8 +13,8 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from tests.support.brokers.cluster import Cluster, SideBySide
 from tests.support.brokers.process import children_of
-from tests.support.clients.group_members import wait_until
 from tests.support.security.certificates import Site
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -85,7 +85,7 @@ def test_nodes_log_in_to_each_other(tmp_path: Path) -> None:
             partitions = admin.list_topics(TOPIC, 60).topics[TOPIC].partitions.values()
             return len(partitions) == 3 and all(len(each.isrs) == 3 for each in partitions)
 
-        wait_until("all replicas are in sync", in_sync)
+        wait_until(in_sync, "all replicas are in sync")
 
 
 def test_brokers_side_by_side_on_one_machine_serve_one_cluster(tmp_path: Path) -> None:
@@ -101,7 +101,7 @@ def test_brokers_side_by_side_on_one_machine_serve_one_cluster(tmp_path: Path) -
         os.kill(children_of(node.pid)[1], signal.SIGKILL)
         # Where the next process has registered first, the controller refuses what it is told.
         wait_until(
-            "the supervisor tells the controller",
             lambda: "notified the controller that broker 2 has exited" in node.log_tail(200),
+            "the supervisor tells the controller",
         )
         assert sorted(consume(node.bootstrap, EACH)) == list(range(EACH))

@@ -28,11 +28,11 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from tests.conftest import Result
 from tests.support import requirements
 from tests.support.brokers.cluster import NODES, Cluster
-from tests.support.clients.group_members import wait_until
 from tests.support.clients.java_consumer import JavaConsumer
 from tests.support.clients.transformer_processes import StableReader, read_stable
 from tests.support.faults.fault_cluster import FaultCluster, Fencing, fencings
 from tests.support.scale import amount, proving
+from tests.support.waiting import wait_until
 from tests.support.workloads import payment_checker
 from tests.support.workloads.log_history import group_problems, problems
 from tests.support.workloads.other_client_loads import AiokafkaProducer
@@ -172,7 +172,7 @@ def faults(cluster: FaultCluster, load: Load, moments: random.Random, seconds: f
             id = chosen(cluster, role, moments)
             begun = time.time()
             disturb(cluster, id, what, out)
-            wait_until(f"node {id} is back", lambda id=id: id in admin.list_topics(timeout=30).brokers)
+            wait_until(lambda id=id: id in admin.list_topics(timeout=30).brokers, f"node {id} is back")
             fault = Fault(id, f"{role} {what} for {out:g} s:", begun, time.time())
             load.wait_for_progress()
             assert load.java_consumer.receives(load.last_acknowledged(), NEXT_RECORD_S), f"consumer stalls: {fault}"
@@ -216,7 +216,7 @@ def run(directory: Path, moments: random.Random, seconds: float, kafkas: int) ->
         for made in admin.create_topics([NewTopic(name, PARTITIONS, 3) for name in (TOPIC, PAYMENTS)]).values():
             made.result(PATIENCE_S)
         if kafkas:
-            wait_until("every partition is led", lambda: all_led(cluster.bootstrap))
+            wait_until(lambda: all_led(cluster.bootstrap), "every partition is led")
         load = Load(cluster, stack)
         load.wait_for_progress()
         assert load.java_consumer.receives(load.last_acknowledged(), PATIENCE_S)
@@ -304,8 +304,8 @@ def test_a_java_consumer_follows_each_change_of_leader(tmp_path: Path) -> None:
                 assert next_record_arrives(others), fault.name
             finally:
                 os.kill(node.pid, signal.SIGCONT) if fault is signal.SIGSTOP else node.start(PATIENCE_S)
-            wait_until("it knows that it lost leadership", lambda: cluster.partition(TOPIC).leader_id != preferred)
+            wait_until(lambda: cluster.partition(TOPIC).leader_id != preferred, "it knows that it lost leadership")
             cluster.wait_in_sync(TOPIC)
             admin.elect_leaders(ElectionType.PREFERRED, [TopicPartition(TOPIC, 0)]).result(PATIENCE_S)
-            wait_until("the preferred replica leads", lambda: cluster.partition(TOPIC).leader_id == preferred)
+            wait_until(lambda: cluster.partition(TOPIC).leader_id == preferred, "the preferred replica leads")
             assert next_record_arrives(cluster.bootstrap), f"election after {fault.name}"

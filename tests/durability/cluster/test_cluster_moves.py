@@ -18,7 +18,7 @@ from moldau.core.protocol.messages.alter_partition_reassignments import (
     ReassignableTopic,
 )
 from tests.support.brokers.cluster import Cluster
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 
 pytestmark = pytest.mark.slow
@@ -83,7 +83,7 @@ def move(cluster: Cluster, replicas: list[list[int]]) -> None:
             for state, wanted in zip(states, replicas, strict=True)
         )
 
-    wait_until(f"the partitions are on {replicas}", moved)
+    wait_until(moved, f"the partitions are on {replicas}")
 
 
 def test_partitions_move_under_load(tmp_path: Path) -> None:

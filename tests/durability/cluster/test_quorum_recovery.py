@@ -21,8 +21,8 @@ from tests.support.brokers.cluster import CLUSTER_ID, Cluster, Nodes
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
-from tests.support.clients.group_members import wait_until
 from tests.support.security.certificates import Site
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -123,7 +123,7 @@ def test_a_static_quorum_is_recovered_from_a_lagging_survivor_and_grows_back(tmp
         fourth = cluster.nodes[104] = MoldauBroker(tmp_path / "node-4", {**settings, **FAST})
         fourth.more_listeners.append(f"CONTROLLER://{controller}")
         fourth.start()
-        wait_until("there are three voters", lambda: voters(survivor) == [1, 2, 104])
+        wait_until(lambda: voters(survivor) == [1, 2, 104], "there are three voters")
         assert "has left" in moldau("cluster", "leave", "3", "--yes", "-b", survivor.bootstrap)
         cluster.wait_in_sync(TOPIC)
         survivor.kill()
@@ -148,7 +148,7 @@ def test_a_joined_node_recovers_with_its_stored_settings(tmp_path: Path) -> None
         cluster.nodes[2] = survivor
         survivor.join = join = ("--join", first.bootstrap)
         survivor.start()
-        wait_until("both vote", lambda: voters(first) == [1, 2])
+        wait_until(lambda: voters(first) == [1, 2], "both vote")
         produce(survivor, range(1), "committed-by-both")
         kill_all(cluster)
         survivor.join = ()
@@ -231,7 +231,7 @@ def test_the_other_controllers_are_asked_with_the_nodes_login(tmp_path: Path) ->
         survivor, second, _ = cluster.nodes.values()
         kill_all(cluster)
         second.launch()
-        wait_until("its controller listens", lambda: listens(second.more_listeners[0]))
+        wait_until(lambda: listens(second.more_listeners[0]), "its controller listens")
         assert "nodes 1, 2 are a majority" in recover(survivor, "--yes", expected=Exit.CHECK_FAILED)
         second.kill()
         recover(survivor, "--yes")

@@ -11,8 +11,8 @@ from moldau.core.metadata.configs import dead_letters
 from tests.support.brokers import share_cluster
 from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.share_cluster import PATIENCE_S, ROLES, SETTINGS
-from tests.support.clients.group_members import wait_until
 from tests.support.scale import amount
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.producer_load import read_all
 from tests.support.workloads.share_workers import ACCEPTED, ACCEPTING, CLIENT, REJECTED, TOPIC, History, Workers
@@ -60,7 +60,7 @@ def wait_for_progress(workers, jobs):
         jobs.finished = max(now[ACCEPTED], default=0)
         return all(len({job % PARTITIONS for job in now[event] - old}) == PARTITIONS for event, old in before.items())
 
-    wait_until("the workers make progress", has_progressed, PATIENCE_S)
+    wait_until(has_progressed, "the workers make progress", timeout_s=PATIENCE_S)
 
 
 def kill_nodes(cluster, number, workers, jobs):
@@ -98,7 +98,9 @@ def test_every_record_is_accepted_or_a_dead_letter_and_a_confirmation_is_final(t
                     workers.replace_one()
                     kill_nodes(cluster, number, workers, jobs)
                 wait_for_progress(workers, jobs)
-            wait_until("every record is finished", lambda: share_cluster.lags(cluster) == {0: 0, 1: 0}, PATIENCE_S)
+            wait_until(
+                lambda: share_cluster.lags(cluster) == {0: 0, 1: 0}, "every record is finished", timeout_s=PATIENCE_S
+            )
             history = workers.history()
         letters = {int(value) for _, value in read_all(cluster.bootstrap, LETTERS, 1)[0]}
     print(jobs.sent, "jobs,", len(letters), "dead letters,", len(history.jobs[ACCEPTED]), "confirmed acceptances")

@@ -20,8 +20,8 @@ from moldau.client.model import EARLIEST, LATEST
 from tests.conftest import Result
 from tests.support.apps.connectors import written
 from tests.support.brokers.broker_under_test import chosen
-from tests.support.clients.group_members import wait_until
 from tests.support.scale import amount, only_in_prove
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
@@ -55,7 +55,7 @@ def test_no_line_is_lost_or_doubled(tmp_path: Path, result: Result, source: str)
             for number in range(rounds):
                 before = size(out)
                 lines = grow(log, lines)
-                wait_until("the sink goes on", lambda before=before: size(out) > before, 180)
+                wait_until(lambda before=before: size(out) > before, "the sink goes on", timeout_s=180)
                 time.sleep(dice.uniform(0, 0.5))
                 if number == 0 or (number > 1 and dice.random() < 0.6):  # two rounds kill one of each
                     worker.kill()
@@ -65,7 +65,7 @@ def test_no_line_is_lost_or_doubled(tmp_path: Path, result: Result, source: str)
                     broker.kill()
                     broker.start(180)
             lines = grow(log, lines)  # so that the last worker has something to do
-            wait_until("the sink has everything", lambda: len(numbers(out)) == lines, 300)
+            wait_until(lambda: len(numbers(out)) == lines, "the sink has everything", timeout_s=300)
             worker.terminate()
             assert worker.wait(60) == 0
         finally:

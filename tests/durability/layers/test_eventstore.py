@@ -18,8 +18,8 @@ from tests.conftest import Result
 from tests.support.apps.account_views import BALANCES, balances
 from tests.support.apps.accounts import EVENTS, Deposited
 from tests.support.brokers.moldau_broker import MoldauBroker
-from tests.support.clients.group_members import wait_until
 from tests.support.scale import amount
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -46,7 +46,9 @@ def test_acknowledged_events_survive_kill_9(tmp_path: Path, result: Result) -> N
         try:
             for _ in range(rounds):
                 size = journal.stat().st_size
-                wait_until("something is acknowledged", lambda before=size: journal.stat().st_size > before, 120)
+                wait_until(
+                    lambda before=size: journal.stat().st_size > before, "something is acknowledged", timeout_s=120
+                )
                 time.sleep(dice.uniform(0, 0.7))
                 if dice.random() < 0.5:
                     writers.kill()

@@ -23,8 +23,8 @@ from tests.conftest import Result
 from tests.support import peer
 from tests.support.apps import bank
 from tests.support.brokers.cluster import Cluster, KafkaCluster, Nodes
-from tests.support.clients.group_members import wait_until
 from tests.support.scale import amount
+from tests.support.waiting import wait_until
 from tests.support.workloads.transfer_writers import TOPIC, until_known
 
 ROOT = Path(__file__).parents[3]
@@ -64,7 +64,7 @@ class Clients:
 
     def wait_for_transfers(self, count: int = 10) -> None:
         wanted = len(self.ids("done")) + count
-        wait_until("more transfers are acknowledged", lambda: len(self.ids("done")) >= wanted, 180)
+        wait_until(lambda: len(self.ids("done")) >= wanted, "more transfers are acknowledged", timeout_s=180)
         assert [process.poll() for process in self.processes] == [None] * PROCESSES
 
     def stop(self) -> None:

@@ -24,8 +24,8 @@ from tests.connect.cdc.mysql.rig import replayed, settings_for
 from tests.support.apps.mariadb import MariaDB
 from tests.support.brokers.broker_under_test import chosen
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
 from tests.support.scale import amount
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
@@ -113,7 +113,7 @@ def test_each_change_is_written_once_whatever_is_killed(tmp_path: Path, result: 
 
         def kill(victim: str) -> None:
             before = topic.count()
-            wait_until(f"records before the {victim} is killed", lambda: topic.count() > before + 50, 300)
+            wait_until(lambda: topic.count() > before + 50, f"records before the {victim} is killed", timeout_s=300)
             if victim == "worker":
                 workers[-1].kill()
                 workers[-1].wait()
@@ -125,14 +125,14 @@ def test_each_change_is_written_once_whatever_is_killed(tmp_path: Path, result: 
 
         for _ in range(kills):
             kill(next(victims))
-        wait_until("the snapshot's end", lambda: topic.count() and topic.has_snapshot, 600)
+        wait_until(lambda: topic.count() and topic.has_snapshot, "the snapshot's end", timeout_s=600)
         for _ in range(kills):
             kill(next(victims))
         stopping.set()
         for writer in writers:
             writer.join()
         server.execute("INSERT INTO items VALUES (-1, 0, 'the end')")
-        wait_until("the last change", lambda: topic.count() and topic.records[-1][0] == {"id": -1}, 600)
+        wait_until(lambda: topic.count() and topic.records[-1][0] == {"id": -1}, "the last change", timeout_s=600)
         assert replayed(topic.records) == server.execute("SELECT * FROM items ORDER BY id"), f"seed {seed}"
     places = {value["source"]["pos"] for _, value in topic.records if value and value["op"] == "r"}
     assert len(places) > 1, "no kill interrupted the snapshot"

@@ -24,7 +24,7 @@ from tests.support.apps.postgres_capture import CONNECTOR_CLASS, SERVER_SETTINGS
 from tests.support.apps.postgresql import PostgreSQL
 from tests.support.brokers.broker_under_test import chosen
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
@@ -159,15 +159,15 @@ def test_each_change_is_in_the_topic_once(tmp_path: Path, result: Result, kills:
         victims = cycle(["worker", "database", "broker"])
         for victim in islice(victims, kills):
             before = replica.follow().reads
-            wait_until("the snapshot goes on", lambda n=before: replica.follow().reads > n + 100, PATIENCE_S)
+            wait_until(lambda n=before: replica.follow().reads > n + 100, "the snapshot goes on", timeout_s=PATIENCE_S)
             assert not replica.has_snapshot
             kill(victim)
         worker.kill()
         worker.start(2000)
-        wait_until("the snapshot ends", lambda: replica.follow().has_snapshot, PATIENCE_S)
+        wait_until(lambda: replica.follow().has_snapshot, "the snapshot ends", timeout_s=PATIENCE_S)
         for victim in islice(victims, kills):
             before = replica.follow().changes
-            wait_until("changes arrive", lambda n=before: replica.follow().changes > n + 200, PATIENCE_S)
+            wait_until(lambda n=before: replica.follow().changes > n + 200, "changes arrive", timeout_s=PATIENCE_S)
             kill(victim)
         stopping.set()
         for writer in writers:
@@ -177,5 +177,5 @@ def test_each_change_is_in_the_topic_once(tmp_path: Path, result: Result, kills:
         assert worker.process.wait(PATIENCE_S) == 0, worker.log.read_text()
         with psycopg.connect(server.address) as connection:
             table = dict(connection.execute("SELECT id, version FROM accounts").fetchall())
-        wait_until("the replica equals the table", lambda: replica.follow().rows == table, 60)
+        wait_until(lambda: replica.follow().rows == table, "the replica equals the table")
     result(kills=2 * kills, rows=replica.reads, changes=replica.changes, lost=0, doubled=0)

@@ -24,8 +24,8 @@ from tests.support.apps.postgres_capture import CONNECTOR_CLASS, SERVER_SETTINGS
 from tests.support.apps.postgresql import PostgreSQL
 from tests.support.brokers.broker_under_test import chosen
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
 from tests.support.scale import amount
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 # `make test` kills the two halves apart: test_postgres_capture.py and test_sql_connectors.py.
@@ -158,7 +158,7 @@ def test_the_replica_ends_equal_whatever_is_killed(tmp_path: Path, result: Resul
 
         def wait_for(what: str, condition: Callable[[], bool]) -> None:
             try:
-                wait_until(what, condition, amount("replica_wait_s", test=180, prove=1800))
+                wait_until(condition, what, timeout_s=amount("replica_wait_s", test=180, prove=1800))
             except AssertionError as error:
                 raise AssertionError(f"{error}; seed {seed}\n{worker.log.read_text()[-6000:]}") from None
 

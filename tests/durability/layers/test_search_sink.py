@@ -16,8 +16,8 @@ from moldau.client.net.http_client import HttpFailure
 from tests.conftest import Result
 from tests.support.apps.opensearch import OpenSearch
 from tests.support.brokers.broker_under_test import chosen
-from tests.support.clients.group_members import wait_until
 from tests.support.scale import amount
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.prove
@@ -87,7 +87,7 @@ def test_no_document_is_lost_or_doubled(tmp_path: Path, result: Result) -> None:
         try:
             for victim in victims:
                 lines = writer.lines
-                wait_until("the sink goes on", lambda lines=lines: count(search) > lines, 300)
+                wait_until(lambda lines=lines: count(search) > lines, "the sink goes on", timeout_s=300)
                 if victim == "worker":
                     worker.kill()
                     worker.wait()
@@ -98,7 +98,7 @@ def test_no_document_is_lost_or_doubled(tmp_path: Path, result: Result) -> None:
                     server.start(900)
             writer.stopped.set()
             writer.join()
-            wait_until("the index has everything", lambda: count(search) >= writer.lines, 300)
+            wait_until(lambda: count(search) >= writer.lines, "the index has everything", timeout_s=300)
             worker.terminate()
             assert worker.wait(60) == 0
         finally:

@@ -22,8 +22,8 @@ from tests.conftest import Result
 from tests.support.apps.postgresql import PostgreSQL
 from tests.support.brokers.broker_under_test import chosen
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
 from tests.support.scale import amount
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
@@ -119,7 +119,7 @@ def test_each_row_is_copied_once_whenever_the_worker_is_killed(tmp_path: Path, r
             for _ in range(kills):
                 worker.start()
                 before = _count(ours)
-                wait_until("the worker copies rows", lambda before=before: _count(ours) > before, 180)
+                wait_until(lambda before=before: _count(ours) > before, "the worker copies rows", timeout_s=180)
                 time.sleep(moments.uniform(0, 1))
                 worker.kill()
         finally:

@@ -5,7 +5,7 @@ import pytest
 from moldau.client.config import Connection
 from moldau.client.reassignment.reassignments import list_reassignments, reassign
 from tests.support.brokers.cluster import Cluster, segments
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.tiered_topic import PATIENCE_S, TIERED, TieredTopic, tiered_settings
 
@@ -20,9 +20,9 @@ def test_a_new_replica_copies_only_the_local_part_and_then_leads(tmp_path):
         topic.write(range(100), early)
         topic.write(range(100, 600), late)
         topic.wait_remote(400)
-        wait_until("the follower deletes its copies", lambda: int(segments(cluster.nodes[2], "logs")[0].stem) >= 400)
+        wait_until(lambda: int(segments(cluster.nodes[2], "logs")[0].stem) >= 400, "the follower deletes its copies")
         reassign(connection, {("logs", 0): (3,)})
-        wait_until("it has moved", lambda: not list_reassignments(connection), PATIENCE_S)
+        wait_until(lambda: not list_reassignments(connection), "it has moved", timeout_s=PATIENCE_S)
         third = cluster.nodes[3]
         assert "after its remote records" in third.log_tail(200)
         assert list(third.data_dir.glob("logs-0/*.snapshot"))

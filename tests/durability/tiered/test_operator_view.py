@@ -13,9 +13,9 @@ from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.tenant_broker import TenantBroker
 from tests.support.cli.commands import Commands
-from tests.support.clients.group_members import wait_until
 from tests.support.console.asgi_client import Web
 from tests.support.deploy.metrics_scrape import Samples, ask
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.tiered_topic import FIRST_MS, TIERED, TieredTopic, objects, tiered_settings
 
@@ -97,7 +97,7 @@ def test_an_outage_is_reported_once_and_fails_no_probe(broker, topic, folder, mo
     with outage(folder):
         moldau("topic create more -p 3 -X remote.storage.enable=true")
         topic.write(range(200, 400))
-        wait_until("all are blocked", lambda: metric("moldau_remote_blocked_partitions") == 4)
+        wait_until(lambda: metric("moldau_remote_blocked_partitions") == 4, "all are blocked")
         assert metric(f"{TOPIC}remotecopylagbytes") > 8192
         assert metric(f"{TOPIC}remotecopylagsegments", topic="logs") >= 3
         assert metric("moldau_remote_failures_total") >= 4
@@ -109,10 +109,10 @@ def test_an_outage_is_reported_once_and_fails_no_probe(broker, topic, folder, mo
         assert "nothing is uploaded or deleted for logs-0" in console_page(broker, "/overview")
         assert {ask("127.0.0.1", port, path).status for path in ("/livez", "/readyz", "/readyz/replicas")} == {200}
         moldau("topic delete more --yes")
-        wait_until("the purge fails", lambda: metric("moldau_remote_purge_blocked"))
+        wait_until(lambda: metric("moldau_remote_purge_blocked"), "the purge fails")
         moldau("cluster health", Exit.CHECK_FAILED)
         assert "the objects of the deleted topic more/" in moldau.out
-    wait_until("it is healthy", lambda: run(["cluster", "health", "-b", broker.bootstrap]) == Exit.OK)
+    wait_until(lambda: run(["cluster", "health", "-b", broker.bootstrap]) == Exit.OK, "it is healthy")
     topic.wait_remote(400)
     assert metric(f"{TOPIC}remotecopylagsegments") == 0
 
@@ -146,7 +146,7 @@ def test_a_tenant_sees_sizes_but_not_the_reason_of_a_problem(tmp_path, folder, c
         assert Commands(broker.bootstrap, capsys).json("topic describe logs")["partitions"][0]["remote_bytes"] > 12_000
         with outage(folder):
             topic.write(range(100, 200))
-            wait_until("it is reported", lambda: remote_problems(connection))
+            wait_until(lambda: remote_problems(connection), "it is reported")
             (problem,) = remote_problems(connection)
     assert problem.partitions == ["logs-0"]
     assert problem.reason == "remote storage has a problem: tell the cluster's operator"

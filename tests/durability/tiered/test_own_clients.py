@@ -21,7 +21,7 @@ from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.cli.commands import Commands
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.tiered_topic import FIRST_MS, PATIENCE_S, TIERED, TieredTopic, objects, tiered_settings
 
@@ -146,7 +146,7 @@ def test_a_reader_reports_an_outage_and_continues_after_it(archive, caplog):
                 assert (reader.read(0.2), reader.drained(), reader.empty_at_ms) == ([], set(), {})
                 return "has not sent offset 0" in caplog.text
 
-            wait_until("the reader warns", has_warned, PATIENCE_S)
+            wait_until(has_warned, "the reader warns", timeout_s=PATIENCE_S)
             assert reader.stall.startswith("logs-0: its leader has not sent")
         assert [record.offset for _, record in reader.whole_topic("logs", PATIENCE_S)] == list(range(COUNT))
         assert (reader.problem, reader.stall) == ("", "")
@@ -161,7 +161,7 @@ def test_a_count_is_an_upper_bound_during_an_outage(archive):
 
         with archive.outage():
             assert counted() == RecordCount(COUNT, is_exact=False)
-        wait_until("the count is exact", lambda: counted() == RecordCount(COUNT), PATIENCE_S)
+        wait_until(lambda: counted() == RecordCount(COUNT), "the count is exact", timeout_s=PATIENCE_S)
 
 
 def test_an_empty_mount_point_is_an_outage_and_not_damage(archive, tmp_path):

@@ -17,7 +17,7 @@ from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import refusing_port
 from tests.support.cli.commands import Commands
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.tiered_topic import TIERED, TieredTopic, objects, tiered_settings
 
@@ -38,7 +38,7 @@ def original(tmp_path_factory):
         topic.wait_remote(300)
         assert run(["topic", "trim", "logs:0", "--before", "50", "--yes", "-b", broker.bootstrap]) == Exit.OK
         (manifest,) = home.glob("archive/topics/logs/*/0/manifest.json")
-        wait_until("the manifest is trimmed", lambda: '"start_offset":50' in manifest.read_text())
+        wait_until(lambda: '"start_offset":50' in manifest.read_text(), "the manifest is trimmed")
         broker.stop()
         yield broker
 
@@ -169,13 +169,13 @@ def test_a_restore_warns_of_the_new_clusters_retention_and_asks_if_it_applies_at
         warning = moldau(f"remote restore logs {bucket}")
         assert "delete up to 250 records right after a takeover" in warning
         moldau("topic delete logs --yes")
-        wait_until("the objects are left alone", lambda: "stay in the store" in broker.log_tail(200))
+        wait_until(lambda: "stay in the store" in broker.log_tail(200), "the objects are left alone")
         claim = folder / "cluster.json"
         owner = json.loads(claim.read_text())["content"]
         moldau(
             f"cluster alter --default --set moldau.remote.storage.takeover={owner['cluster_id']}.{owner['generation']}"
         )
-        wait_until("the prefix is taken over", lambda: json.loads(claim.read_text())["content"]["replaces"])
+        wait_until(lambda: json.loads(claim.read_text())["content"]["replaces"], "the prefix is taken over")
         assert "250 records at once" in moldau(f"remote restore logs {bucket}", Exit.USAGE)
         moldau(f"remote restore logs --set retention.ms=-1 {bucket}")
         assert TieredTopic(broker.bootstrap).read() == list(range(50, 300))
@@ -276,7 +276,7 @@ def test_the_committed_records_that_a_takeover_keeps_aside_are_printed(tmp_path,
         offline(f"restore {tmp_path}/backup --data-dir {broker.data_dir}")
         broker.start()
         topic.write(range(1000, 1010))
-        wait_until("it asks for a takeover", lambda: "takeover=" in broker.log_tail(50))
+        wait_until(lambda: "takeover=" in broker.log_tail(50), "it asks for a takeover")
         moldau(broker.log_tail(50).rpartition("`moldau ")[2].partition("`")[0])
         topic.wait_remote(110)
     assert numbers_of(offline(f"remote records logs {bucket}")) == [*range(100), *range(1000, 1010)]

@@ -4,7 +4,7 @@ import pytest
 
 from tests.support.apps.s3_server import SECRET_KEY, S3Server, broker_settings
 from tests.support.brokers.moldau_broker import MoldauBroker
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import delete_topic, make_topic
 from tests.support.workloads.tiered_topic import (
     EARLIEST_LOCAL,
@@ -35,7 +35,7 @@ def test_records_outlast_an_outage_of_s3_and_are_deleted_with_their_topic(tmp_pa
 
         server.kill()
         topic.write(range(300, 600))
-        wait_until("the outage is logged", lambda: "Connection refused" in broker.log_tail(200), PATIENCE_S)
+        wait_until(lambda: "Connection refused" in broker.log_tail(200), "the outage is logged", timeout_s=PATIENCE_S)
         assert topic.offset(EARLIEST_LOCAL) <= 300
         assert topic.read(300) == list(range(300, 600))
 
@@ -48,5 +48,5 @@ def test_records_outlast_an_outage_of_s3_and_are_deleted_with_their_topic(tmp_pa
         assert any(key.endswith(".log") for key in keys())
 
         delete_topic(broker.bootstrap, "logs")
-        wait_until("only the claim is left", lambda: keys() == ["moldau/cluster.json"], PATIENCE_S)
+        wait_until(lambda: keys() == ["moldau/cluster.json"], "only the claim is left", timeout_s=PATIENCE_S)
         assert SECRET_KEY not in broker.log_path.read_text()

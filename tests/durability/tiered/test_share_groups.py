@@ -12,9 +12,9 @@ from moldau.core.metadata.configs import dead_letters
 from moldau.core.protocol.batch import read_batches
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
 from tests.support.coordinators.share_queue import SETTINGS
 from tests.support.deploy.metrics_scrape import Samples, ask
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.wire.share_member import ShareMember, configure_group
 from tests.support.wire.simple_requests import fetch_one, new_topic
@@ -79,7 +79,7 @@ def accept_until(member, last_number):
             assert member.acknowledge(first, last, ACCEPT) == 0
         return last_number in numbers
 
-    wait_until("the last record is delivered", has_last, PATIENCE_S)
+    wait_until(has_last, "the last record is delivered", timeout_s=PATIENCE_S)
     return numbers
 
 
@@ -129,7 +129,7 @@ def test_a_missing_object_is_an_error_and_its_records_are_not_skipped(queue, fol
         assert member.fetch(wait_ms=200) == []
         return member.result.error_code == ErrorCode.CORRUPT_MESSAGE
 
-    wait_until("the member gets the error", fails, PATIENCE_S)
+    wait_until(fails, "the member gets the error", timeout_s=PATIENCE_S)
     path.write_bytes(content)
     assert accept_until(member, 99) == list(range(100))
 
@@ -139,5 +139,5 @@ def test_lag_in_seconds_is_the_age_of_the_remote_record(queue):
     queue.log.write([900_000])
     Admin(Connection.build(queue.broker.bootstrap, "")).commit("readers", {("logs", 0): 10})
     least_s = time.time() - FIRST_MS / 1000 - 1
-    wait_until("the age is known", lambda: queue.metric("moldau_consumergroup_lag_seconds"), PATIENCE_S)
+    wait_until(lambda: queue.metric("moldau_consumergroup_lag_seconds"), "the age is known", timeout_s=PATIENCE_S)
     assert queue.metric("moldau_consumergroup_lag_seconds")[0] >= least_s

@@ -11,7 +11,7 @@ from moldau.cli.main import run
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.process import StartFailed
 from tests.support.cli.commands import Commands
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.tiered_topic import (
     EARLIEST,
@@ -53,7 +53,7 @@ def moldau(broker, capsys):
 
 
 def wait_for_log(broker, text):
-    wait_until(f"the log says {text}", lambda: text in broker.log_tail(200), PATIENCE_S)
+    wait_until(lambda: text in broker.log_tail(200), f"the log says {text}", timeout_s=PATIENCE_S)
 
 
 def takeover_setting(broker):
@@ -105,12 +105,12 @@ def test_trimming_retention_and_deletion_remove_objects(broker, topic, folder, m
     broker.configs |= QUICK_STAMPS
     broker.start()
     assert topic.read() == list(range(301, 600))
-    wait_until("half of the objects are gone", lambda: len(objects(folder)) < 0.7 * count)
+    wait_until(lambda: len(objects(folder)) < 0.7 * count, "half of the objects are gone")
     moldau("topic alter logs --set retention.bytes=10000")
-    wait_until("older records expire", lambda: topic.offset(EARLIEST) > 440)
+    wait_until(lambda: topic.offset(EARLIEST) > 440, "older records expire")
     assert 70 <= len(topic.read()) < 160
     moldau("topic delete logs --yes")
-    wait_until("nothing is left", lambda: not objects(folder))
+    wait_until(lambda: not objects(folder), "nothing is left")
 
 
 def test_tiering_ends_only_with_the_deletion_of_its_records(topic, folder, moldau):
@@ -120,9 +120,9 @@ def test_tiering_ends_only_with_the_deletion_of_its_records(topic, folder, molda
     moldau("topic alter logs --set remote.storage.enable=false --set remote.log.delete.on.disable=true")
     topic.write(range(100, 200))
     assert topic.read() == list(range(100, 200))
-    wait_until("nothing is left", lambda: not objects(folder))
+    wait_until(lambda: not objects(folder), "nothing is left")
     enable = f"topic alter logs --set remote.storage.enable=true -b {topic.bootstrap}".split()
-    wait_until("it can be enabled again", lambda: run(enable) == Exit.OK)
+    wait_until(lambda: run(enable) == Exit.OK, "it can be enabled again")
     topic.wait_remote(200)
     assert topic.read() == list(range(100, 200))
 
@@ -198,8 +198,10 @@ def test_a_lost_partition_takes_no_records_during_an_outage(broker, topic, folde
 
 
 def test_an_unused_partition_takes_records_during_an_outage(broker, topic, folder):
-    wait_until("the log is noted as unused", (broker.data_dir / "logs-0" / "moldau-remote-start").exists, PATIENCE_S)
-    wait_until("the manifest is written", lambda: objects(folder), PATIENCE_S)
+    wait_until(
+        (broker.data_dir / "logs-0" / "moldau-remote-start").exists, "the log is noted as unused", timeout_s=PATIENCE_S
+    )
+    wait_until(lambda: objects(folder), "the manifest is written", timeout_s=PATIENCE_S)
     broker.stop()
     away = folder.rename(folder.with_name("away"))
     folder.write_text("not a folder")
@@ -214,7 +216,7 @@ def test_an_unused_partition_takes_records_during_an_outage(broker, topic, folde
 
 def test_an_empty_mount_point_is_used_only_on_request(broker, topic, folder, moldau):
     topic.write(range(1))
-    wait_until("the claim is confirmed", lambda: objects(folder) and has_seen_claim(broker), PATIENCE_S)
+    wait_until(lambda: objects(folder) and has_seen_claim(broker), "the claim is confirmed", timeout_s=PATIENCE_S)
     broker.restart()
     folder.rename(folder.with_name("unmounted"))
     folder.mkdir()

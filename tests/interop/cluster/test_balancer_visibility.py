@@ -16,9 +16,9 @@ from moldau.core.placement.config import ENABLE, THROTTLE
 from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.ports import free_port
 from tests.support.cli.commands import Commands
-from tests.support.clients.group_members import wait_until
 from tests.support.console.browser import Chromium, Console
 from tests.support.deploy.metrics_scrape import Samples, ask
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -56,7 +56,7 @@ def test_moves_are_visible_from_the_plan_to_their_end(tmp_path: Path, capsys: py
             assert all(row["event"].startswith("orders-") for row in rows)
             return Counter(row["data"]["result"] for row in rows)
 
-        wait_until("it has a plan", lambda: moldau.json("cluster balancer")["bytes_left"] > 10_000_000)
+        wait_until(lambda: moldau.json("cluster balancer")["bytes_left"] > 10_000_000, "it has a plan")
         advice = doctor()["balancer"]
         assert (advice["status"], f"{ENABLE}=true" in advice["found"]) == ("ok", True)
         assert page().get("moldau_balancer_state", state="off") == 1
@@ -64,22 +64,22 @@ def test_moves_are_visible_from_the_plan_to_their_end(tmp_path: Path, capsys: py
 
         moldau("cluster maintenance 3")
         moldau(f"cluster alter --default --set {ENABLE}=true")
-        wait_until("it pauses", lambda: page().get("moldau_balancer_state", state="paused") == 1)
+        wait_until(lambda: page().get("moldau_balancer_state", state="paused") == 1, "it pauses")
         assert page().get("moldau_balancer_maintenance_nodes") == 1
         assert page().get("moldau_balancer_planned_moves") == 4
         assert doctor()["maintenance"]["status"] == "warn"
 
         # The produce rate is added to the throttle, and the moves have to last.
-        wait_until("traffic has ceased", lambda: moldau.json("cluster balancer")["brokers"][0]["traffic"] < 10_000)
+        wait_until(lambda: moldau.json("cluster balancer")["brokers"][0]["traffic"] < 10_000, "traffic has ceased")
         moldau("cluster maintenance 3 --end")
-        wait_until("moves run", lambda: page().get("moldau_balancer_running_moves") == 4)
+        wait_until(lambda: page().get("moldau_balancer_running_moves") == 4, "moves run")
         assert page().get("moldau_balancer_remaining_bytes") > 0
         assert moldau.json("cluster health")["healthy"]
         assert doctor()["partitions"]["status"] == "ok"
         assert page(1).get("kafka_server_replicamanager_underreplicatedpartitions") == 0
         cancelled = moldau.json("cluster balancer")["running"][0]
         reassign(connection, {("orders", cancelled["partition"]): None})
-        wait_until("one is cancelled", lambda: page().get("moldau_balancer_moves_total", outcome="cancelled") == 1)
+        wait_until(lambda: page().get("moldau_balancer_moves_total", outcome="cancelled") == 1, "one is cancelled")
         moldau("cluster balancer")
         assert all(title in moldau.out for title in ("Time left", "Running moves", "Past moves"))
 
@@ -93,10 +93,10 @@ def test_moves_are_visible_from_the_plan_to_their_end(tmp_path: Path, capsys: py
             tab.look_at()
 
         moldau(f"cluster alter --default --set {THROTTLE}=100000000")
-        wait_until("it is idle", lambda: page().get("moldau_balancer_state", state="idle") == 1)
+        wait_until(lambda: page().get("moldau_balancer_state", state="idle") == 1, "it is idle")
         done = page().get("moldau_balancer_moves_total", outcome="done")
         assert done >= 3
-        wait_until("all are audited", lambda: audited() == {"started": done + 1, "done": done, "cancelled": 1})
+        wait_until(lambda: audited() == {"started": done + 1, "done": done, "cancelled": 1}, "all are audited")
 
         stopped = active % 3 + 1
         cluster.nodes[stopped].stop()

@@ -13,9 +13,9 @@ from tests.support.brokers.cluster import CLUSTER_ID, SHARED_FEATURES, Nodes
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import BrokerProcess
-from tests.support.clients.group_members import wait_until
 from tests.support.deploy.metrics_scrape import Samples, ask
 from tests.support.peer import ApacheKafka
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.wire.topic_admin import make_topic
 
@@ -55,7 +55,7 @@ def coordinated_by(cluster: Nodes[BrokerProcess], broker: int) -> str:
                     return True
         return False
 
-    wait_until(f"broker {broker} coordinates a group", look)
+    wait_until(look, f"broker {broker} coordinates a group")
     return found[0]
 
 

@@ -19,9 +19,9 @@ from moldau.core.base.properties import parse_properties
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.quorum_status import wait_for_leader, wait_for_voters
-from tests.support.clients.group_members import wait_until
 from tests.support.clients.transformer import EVERY_ABORT
 from tests.support.clients.transformer_processes import read_stable
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import admin_client, make_topic
 from tests.support.workloads import log_history, payment_checker
 from tests.support.workloads.payment_load import ConfluentPayer
@@ -70,7 +70,7 @@ def test_controllers_join_a_broker_that_was_alone(tmp_path: Path) -> None:
         wait_for_leader(ports.values(), other_than=leader)
         left = next(node for node in nodes.values() if node.running)
         # Until then a new topic may come to it.
-        wait_until("it is fenced", lambda: leader not in admin_client(left.bootstrap).list_topics(timeout=30).brokers)
+        wait_until(lambda: leader not in admin_client(left.bootstrap).list_topics(timeout=30).brokers, "it is fenced")
         make_topic(left.bootstrap, "after")
         assert {"before", "after"} <= set(admin_client(left.bootstrap).list_topics(timeout=30).topics)
     finally:
@@ -97,7 +97,7 @@ class Load:
     def gets_on(self) -> None:
         """Until each of them has."""
         before = self._progress()
-        wait_until("all clients get on", lambda: all(map(operator.gt, self._progress(), before)))
+        wait_until(lambda: all(map(operator.gt, self._progress(), before)), "all clients get on")
 
     def problems(self, bootstrap: str) -> list[str]:
         """Errors that clients passed on, and promises that were broken. They have stopped."""
@@ -140,17 +140,17 @@ class Growing:
         node.more_listeners.append(f"CONTROLLER://{place}")
         self._stack.callback(node.kill)
         node.start()
-        wait_until("it votes", lambda: id in self.voters())
+        wait_until(lambda: id in self.voters(), "it votes")
 
     def voters(self) -> set[int]:
         return {each.id for each in quorum(Connection.build(self.bootstrap, "")).replicas if each.role != "observer"}
 
     def wait_until_all_know(self, fact: Callable[[ClusterNodes], bool]) -> None:
         asked = [Connection.build(each, "") for each in self.bootstrap.split(",")]
-        wait_until("all nodes know it", lambda: all(fact(nodes_of(each)) for each in asked))
+        wait_until(lambda: all(fact(nodes_of(each)) for each in asked), "all nodes know it")
 
     def wait_until_healthy(self) -> None:
-        wait_until("it is healthy", lambda: run(["cluster", "health", "-b", self.bootstrap]) == Exit.OK)
+        wait_until(lambda: run(["cluster", "health", "-b", self.bootstrap]) == Exit.OK, "it is healthy")
 
 
 def test_nodes_join_leave_and_restart_under_load(tmp_path: Path) -> None:

@@ -19,8 +19,8 @@ from moldau.core.server.cluster.departure import LEFT_FILE, NOTICED_FILE
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
 from tests.support.security.certificates import Site
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
@@ -69,7 +69,7 @@ def test_two_voters_join_at_once_and_the_active_controller_leaves_for_good(
     for node in new:
         node.wait_ready()
     connection = Connection.build(",".join(node.bootstrap for node in new), "")
-    wait_until("all vote", lambda: voters(connection) == {1, 2, 3})
+    wait_until(lambda: voters(connection) == {1, 2, 3}, "all vote")
     assert quorum(connection).leader == 1
 
     assert run(["cluster", "leave", "1", "--yes", "--throttle", "50MB", "-b", first.bootstrap]) == Exit.OK
@@ -82,7 +82,7 @@ def test_two_voters_join_at_once_and_the_active_controller_leaves_for_good(
     assert capsys.readouterr().err.endswith("node 1 has left the cluster\n")
 
     new[0].restart()  # while the broker of --join is down
-    wait_until("both run", lambda: not nodes(connection).away)
+    wait_until(lambda: not nodes(connection).away, "both run")
     assert set(nodes(connection).brokers) == {2, 3}
 
     # Auto-join does not bring a voter back, until it is added again on purpose.
@@ -93,7 +93,7 @@ def test_two_voters_join_at_once_and_the_active_controller_leaves_for_good(
     assert voters(connection) == {2, 3} - {leaving}
     (new[1].data_dir / LEFT_FILE).unlink()
     new[1].start()
-    wait_until("it votes again", lambda: voters(connection) == {2, 3})
+    wait_until(lambda: voters(connection) == {2, 3}, "it votes again")
     assert not (new[1].data_dir / NOTICED_FILE).exists()
     assert not next(each.value for each in Admin(connection).broker_configs(leaving) if "cordoned" in each.name)
 
@@ -122,7 +122,7 @@ def test_a_node_whose_id_is_taken_before_it_registers_chooses_the_next(
     stack.callback(slow.kill)
     stack.callback(fast.kill)
     slow.launch()
-    wait_until("it has chosen an id", (slow.data_dir / "join.pending").exists)
+    wait_until((slow.data_dir / "join.pending").exists, "it has chosen an id")
     fast.start()
     (slow.directory / "continue").touch()
     slow.wait_ready()
@@ -165,7 +165,7 @@ def test_a_voter_joins_and_leaves_a_cluster_with_tls_and_logins(
     client.write_text(f"{tls}sasl.mechanism=PLAIN\nsasl.username=n\nsasl.password={password}\n")
     node.start()
     connection = Connection.build(first.bootstrap, "", client.read_text())
-    wait_until("it votes", lambda: voters(connection) == {1, 2})
+    wait_until(lambda: voters(connection) == {1, 2}, "it votes")
     assert "the other nodes keep an audit log" in node.log_path.read_text()
     assert "username" not in (node.data_dir / "join.json").read_text()
     assert run(["cluster", "leave", "2", "--yes", "-b", first.bootstrap, "--command-config", str(client)]) == Exit.OK
@@ -212,7 +212,7 @@ def test_a_node_that_was_removed_while_down_stays_out_and_its_id_is_not_reused(
     stack.callback(new.kill)
     lost.start()
     lost.kill()
-    wait_until("it is fenced", lambda: nodes(connection).away)
+    wait_until(lambda: nodes(connection).away, "it is fenced")
     assert run(["cluster", "leave", "2", "--yes", "-b", first.bootstrap]) == Exit.OK
     assert "it stays out" in capsys.readouterr().err
     new.start()
@@ -237,11 +237,11 @@ def test_a_node_stays_if_it_has_the_only_replica_of_a_hidden_topic(tmp_path: Pat
     make_topic(first.bootstrap, "payroll", replicas=[[2]])
     assert run(f"acl create allow User:hr all on topic payroll -b {first.bootstrap}".split()) == Exit.OK
     lost.kill()
-    wait_until("it is fenced", lambda: nodes(connection).away)
+    wait_until(lambda: nodes(connection).away, "it is fenced")
     assert run(["cluster", "leave", "2", "--yes", "-b", first.bootstrap]) == Exit.ERROR
     assert "that ACLs hide from you" in capsys.readouterr().err
     lost.start()
-    wait_until("it is back", lambda: not nodes(connection).away)
+    wait_until(lambda: not nodes(connection).away, "it is back")
     assert set(nodes(connection).brokers) == {1, 2}
 
 
@@ -264,7 +264,7 @@ def test_controllers_that_log_in_with_scram_restart_together(tmp_path: Path, sta
     second = Node(tmp_path / "b", "--join", first.bootstrap, "--command-config", str(client), voter=True)
     stack.callback(second.kill)
     second.start()
-    wait_until("it votes", lambda: voters(Connection.build(first.bootstrap, "", client.read_text())) == {1, 2})
+    wait_until(lambda: voters(Connection.build(first.bootstrap, "", client.read_text())) == {1, 2}, "it votes")
     for step in (Node.kill, Node.launch, Node.wait_ready):
         step(first)
         step(second)
@@ -309,8 +309,8 @@ def test_a_joining_node_names_the_dynamic_configs_that_it_inherits(tmp_path: Pat
     assert run(["cluster", "alter", "2", "--set", "log.retention.ms=86400000", "-b", first.bootstrap]) == Exit.OK
     lost.kill()
     connection = Connection.build(first.bootstrap, "")
-    wait_until("it is fenced", lambda: nodes(connection).away)
+    wait_until(lambda: nodes(connection).away, "it is fenced")
     unregister_broker(connection, 2)
-    wait_until("it is unregistered", lambda: 2 not in nodes(connection).brokers)
+    wait_until(lambda: 2 not in nodes(connection).brokers, "it is unregistered")
     new.start()
     assert "inherits log.retention.ms=86400000" in new.log_path.read_text()

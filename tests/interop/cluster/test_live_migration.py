@@ -21,8 +21,8 @@ from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import BrokerProcess
 from tests.support.brokers.quorum_status import wait_for_voters
-from tests.support.clients.group_members import wait_until
 from tests.support.peer import ApacheKafka, run_tool
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.external
@@ -152,7 +152,7 @@ def test_a_cluster_migrates_under_load(tmp_path: Path, to_moldau: bool) -> None:
         def nothing_moves() -> bool:
             return moldau("reassign", "status", "-b", nodes.bootstrap, "--output", "json").strip() == "[]"
 
-        wait_until("all partitions have moved", nothing_moves)
+        wait_until(nothing_moves, "all partitions have moved")
         traffic.go_on()
 
         old.stop()

@@ -45,10 +45,10 @@ from tests.support.brokers.cluster import CLUSTER_ID, SHARED_FEATURES, Nodes, se
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import BrokerProcess
-from tests.support.clients.group_members import wait_until
 from tests.support.peer import ApacheKafka, run_tool
 from tests.support.scale import only_in_prove
 from tests.support.security.certificates import Site
+from tests.support.waiting import wait_until
 from tests.support.wire import batches
 from tests.support.wire.connection import Wire
 from tests.support.wire.topic_admin import make_topic
@@ -130,7 +130,7 @@ class Mixed(Nodes[BrokerProcess]):
 
     def wait_for_brokers(self) -> None:
         admin = AdminClient(self.login("alice"))
-        wait_until("all are live", lambda: set(admin.list_topics(timeout=PATIENCE_S).brokers) == set(self.nodes))
+        wait_until(lambda: set(admin.list_topics(timeout=PATIENCE_S).brokers) == set(self.nodes), "all are live")
 
     def hand_over(self, leader: int) -> None:
         """Have a node lead data, groups and transactions, asked of the node that has to hand that on."""
@@ -144,12 +144,12 @@ class Mixed(Nodes[BrokerProcess]):
                 wire.call(ElectLeadersRequest(0, None), ElectLeadersResponse, 2)  # once it is in sync
                 return all(self.partition(name).leader_id == leader for name in topics)
 
-            wait_until(f"node {leader} leads", leads, PATIENCE_S)
+            wait_until(leads, f"node {leader} leads", timeout_s=PATIENCE_S)
         self.wait_until_led()
 
     def wait_until_led(self) -> None:
         """By nodes that run, and that know it."""
-        wait_until("all are led", lambda: all(self.end_offset(name) >= 0 for name in (*WHOLE, COMPACTED)))
+        wait_until(lambda: all(self.end_offset(name) >= 0 for name in (*WHOLE, COMPACTED)), "all are led")
 
     def end_offset(self, topic: str) -> int:
         """-1 while its leader does not serve it."""
@@ -199,7 +199,7 @@ class Traffic:
             assert message.error() is None, message.error()
             self._read.append(int(message.value() or b""))
         assert self._read == list(range(self.sent))
-        wait_until("the group's offset is stored", self._commits)
+        wait_until(self._commits, "the group's offset is stored")
         self._producer.begin_transaction()
         self._producer.produce(TOPIC, b"-1")
         assert self._producer.flush(PATIENCE_S) == 0
@@ -256,8 +256,8 @@ def test_partition_leadership_moves_between_kafka_and_moldau_brokers(
             cluster.hand_over(THIRD)
             traffic.go_on()
         check_who_asks_counts(cluster)
-        wait_until("all replicas are equal", lambda: all(len(set(cluster.stored(topic))) == 1 for topic in WHOLE))
-        wait_until("all replicas are compacted", lambda: compacted_alike(cluster, traffic))
+        wait_until(lambda: all(len(set(cluster.stored(topic))) == 1 for topic in WHOLE), "all replicas are equal")
+        wait_until(lambda: compacted_alike(cluster, traffic), "all replicas are compacted")
         if controlled_by_moldau:
             move_by_kafkas_tool(cluster, tmp_path / "plan.json")
             cluster.nodes[THIRD].stop()
@@ -288,9 +288,9 @@ def move_by_kafkas_tool(cluster: Mixed, plan: Path) -> None:
     arguments = ("--bootstrap-server", cluster.bootstrap, "--reassignment-json-file", str(plan))
     run_tool(move, *arguments, "--execute", "--throttle", "10000000")
     produce()
-    wait_until("it has moved", lambda: cluster.partition(MOVED).replica_nodes == [THIRD])
-    wait_until("the tool knows that", lambda: "is completed" in run_tool(move, *arguments, "--verify"))
-    wait_until("all records are there", lambda: cluster.end_offset(MOVED) == 2 * EACH)
+    wait_until(lambda: cluster.partition(MOVED).replica_nodes == [THIRD], "it has moved")
+    wait_until(lambda: "is completed" in run_tool(move, *arguments, "--verify"), "the tool knows that")
+    wait_until(lambda: cluster.end_offset(MOVED) == 2 * EACH, "all records are there")
 
 
 def compacted_alike(cluster: Mixed, traffic: Traffic) -> bool:
@@ -333,6 +333,6 @@ def test_a_node_of_kafka_renews_the_leader_lease(tmp_path: Path, stopped: tuple[
         time.sleep(3)  # for the follower to learn of the topic
         cluster.nodes[stopped[0]].kill()
         time.sleep(5)  # longer than a lease
-        wait_until("a lease", has_lease)
+        wait_until(has_lease, "a lease")
         cluster.nodes[stopped[1]].kill()
-        wait_until("the end of the lease", lambda: not has_lease())
+        wait_until(lambda: not has_lease(), "the end of the lease")

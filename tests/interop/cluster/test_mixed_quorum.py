@@ -26,10 +26,10 @@ from tests.support.brokers.kafka_properties import properties
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.quorum_status import described, ports_of_voters, wait_for_leader, wait_for_voters
-from tests.support.clients.group_members import wait_until
 from tests.support.metadata import record_kinds
 from tests.support.metadata.record_kinds import Stored, image_of, records_in
 from tests.support.peer import ApacheKafka, run_tool
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 
 pytestmark = pytest.mark.external
@@ -102,7 +102,7 @@ class Quorum:
         """Raise kraft.version, once all static voters have told the leader their directories (UpdateRaftVoter)."""
         trial = UpdateFeaturesRequest(30_000, [FeatureUpdateKey("kraft.version", 1, upgrade_type=1)], True)
         with Wire(self.moldau.host, self.moldau.port) as wire:
-            wait_until("all voters are known", lambda: wire.call(trial, UpdateFeaturesResponse, 2).error_code == 0)
+            wait_until(lambda: wire.call(trial, UpdateFeaturesResponse, 2).error_code == 0, "all voters are known")
         where = ("--bootstrap-server", self.moldau.bootstrap)
         run_tool("org.apache.kafka.tools.FeatureCommand", *where, "upgrade", "--feature", "kraft.version=1")
 
@@ -193,7 +193,7 @@ def test_apache_kafkas_controllers_join(tmp_path: Path) -> None:
         ports[MOLDAU] = free_port()  # a voter that moves tells the leader
         moldau.more_listeners[0] = f"CONTROLLER://127.0.0.1:{ports[MOLDAU]}"
         moldau.start()
-        wait_until("the leader knows the new address", lambda: ports_of_voters(ports.values()) == ports)
+        wait_until(lambda: ports_of_voters(ports.values()) == ports, "the leader knows the new address")
         quorum.make_topics("theirs")
         assert {*names, *own_topics, "theirs"} <= quorum.topics()
         # A record that one of them cannot replay ends its process.
@@ -229,5 +229,5 @@ def fill_until_snapshot(quorum: Quorum, stored: Stored, prefix: str) -> list[str
         quorum.make_topics(names[-1])
         return max(stored.snapshots(), default=0) >= end
 
-    wait_until("there is a new snapshot", has_snapshot)
+    wait_until(has_snapshot, "there is a new snapshot")
     return names

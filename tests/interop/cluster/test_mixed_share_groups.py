@@ -16,9 +16,9 @@ from tests.support.brokers.cluster import CLUSTER_ID, SHARED_FEATURES, Cluster, 
 from tests.support.brokers.earlier_releases import RELEASES, source_of
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.share_cluster import PATIENCE_S, ROLES, SETTINGS, ask, configure, lags, move_leader
-from tests.support.clients.group_members import wait_until
 from tests.support.peer import ApacheKafka
 from tests.support.scale import only_in_prove
+from tests.support.waiting import wait_until
 from tests.support.wire import batches
 from tests.support.wire.connection import Wire
 from tests.support.wire.share_member import ShareMember
@@ -65,13 +65,13 @@ def connect(node):
 def send(cluster, jobs):
     with connect(cluster.leader(TOPIC)) as wire:
         topic, batch = wait_for_topic(wire, TOPIC), batches.build([b"%d" % job for job in jobs])
-        wait_until("the leader takes records", lambda: produce(wire, topic, batch).error_code == 0)
+        wait_until(lambda: produce(wire, topic, batch).error_code == 0, "the leader takes records")
     return topic
 
 
 def work_off(cluster, jobs):
     send(cluster, jobs)
-    wait_until("the jobs are finished", lambda: lags(cluster) == {0: 0}, PATIENCE_S)
+    wait_until(lambda: lags(cluster) == {0: 0}, "the jobs are finished", timeout_s=PATIENCE_S)
 
 
 def members(cluster):
@@ -92,8 +92,8 @@ def wait_until_kafka_has_the_high_watermark(cluster, topic):
     between, so its last records never count as committed. Reads wait for them and time out, until the next write.
     """
     wait_until(
-        f"Kafka has the high watermark of {topic}",
         lambda: high_watermark(cluster.nodes[KAFKA], topic) == high_watermark(cluster.nodes[MOLDAU], topic) >= 0,
+        f"Kafka has the high watermark of {topic}",
     )
 
 
@@ -105,7 +105,7 @@ def placements(cluster):
         if role != TOPIC and leaders[role] == KAFKA:
             wait_until_kafka_has_the_high_watermark(cluster, role)
         move_leader(cluster, role, leaders[role])
-        wait_until("both coordinators have loaded", lambda: lags(cluster), PATIENCE_S)
+        wait_until(lambda: lags(cluster), "both coordinators have loaded", timeout_s=PATIENCE_S)
         yield leaders
 
 
@@ -118,7 +118,7 @@ def acquire(member, count):
             deliveries.update(dict.fromkeys(range(first, last + 1), delivery))
         return len(deliveries) >= count
 
-    wait_until(f"{count} records are acquired", has_all)
+    wait_until(has_all, f"{count} records are acquired")
     return deliveries
 
 
@@ -149,7 +149,7 @@ def test_the_leader_and_both_coordinators_move_between_kafka_and_moldau(tmp_path
         with closing(Workers(cluster.bootstrap, tmp_path / "journal", 1)) as workers:
             jobs = range(10)
             send(cluster, jobs)
-            wait_until("the worker has jobs", lambda: workers.history().jobs[ACCEPTING], PATIENCE_S)
+            wait_until(lambda: workers.history().jobs[ACCEPTING], "the worker has jobs", timeout_s=PATIENCE_S)
             joined = members(cluster)
             for _ in placements(cluster):
                 jobs = range(jobs.stop, jobs.stop + 10)
@@ -184,9 +184,9 @@ def test_an_earlier_release_gets_share_groups_once_all_nodes_are_upgraded(tmp_pa
             assert not set_level("upgrade", 1)
             restart(node, None)
         assert ask(node, ShareGroupDescribeRequest([GROUP])).groups[0].error_code == ErrorCode.UNSUPPORTED_VERSION
-        wait_until("every controller has registered again", lambda: set_level("upgrade", 1))
+        wait_until(lambda: set_level("upgrade", 1), "every controller has registered again")
         with closing(Workers(cluster.bootstrap, tmp_path / "journal", 1)) as workers:
-            wait_until("the worker has the old records", lambda: workers.history().jobs[DELIVERED] == set(range(10)))
+            wait_until(lambda: workers.history().jobs[DELIVERED] == set(range(10)), "the worker has the old records")
         assert set_level("downgrade", 0)
         for node in cluster.nodes.values():
             restart(node, earlier)

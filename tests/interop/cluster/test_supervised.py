@@ -12,8 +12,8 @@ from tests.support import requirements
 from tests.support.brokers.cluster import CLUSTER_ID, SHARED_FEATURES, SideBySide
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.process import children_of
-from tests.support.clients.group_members import wait_until
 from tests.support.peer import ApacheKafka
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import admin_client, make_topic
 
 pytestmark = pytest.mark.external
@@ -40,14 +40,14 @@ def test_a_crashed_broker_is_fenced_by_its_supervisor_or_its_next_process(tmp_pa
         for node in (kafka, supervised, single):
             node.start()
         make_topic(single.bootstrap, "orders", replicas=[(1, 3)])
-        wait_until("all are there", lambda: live() == {1, 2, 3})
+        wait_until(lambda: live() == {1, 2, 3}, "all are there")
 
         os.kill(children_of(supervised.pid)[0], signal.SIGKILL)  # it has no partition: its next process says nothing
-        wait_until("broker 2 is fenced", lambda: live() == {1, 3})
+        wait_until(lambda: live() == {1, 3}, "broker 2 is fenced")
 
         single.kill()
         single.launch()
-        wait_until("broker 3 is fenced", lambda: live() == {1})
+        wait_until(lambda: live() == {1}, "broker 3 is fenced")
     finally:
         supervised.stop()
         for node in (single, kafka):

@@ -18,8 +18,8 @@ from tests.support import requirements
 from tests.support.brokers.earlier_releases import source_of
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.quorum_status import wait_for_voters
-from tests.support.clients.group_members import wait_until
 from tests.support.peer import run_tool
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.external, pytest.mark.prove]
 
@@ -55,13 +55,13 @@ def test_a_node_without_tenants_joins_only_after_the_last_is_deleted(tmp_path: P
 
         other.launch()
         # Apache Kafka exits at the feature's record. An earlier release keeps trying to register.
-        wait_until("it has failed", lambda: not other.running or "moldau.tenant.version" in other.log_tail())
+        wait_until(lambda: not other.running or "moldau.tenant.version" in other.log_tail(), "it has failed")
         other.kill()
         assert [each.id for each in Admin(root).description().brokers] == [OLD]
         wait_for_voters([nodes.ports[OLD]], OLD)
 
         delete_tenant(root, "red", keep_data=True)
-        wait_until("the log is truncated", lambda: "checkpoint written" in ours.log_path.read_text())
+        wait_until(lambda: "checkpoint written" in ours.log_path.read_text(), "the log is truncated")
         shutil.rmtree(other.data_dir)
         other.start()
         wait_for_voters([nodes.ports[OLD]], OLD, NEW[0])

@@ -16,8 +16,8 @@ import pytest
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import BrokerProcess
 from tests.support.cli.in_process import ADMIN_COMMANDS, run_in_process
-from tests.support.clients.group_members import wait_until
 from tests.support.scale import only_in_prove
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import wait_until_served
 
 
@@ -88,7 +88,7 @@ def test_a_topic_is_created_listed_and_deleted(moldau: Shell, cluster: BrokerPro
         moldau.any("topic", "describe", name)
         return moldau.code == 3
 
-    wait_until("the topic is gone", is_gone)  # only ever waits on the oracle
+    wait_until(is_gone, "the topic is gone")  # only ever waits on the oracle
 
 
 def test_invalid_topics_are_rejected_without_a_traceback(moldau: Shell) -> None:
@@ -163,7 +163,7 @@ def test_a_consumer_protocol_group_is_described_and_deleted(moldau: Shell, topic
     consumer = confluent_kafka.Consumer({**settings, "auto.offset.reset": "earliest", "enable.auto.commit": False})
     consumer.subscribe([topic])
     try:
-        wait_until("a record comes", lambda: (message := consumer.poll(0.1)) is not None and message.error() is None)
+        wait_until(lambda: (message := consumer.poll(0.1)) is not None and message.error() is None, "a record comes")
         consumer.commit(asynchronous=False)
         described = moldau.json("group", "describe", group)
         (member,) = described["members"]

@@ -9,7 +9,7 @@ from pathlib import Path
 import confluent_kafka
 
 from tests.interop.commands.test_cli import Shell, cluster, moldau, topic
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 __all__ = ["cluster", "moldau", "topic"]
 
@@ -42,7 +42,7 @@ def test_trim_keeps_the_last_records_between_markers_and_aborted_ones(moldau, cl
         producer.produce(topic, b"%d" % number, partition=0)
         producer.flush(60)
         (producer.abort_transaction if number == 4 else producer.commit_transaction)(60)
-    wait_until("the last marker is written", lambda: moldau.json("topic", "offsets", f"{topic}:0")[0]["end"] == 12)
+    wait_until(lambda: moldau.json("topic", "offsets", f"{topic}:0")[0]["end"] == 12, "the last marker is written")
     moldau("topic", "trim", topic, "--before", "-3", "--yes")
     assert moldau("consume", topic, "--exit", "-o", "start").split() == [b"2", b"3", b"5"]
 
@@ -118,4 +118,4 @@ def test_bench_counts_its_records_and_removes_its_own_topic(moldau: Shell, topic
     def nothing_is_left() -> bool:
         return b"bench" not in moldau("topic", "list", "--output", "name")
 
-    wait_until("the topic of its own is gone", nothing_is_left)  # only ever waits on the oracle
+    wait_until(nothing_is_left, "the topic of its own is gone")  # only ever waits on the oracle

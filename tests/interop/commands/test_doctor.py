@@ -12,7 +12,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.process import BrokerProcess
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -32,7 +32,7 @@ def test_a_healthy_broker_passes_and_the_test_topic_is_removed(
     def nothing_is_left() -> bool:
         return not any(topic.name.startswith("moldau-doctor-") for topic in cluster.topics())
 
-    wait_until("the doctor's topic is gone", nothing_is_left)  # only ever waits on the oracle
+    wait_until(nothing_is_left, "the doctor's topic is gone")  # only ever waits on the oracle
 
 
 def test_the_balancer_commands_work_or_say_that_the_cluster_has_none(

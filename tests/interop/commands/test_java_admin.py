@@ -12,8 +12,9 @@ import pytest
 from moldau.core.protocol.messages.describe_cluster import DescribeClusterRequest, DescribeClusterResponse
 from tests.support import peer, requirements
 from tests.support.brokers.process import BrokerProcess
-from tests.support.clients.group_members import ConfluentMember, wait_until
+from tests.support.clients.group_members import ConfluentMember
 from tests.support.clients.libraries import Confluent
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 
 pytestmark = pytest.mark.external
@@ -92,7 +93,7 @@ def test_the_java_group_command_administers_a_group_until_its_deletion(
     Confluent(broker.bootstrap).produce(topic, [b"%d" % number for number in range(10)], "none")
     member = ConfluentMember(broker.bootstrap, group, topic).start()
     try:
-        wait_until("all records are read", lambda: len(member.seen) == 10)
+        wait_until(lambda: len(member.seen) == 10, "all records are read")
         ((_, _, host, _, owned, *_),) = rows(
             run(GROUPS, "--describe", "--group", group, "--members", "--verbose"), group
         )

@@ -22,7 +22,7 @@ from moldau.core.protocol.messages.describe_log_dirs import DescribeLogDirsReque
 from tests.support import requirements
 from tests.support.brokers.cluster import Cluster, KafkaCluster, Nodes
 from tests.support.cli.commands import Commands
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 SETTINGS = {"auto.leader.rebalance.enable": "false", "replica.fetch.max.bytes": "50000"}
 
@@ -49,14 +49,14 @@ def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Nodes[An
 @pytest.fixture
 def moldau(cluster: Nodes[Any], capsys: pytest.CaptureFixture[str]) -> Commands:
     commands = Commands(cluster.nodes[1].bootstrap, capsys)
-    wait_until("all brokers are known", lambda: len(commands.json("cluster brokers")) == 3)
+    wait_until(lambda: len(commands.json("cluster brokers")) == 3, "all brokers are known")
     return commands
 
 
 def create(moldau: Commands, topic: str, *replicas: int, records: int = 0) -> None:
     admin = AdminClient({"bootstrap.servers": moldau.bootstrap})
     admin.create_topics([NewTopic(topic, 1, replica_assignment=[list(replicas)])])[topic].result(60)
-    wait_until("the topic is known", lambda: topic in admin.list_topics(timeout=30).topics)
+    wait_until(lambda: topic in admin.list_topics(timeout=30).topics, "the topic is known")
     producer = Producer({"bootstrap.servers": moldau.bootstrap, "batch.num.messages": 1, "enable.idempotence": False})
     for _ in range(records):
         producer.produce(topic, os.urandom(50_000))
@@ -120,10 +120,10 @@ def check_a_throttle_is_removed_when_its_move_is_cancelled(moldau: Commands, tmp
     create(moldau, "cancelled", 1, records=20)
     moldau(f"reassign apply {plan(tmp_path, 'cancelled', 2)} --throttle 10 --no-wait --yes")
     lists = {("cancelled", LEADERS): {"0:1"}, ("cancelled", FOLLOWERS): {"0:2"}}
-    wait_until("the throttle is set", lambda: throttle(moldau) == (lists, {10}))
+    wait_until(lambda: throttle(moldau) == (lists, {10}), "the throttle is set")
     assert "1 partitions are throttled to 10 bytes/s" in moldau("reassign status")
     assert "1 cancelled" in moldau("reassign cancel")
-    wait_until("the throttle is removed", lambda: throttle(moldau) == ({}, set()))
+    wait_until(lambda: throttle(moldau) == ({}, set()), "the throttle is removed")
 
 
 def check_a_move_finishes_at_a_higher_rate_and_its_throttle_is_removed(
@@ -143,28 +143,28 @@ def check_a_move_finishes_at_a_higher_rate_and_its_throttle_is_removed(
         applying = pool.submit(run, line)
         try:
             if isinstance(cluster, KafkaCluster):  # which may copy nothing at all at this rate
-                wait_until("the move has started", lambda: bool(list_reassignments(connection)))
+                wait_until(lambda: bool(list_reassignments(connection)), "the move has started")
             else:
-                wait_until("the first batch is copied", copied)
+                wait_until(copied, "the first batch is copied")
             assert list_reassignments(connection)
             moldau("reassign throttle 100MB")
             assert applying.result(60) == Exit.OK
         finally:
             if not applying.done():
                 moldau("reassign cancel")
-    wait_until("the throttle is removed", lambda: throttle(moldau) == ({}, set()))
+    wait_until(lambda: throttle(moldau) == ({}, set()), "the throttle is removed")
 
 
 def check_a_rejected_plan_leaves_no_throttle(moldau: Commands, tmp_path: Path) -> None:
     create(moldau, "rejected", 1)
     moldau(f"reassign apply {plan(tmp_path, 'rejected', 99)} --throttle 1MB --yes", Exit.ERROR)
-    wait_until("the throttle is removed", lambda: throttle(moldau) == ({}, set()))
+    wait_until(lambda: throttle(moldau) == ({}, set()), "the throttle is removed")
 
 
 def check_a_preferred_election(cluster: Nodes[Any], moldau: Commands, tmp_path: Path) -> None:
     create(moldau, "preferred", 1, 2)
     moldau(f"reassign apply {plan(tmp_path, 'preferred', 2, 1)} --wait --yes")
-    wait_until("the order has changed", lambda: cluster.partition("preferred").replica_nodes == [2, 1])
+    wait_until(lambda: cluster.partition("preferred").replica_nodes == [2, 1], "the order has changed")
     assert [row["result"] for row in moldau.json("cluster elect --topic preferred --dry-run")] == ["needed"]
     row = {"topic": "preferred", "partition": 0, "leader": 1, "new_leader": 2, "result": "elected"}
     assert moldau.json("cluster elect --topic preferred") == [row]
@@ -177,7 +177,7 @@ def check_an_unclean_election_and_then_no_quorum(cluster: Nodes[Any], moldau: Co
     # The throttle keeps the replica on broker 2 out of sync.
     moldau(f"reassign apply {plan(tmp_path, 'unclean', 3, 2)} --throttle 10 --no-wait --yes")
     cluster.nodes[3].stop()
-    wait_until("there is no leader", lambda: cluster.partition("unclean").leader_id < 0)
+    wait_until(lambda: cluster.partition("unclean").leader_id < 0, "there is no leader")
     assert "the election failed for unclean-0" in moldau("cluster elect --topic unclean", Exit.ERROR)
     assert "lost permanently" in moldau("cluster elect --unclean", Exit.USAGE)
     assert cluster.partition("unclean").leader_id < 0
@@ -186,7 +186,7 @@ def check_an_unclean_election_and_then_no_quorum(cluster: Nodes[Any], moldau: Co
     assert rows["lost"]["result"] == "no replica is running"
 
     cluster.nodes[2].kill()
-    wait_until("the controller has resigned", lambda: _lacks_quorum(moldau))
+    wait_until(lambda: _lacks_quorum(moldau), "the controller has resigned")
     assert "advertised.listeners" not in moldau.err
 
 

@@ -11,7 +11,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from tests.support.brokers.cluster import Cluster
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -37,7 +37,7 @@ def test_a_broker_is_retired(tmp_path: Path, capsys: pytest.CaptureFixture[str])
             partitions = [cluster.partition(TOPIC, index) for index in range(3)]
             return all(sorted(each.replica_nodes) == sorted(each.isr_nodes) == [1, 2] for each in partitions)
 
-        wait_until("broker 3 has nothing any more", is_empty)
+        wait_until(is_empty, "broker 3 has nothing any more")
         assert json.loads(told("status", "--output", "json")) == []
         told("cancel")
         assert json.loads(told("plan", "--without", "3", "--output", "json")) == []

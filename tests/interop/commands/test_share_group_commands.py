@@ -1,7 +1,7 @@
 """The commands for share groups, on Moldau and on Apache Kafka."""
 
 from tests.interop.commands.test_cli import cluster, moldau, topic
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 __all__ = ["cluster", "moldau", "topic"]
 
@@ -14,7 +14,7 @@ def test_a_share_group_is_declared_reset_consumed_and_deleted(moldau, topic, tmp
 
     file.write_text(f'[groups.{group}.config]\n"share.delivery.count.limit" = 3\n')
     moldau("apply", "-f", str(file), "--set", group, "--yes")
-    wait_until("the config is exported", lambda: group.encode() in moldau("export", "groups"))
+    wait_until(lambda: group.encode() in moldau("export", "groups"), "the config is exported")
     assert [row["value"] for row in moldau.json("group", "configs", group)] == ["3"]
 
     moldau("produce", topic, "-p", "0", "-X", "batch.num.messages=1", stdin=b"a\nb\nc\n")

@@ -31,10 +31,10 @@ from moldau.serialization.schema_decoder import SchemaDecoder
 from tests.interop.conftest import NewTopic
 from tests.support import foreign
 from tests.support.brokers.process import BrokerProcess
-from tests.support.clients.group_members import wait_until
 from tests.support.clients.libraries import Confluent
 from tests.support.registry.registry_process import RegistryProcess
 from tests.support.security.sasl_listener import sasl_of
+from tests.support.waiting import wait_until
 
 FORMATS = ("AVRO", "JSON", "PROTOBUF")
 USER = {"id": 7, "name": "Ann"}
@@ -268,4 +268,4 @@ def test_nothing_acknowledged_is_lost_with_the_leader(broker: BrokerProcess, tmp
 def grows(acknowledged: dict[str, int], more: int) -> None:
     """Wait for that many further writes."""
     wanted = len(acknowledged) + more
-    wait_until(f"{more} more writes", lambda: len(acknowledged) >= wanted)
+    wait_until(lambda: len(acknowledged) >= wanted, f"{more} more writes")

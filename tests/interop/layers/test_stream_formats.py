@@ -35,8 +35,8 @@ from moldau.worker.shutdown import ShutdownFlag
 from tests.interop.conftest import NewTopic
 from tests.support.brokers.ports import refusing_port
 from tests.support.brokers.process import BrokerProcess
-from tests.support.clients.group_members import wait_until
 from tests.support.registry.registry_process import RegistryProcess
+from tests.support.waiting import wait_until
 
 FORMATS = ("avro", "protobuf", "json-schema")
 AT = datetime(2026, 1, 2, 3, 4, 5, 678_000, UTC)
@@ -152,7 +152,7 @@ def read(broker: BrokerProcess, topic: str, count: int) -> list[Any]:
             records.extend(record for part in reader.read(0.1) for record in part.records())
             return len(records) >= count
 
-        wait_until(f"{count} records in {topic}", has_all)
+        wait_until(has_all, f"{count} records in {topic}")
     return records
 
 
@@ -237,8 +237,8 @@ def test_an_outage_delays_records_and_breaks_none(
         os.kill(registry.pid, signal.SIGSTOP)
         try:
             produce(broker, source, old, new, old)
-            wait_until("a failed request", lambda: "retrying" in caplog.text)
-            wait_until("the status", lambda: "waits for the schema registry" in str(worker.problem))
+            wait_until(lambda: "retrying" in caplog.text, "a failed request")
+            wait_until(lambda: "waits for the schema registry" in str(worker.problem), "the status")
         finally:
             os.kill(registry.pid, signal.SIGCONT)
         assert [each.value for each in read(broker, target, 4)] == [b"none", b"none", b"new", b"none"]
@@ -250,7 +250,7 @@ def test_an_outage_delays_records_and_breaks_none(
     with refusing_port() as port:
         caplog.clear()
         with running(app, broker, f"http://127.0.0.1:{port}"):
-            wait_until("a failed request", lambda: "retrying" in caplog.text)
+            wait_until(lambda: "retrying" in caplog.text, "a failed request")
         impatient, _ = worker_of(
             app, broker, f"http://127.0.0.1:{port}", once=True, **{"moldau.once.registry.timeout.ms": "100"}
         )

@@ -22,8 +22,9 @@ from confluent_kafka.admin import NewPartitions as MorePartitions
 from confluent_kafka.admin import OffsetSpec
 
 from tests.support.brokers.process import BrokerProcess
-from tests.support.clients.group_members import ConfluentMember, wait_until
+from tests.support.clients.group_members import ConfluentMember
 from tests.support.clients.libraries import Confluent
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import admin_client
 
 PATIENCE_S = 30.0
@@ -43,7 +44,7 @@ def group(broker: BrokerProcess, topic: str) -> Iterator[str]:
     name = f"group-{uuid.uuid4().hex[:12]}"
     member = ConfluentMember(broker.bootstrap, name, topic).start()
     try:
-        wait_until("all records are read", lambda: len(member.seen) == 10)
+        wait_until(lambda: len(member.seen) == 10, "all records are read")
         yield name
     finally:
         member.stop()
@@ -63,7 +64,7 @@ def test_confluent_adds_partitions_and_deletes_records(broker: BrokerProcess, to
     admin = admin_client(broker.bootstrap)
     admin.create_partitions([MorePartitions(topic, 3)])[topic].result(PATIENCE_S)
     one = TopicCollection([topic])
-    wait_until("three partitions", lambda: len(admin.describe_topics(one)[topic].result(PATIENCE_S).partitions) == 3)
+    wait_until(lambda: len(admin.describe_topics(one)[topic].result(PATIENCE_S).partitions) == 3, "three partitions")
     (deleted,) = admin.delete_records([TopicPartition(topic, 0, 4)]).values()
     assert deleted.result(PATIENCE_S).low_watermark == 4
     earliest = OffsetSpec.earliest()  # type: ignore[no-untyped-call]
@@ -105,7 +106,7 @@ def test_kafka_python_administers_the_cluster_and_its_groups(broker: BrokerProce
         assert group in str(admin.list_groups(states_filter=["Stable"], types_filter=["classic"]))
         assert group not in str(admin.list_groups(states_filter=["Empty"]))
         admin.create_partitions({topic: 3}, timeout_ms=30_000)
-        wait_until("three partitions", lambda: len(admin.describe_topics([topic])[0]["partitions"]) == 3)
+        wait_until(lambda: len(admin.describe_topics([topic])[0]["partitions"]) == 3, "three partitions")
         begins = kafka.TopicPartition(topic, 0)
         deleted = admin.delete_records({begins: 4})
         assert deleted[begins]["low_watermark"] == 4

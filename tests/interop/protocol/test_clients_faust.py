@@ -18,8 +18,8 @@ import pytest
 
 from tests.support import foreign
 from tests.support.brokers.process import BrokerProcess
-from tests.support.clients.group_members import wait_until
 from tests.support.security.sasl_listener import ALICE, sasl_of
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 WORDS = ["whale", "sea", "whale", "ship", "whale", "sea"]
@@ -53,7 +53,7 @@ def worker(broker: BrokerProcess, prefix: str, directory: Path) -> Iterator[None
     try:
         # After a restore Faust resumes its input before it seeks to the committed offsets. A record that it
         # fetches during that seek never reaches the agent.
-        wait_until("the worker is ready", is_ready, PATIENCE_S)
+        wait_until(is_ready, "the worker is ready", timeout_s=PATIENCE_S)
         yield
     finally:
         process.send_signal(signal.SIGTERM)
@@ -91,10 +91,10 @@ def test_a_worker_counts_and_goes_on_after_a_restart(broker: BrokerProcess, tmp_
         with worker(broker, prefix, tmp_path):
             send(broker, f"{prefix}-words", WORDS)
             consumer.subscribe([f"{prefix}-counts"])
-            wait_until("all words are counted", lambda: has_counted(COUNTED), PATIENCE_S)
+            wait_until(lambda: has_counted(COUNTED), "all words are counted", timeout_s=PATIENCE_S)
         with worker(broker, prefix, tmp_path):
             send(broker, f"{prefix}-words", ["whale"])
-            wait_until("the table was restored", lambda: has_counted({"whale 4"}), PATIENCE_S)
+            wait_until(lambda: has_counted({"whale 4"}), "the table was restored", timeout_s=PATIENCE_S)
     finally:
         consumer.close()
     assert seen == {*COUNTED, "whale 4"}

@@ -13,8 +13,8 @@ import pytest
 
 from tests.support.brokers.broker_under_test import chosen
 from tests.support.brokers.process import BrokerProcess
-from tests.support.clients.group_members import wait_until
 from tests.support.clients.watched_members import Command, Host, Watch, java_client, librdkafka
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 PARTITIONS = 6
@@ -77,9 +77,9 @@ class Story:
 
     def shared_by(self, *names: str, partitions: int = PARTITIONS) -> None:
         """Wait until these members have all partitions, and have read all there is."""
-        wait_until(f"{names} share", lambda: self.watch.shared_by(set(names), partitions), PATIENCE_S)
+        wait_until(lambda: self.watch.shared_by(set(names), partitions), f"{names} share", timeout_s=PATIENCE_S)
         self.send()
-        wait_until("all is read", lambda: self.sent <= set(self.watch.seen), PATIENCE_S)
+        wait_until(lambda: self.sent <= set(self.watch.seen), "all is read", timeout_s=PATIENCE_S)
         assert self.watch.overlaps() == []
 
 

@@ -8,7 +8,8 @@ import confluent_kafka
 import pytest
 
 from tests.support.brokers.process import BrokerProcess
-from tests.support.clients.group_members import MEMBERS, SESSION_TIMEOUT_MS, Member, shared_out, wait_until
+from tests.support.clients.group_members import MEMBERS, SESSION_TIMEOUT_MS, Member, shared_out
+from tests.support.waiting import wait_until
 
 PARTITIONS = 6
 
@@ -34,15 +35,15 @@ def test_members_that_come_and_go_read_each_record_once(kind: type[Member], brok
     try:
         for size in (1, 2, 3):
             everyone.append(kind(broker.bootstrap, group, topic).start())
-            wait_until(f"{size} members share the topic", lambda: shared_out(everyone, PARTITIONS))
+            wait_until(lambda: shared_out(everyone, PARTITIONS), f"{size} members share the topic")
         sent = produce(broker, topic, 0, 300)
-        wait_until("all records seen by three members", lambda: seen_by(everyone) == sent)
+        wait_until(lambda: seen_by(everyone) == sent, "all records seen by three members")
         gone = everyone[0]
         gone.stop()
         left = everyone[1:]
-        wait_until("two members take over", lambda: shared_out(left, PARTITIONS))
+        wait_until(lambda: shared_out(left, PARTITIONS), "two members take over")
         sent |= produce(broker, topic, 300, 300)
-        wait_until("the rest seen by two members", lambda: seen_by(everyone) == sent)
+        wait_until(lambda: seen_by(everyone) == sent, "the rest seen by two members")
     finally:
         for member in everyone:
             member.stop()
@@ -57,18 +58,18 @@ def test_a_static_member_that_returns_gets_its_partitions_back_and_disturbs_nobo
 ) -> None:
     topic, group = new_topic(PARTITIONS), f"group-{uuid.uuid4().hex[:8]}"
     stays = kind(broker.bootstrap, group, topic, "stays").start()
-    wait_until("the first member owns all", lambda: shared_out([stays], PARTITIONS))
+    wait_until(lambda: shared_out([stays], PARTITIONS), "the first member owns all")
     returns = kind(broker.bootstrap, group, topic, "returns").start()
     again = None
     try:
-        wait_until("two members share the topic", lambda: shared_out([stays, returns], PARTITIONS))
-        wait_until("both were told so", lambda: stays.assignments >= kind.assignments_to_share)
+        wait_until(lambda: shared_out([stays, returns], PARTITIONS), "two members share the topic")
+        wait_until(lambda: stays.assignments >= kind.assignments_to_share, "both were told so")
         assignments, owned = stays.assignments, returns.owned
         returns.stop()
         again = kind(broker.bootstrap, group, topic, "returns").start()
-        wait_until("the same instance owns the same partitions", lambda: again is not None and again.owned == owned)
+        wait_until(lambda: again is not None and again.owned == owned, "the same instance owns the same partitions")
         sent = produce(broker, topic, 0, 60)
-        wait_until("all records seen", lambda: seen_by([stays, again]) == sent)
+        wait_until(lambda: seen_by([stays, again]) == sent, "all records seen")
         assert stays.assignments == assignments
     finally:
         for member in (stays, again):
@@ -94,12 +95,12 @@ def test_a_second_consumer_with_a_taken_instance_id_fences_the_first(broker: Bro
             errors.append(message.error().code())
 
     first.subscribe([topic])
-    wait_until("the first owns the partition", lambda: poll(first) or bool(first.assignment()))
+    wait_until(lambda: poll(first) or bool(first.assignment()), "the first owns the partition")
     second.subscribe([topic])
     fenced = confluent_kafka.KafkaError.FENCED_INSTANCE_ID, confluent_kafka.KafkaError._FATAL
     try:
-        wait_until("the first is fenced", lambda: poll(second) or poll(first) or any(code in fenced for code in errors))
-        wait_until("the second owns the partition", lambda: poll(second) or bool(second.assignment()))
+        wait_until(lambda: poll(second) or poll(first) or any(code in fenced for code in errors), "the first is fenced")
+        wait_until(lambda: poll(second) or bool(second.assignment()), "the second owns the partition")
     finally:
         first.close()
         second.close()
@@ -109,12 +110,12 @@ def test_a_group_goes_on_from_its_committed_offsets(broker: BrokerProcess, new_t
     topic, group = new_topic(PARTITIONS), f"group-{uuid.uuid4().hex[:8]}"
     first = MEMBERS[0](broker.bootstrap, group, topic).start()
     sent = produce(broker, topic, 0, 120)
-    wait_until("all seen", lambda: seen_by([first]) == sent)
+    wait_until(lambda: seen_by([first]) == sent, "all seen")
     first.stop()
     more = produce(broker, topic, 120, 120)
     second = MEMBERS[2](broker.bootstrap, group, topic).start()
     try:
-        wait_until("the new ones seen by another client of the group", lambda: seen_by([second]) >= more)
+        wait_until(lambda: seen_by([second]) >= more, "the new ones seen by another client of the group")
         assert seen_by([second]) == more
     finally:
         second.stop()

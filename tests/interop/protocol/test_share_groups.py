@@ -12,8 +12,8 @@ from confluent_kafka import AcknowledgeType, Producer, ShareConsumer
 from tests.interop.conftest import NewTopic
 from tests.support import foreign, peer, requirements
 from tests.support.brokers.process import BrokerProcess
-from tests.support.clients.group_members import wait_until
 from tests.support.scale import only_in_prove
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.wire.share_member import configure_group, progress
 
@@ -58,7 +58,7 @@ def confluent_worker(bootstrap: str, name: str) -> list[str]:
     settings = {"bootstrap.servers": bootstrap, "group.id": name, "share.acknowledgement.mode": "explicit"}
     with ShareConsumer(settings) as consumer:
         consumer.subscribe([name])
-        wait_until("all jobs are finished", work)
+        wait_until(work, "all jobs are finished")
     return deliveries
 
 

@@ -19,7 +19,7 @@ from confluent_kafka.admin import (
 )
 
 from tests.support.brokers.in_process import InProcessBroker
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 USERS = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="secret";'
 SETTINGS = {
@@ -125,4 +125,4 @@ def test_a_wrong_password_gets_nothing(secured: InProcessBroker, mechanism: str)
         admin.poll(0.1)
         return "_AUTHENTICATION" in errors
 
-    wait_until("the client is told that it may not", told)
+    wait_until(told, "the client is told that it may not")

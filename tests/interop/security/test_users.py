@@ -12,8 +12,8 @@ from confluent_kafka.admin import AdminClient
 from tests.interop.commands.test_cli import Shell, cluster
 from tests.support import peer, requirements
 from tests.support.brokers.process import BrokerProcess
-from tests.support.clients.group_members import wait_until
 from tests.support.security.sasl_listener import ALICE, SaslListener, sasl_of
+from tests.support.waiting import wait_until
 
 __all__ = ["cluster"]
 
@@ -57,7 +57,7 @@ def test_a_user_is_created_changed_and_deleted(place: Place) -> None:
         moldau.any("user", "list", name)
         return moldau.code == 3
 
-    wait_until("the user is gone", gone)  # Apache Kafka answers before its broker has heard of it
+    wait_until(gone, "the user is gone")  # Apache Kafka answers before its broker has heard of it
 
 
 def test_a_token_is_created_used_and_expired(place: Place) -> None:
@@ -65,7 +65,7 @@ def test_a_token_is_created_used_and_expired(place: Place) -> None:
     made = moldau.json("user", "token", "create", "--renewer", "bob", "--lifetime", "PT12H")
     assert (made["owner"], made["renewers"]) == (ALICE[0], ["bob"])
     # Apache Kafka answers before its broker knows of the token.
-    wait_until("the token is listed", lambda: bool(moldau.json("user", "token", "list", "--user", "bob")))
+    wait_until(lambda: bool(moldau.json("user", "token", "list", "--user", "bob")), "the token is listed")
     (shown,) = moldau.json("user", "token", "list", "--user", "bob")
     assert shown["token"] == made["token"]
     assert "secret" not in shown
@@ -73,7 +73,7 @@ def test_a_token_is_created_used_and_expired(place: Place) -> None:
     assert made["token"] in moldau.err
     moldau("user", "token", "expire", made["token"])
     wait_until(
-        "the token is gone", lambda: made["token"] not in moldau("user", "token", "list", "--output", "name").decode()
+        lambda: made["token"] not in moldau("user", "token", "list", "--output", "name").decode(), "the token is gone"
     )
 
 

@@ -10,8 +10,9 @@ import pytest
 
 from tests.support import peer, requirements
 from tests.support.brokers.broker_under_test import chosen
-from tests.support.clients.group_members import AiokafkaMember, wait_until
+from tests.support.clients.group_members import AiokafkaMember
 from tests.support.clients.libraries import CODECS
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 DUMP = "org.apache.kafka.tools.DumpLogSegments"
@@ -36,7 +37,7 @@ def data_dir(tmp_path_factory: pytest.TempPathFactory) -> Path:
             produce(broker.bootstrap, {"compression.type": codec, "batch.num.messages": 60}, VALUES, 0)
         produce(broker.bootstrap, {"enable.idempotence": True}, [b"%d" % number for number in range(2_000)], 1)
         member = AiokafkaMember(broker.bootstrap, "dumpers", "dumped").start()
-        wait_until("the group has read all", lambda: len(member.seen) == len(CODECS) * len(VALUES) + 2_000, 60)
+        wait_until(lambda: len(member.seen) == len(CODECS) * len(VALUES) + 2_000, "the group has read all")
         member.stop()
         read_as_kip_848_member(broker.bootstrap)
         broker.stop()
@@ -52,7 +53,7 @@ def read_as_kip_848_member(bootstrap: str) -> None:
         consumer.poll(0.05)
         return bool(consumer.assignment())
 
-    wait_until("the member has its partitions", has_partitions)
+    wait_until(has_partitions, "the member has its partitions")
     consumer.close()
 
 

@@ -17,9 +17,9 @@ from moldau.core.protocol.messages.alter_replica_log_dirs import (
 from tests.support.brokers.earlier_releases import source_of
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.process import BrokerProcess
-from tests.support.clients.group_members import wait_until
 from tests.support.log.versioned_batches import versioned_batch
 from tests.support.peer import ApacheKafka
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import Topic, new_topic, produce
 
@@ -49,14 +49,14 @@ def test_the_index_follows_a_move_and_is_part_of_a_backup(tmp_path: Path) -> Non
     roots = [tmp_path / "data", tmp_path / "more"]
     with MoldauBroker(tmp_path, {"log.dirs": ",".join(map(str, roots))}) as broker:
         topic = filled(broker)
-        wait_until("a run is written", lambda: any(runs(root, topic) for root in roots))
+        wait_until(lambda: any(runs(root, topic) for root in roots), "a run is written")
         (target,) = [root for root in roots if not runs(root, topic)]
         request = AlterReplicaLogDirsRequest(
             [AlterReplicaLogDir(str(target), [AlterReplicaLogDirTopic(topic.name, [0])])]
         )
         with Wire(broker.host, broker.port) as wire:
             wire.call(request, AlterReplicaLogDirsResponse, 2)
-        wait_until("the run is in the new directory", lambda: bool(runs(target, topic)))
+        wait_until(lambda: bool(runs(target, topic)), "the run is in the new directory")
         continue_streams(broker, topic, 2)
         assert (
             run(["backup", f"{tmp_path}/backup", "--data-dir", str(roots[0]), "-X", f"log.dirs={roots[0]},{roots[1]}"])
@@ -81,7 +81,7 @@ def test_an_earlier_release_takes_turns_on_a_directory(tmp_path: Path) -> None:
         broker.source = source
         with broker:
             continue_streams(broker, topic, version)
-            wait_until("a run is written", lambda: bool(runs(broker.data_dir, topic)))
+            wait_until(lambda: bool(runs(broker.data_dir, topic)), "a run is written")
 
 
 @pytest.mark.prove
@@ -92,7 +92,7 @@ def test_apache_kafka_takes_a_turn_on_a_directory(tmp_path: Path) -> None:
     broker = MoldauBroker(tmp_path, settings, port=kafka.port)
     with broker:
         topic = filled(broker)
-        wait_until("a run is written", lambda: bool(runs(broker.data_dir, topic)))
+        wait_until(lambda: bool(runs(broker.data_dir, topic)), "a run is written")
     with kafka, Wire(kafka.host, kafka.port) as wire:
         append(wire, topic, [0, STREAMS - 1], 2)
     with broker:

@@ -20,9 +20,9 @@ from moldau.core.protocol.messages.create_topics import (
 from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.process import BrokerProcess
-from tests.support.clients.group_members import wait_until
 from tests.support.log.versioned_batches import versioned_batch
 from tests.support.peer import ApacheKafka
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import Topic, produce
 
@@ -42,7 +42,7 @@ def create(broker: BrokerProcess, replicas: int = 1) -> None:
 def expect_version(broker: BrokerProcess, key: str, version: int) -> None:
     conflict, batch = f"MOLDAU_VERSION_CONFLICT expected=99 actual={version}", versioned_batch([(key, 100)])
     with Wire(broker.host, broker.port) as wire:
-        wait_until(f"{key} is at {version}", lambda: produce(wire, TOPIC, batch).error_message == conflict)
+        wait_until(lambda: produce(wire, TOPIC, batch).error_message == conflict, f"{key} is at {version}")
 
 
 def fill_and_delete(broker: BrokerProcess) -> None:
@@ -86,7 +86,7 @@ def test_every_replica_removes_deleted_events_and_remembers_trimmed_streams(tmp_
         late.stop()
         fill_and_delete(leader)
         for node in cluster.running.values():
-            wait_until("the events are removed", partial(is_erased, node))
+            wait_until(partial(is_erased, node), "the events are removed")
         late.start()
         cluster.wait_in_sync(TOPIC.name)
         assert len(set(cluster.stored(TOPIC.name))) == 1
@@ -112,7 +112,7 @@ def test_a_cleaned_log_is_backed_up_and_opened_by_apache_kafka(tmp_path: Path) -
     with broker:
         create(broker)
         fill_and_delete(broker)
-        wait_until("the events are removed", partial(is_erased, broker))
+        wait_until(partial(is_erased, broker), "the events are removed")
         assert run(["backup", f"{tmp_path}/backup", "--data-dir", str(broker.data_dir)]) == 0
     assert run(["log", "verify", str(broker.data_dir)]) == 0
     with kafka:

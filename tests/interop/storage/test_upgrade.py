@@ -16,7 +16,7 @@ from tests.interop.commands.test_cli import Shell
 from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.earlier_releases import source_of
 from tests.support.brokers.moldau_broker import MoldauBroker
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.log_history import group_problems, problems
 from tests.support.workloads.producer_load import (
@@ -54,7 +54,7 @@ def stable_orders(bootstrap: str, count: int) -> set[str]:
         found.update((each.value() or b"").decode() for each in consumer.consume(100, 0.2))
         return len(found) >= count
 
-    wait_until(f"{count} records are there", complete, PATIENCE_S)
+    wait_until(complete, f"{count} records are there", timeout_s=PATIENCE_S)
     consumer.close()
     return found
 
@@ -97,7 +97,9 @@ def wait_for_more(producer: IdempotentProducer) -> None:
     """Until something that was sent from now on is acknowledged."""
     before = len(producer.sends())
     wait_until(
-        "producing goes on", lambda: any(each.offset is not None for each in producer.sends()[before:]), PATIENCE_S
+        lambda: any(each.offset is not None for each in producer.sends()[before:]),
+        "producing goes on",
+        timeout_s=PATIENCE_S,
     )
 
 

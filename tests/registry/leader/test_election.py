@@ -18,8 +18,8 @@ from moldau.registry.leader.election import LeaderElection, NotRegistryLeader
 from moldau.registry.store.topic import SchemasTopic, ensure_topic
 from moldau.registry.store.writer import NotWritten, SchemasWriter
 from tests.support.brokers.in_process import InProcessBroker
-from tests.support.clients.group_members import wait_until
 from tests.support.registry.memory_registry import joined_as
+from tests.support.waiting import wait_until
 
 
 @contextmanager
@@ -45,7 +45,7 @@ def register(leadership: LeaderElection, subject: str) -> int:
 
 def test_the_next_leader_continues_the_schema_ids(connection: Connection) -> None:
     with member(connection, "heirs", "http://first") as first:
-        wait_until("the first one leads", lambda: first.leads)
+        wait_until(lambda: first.leads, "the first one leads")
         assert register(first, "a") == 1
         with member(connection, "heirs", "http://second") as second:
             assert not second.leads
@@ -54,7 +54,7 @@ def test_the_next_leader_continues_the_schema_ids(connection: Connection) -> Non
             assert elsewhere.value.address == "http://first"
             first.close()
             assert not first.leads
-            wait_until("the second one leads", lambda: second.leads)
+            wait_until(lambda: second.leads, "the second one leads")
             assert register(second, "b") == 2
 
 
@@ -62,7 +62,7 @@ def test_the_registry_is_read_only_while_a_confluent_registry_is_in_its_group(
     connection: Connection, caplog: pytest.LogCaptureFixture
 ) -> None:
     with joined_as(connection, "schema-registry", "sr"), member(connection, "guest", "http://guest") as guest:
-        wait_until("it is read-only", lambda: guest.read_only != "")
+        wait_until(lambda: guest.read_only != "", "it is read-only")
         assert not guest.leads
         with pytest.raises(
             RegistryError, match="This registry is read-only: Confluent's registry is active on topic guest"
@@ -70,19 +70,19 @@ def test_the_registry_is_read_only_while_a_confluent_registry_is_in_its_group(
             register(guest, "a")
         assert any("read-only" in each.message for each in caplog.records)
     with member(connection, "guest", "http://guest") as guest:
-        wait_until("it leads", lambda: guest.leads)
+        wait_until(lambda: guest.leads, "it leads")
         assert register(guest, "a") == 1
 
 
 def test_a_leader_rejects_writes_beside_another_registry_and_then_resumes(connection: Connection) -> None:
     with member(connection, "beside", "http://beside") as leader:
-        wait_until("it leads", lambda: leader.leads)
+        wait_until(lambda: leader.leads, "it leads")
         register(leader, "a")
         with joined_as(connection, "schema-registry", "sr"):
-            wait_until("it notices", lambda: refuses(leader))
+            wait_until(lambda: refuses(leader), "it notices")
             assert leader.leads
-        wait_until("it begins anew", lambda: not refuses(leader))
-        wait_until("it leads again", lambda: leader.leads)
+        wait_until(lambda: not refuses(leader), "it begins anew")
+        wait_until(lambda: leader.leads, "it leads again")
         assert register(leader, "b") == 2
 
 
@@ -95,7 +95,7 @@ class Forgotten:
 
 def test_a_leader_that_the_cluster_forgot_takes_office_again(connection: Connection) -> None:
     with member(connection, "idle", "http://idle") as leader:
-        wait_until("it leads", lambda: leader.leads)
+        wait_until(lambda: leader.leads, "it leads")
         assert register(leader, "a") == 1
         leader._writer = cast(SchemasWriter, Forgotten())
         assert register(leader, "b") == 2
@@ -121,10 +121,10 @@ def test_the_first_registration_after_a_restore_of_the_node_succeeds(tmp_path: P
             settings["listeners"] = f"PLAINTEXT://127.0.0.1:{broker.port}"
             connection = Connection.build(f"127.0.0.1:{broker.port}", "", timeout_s=30.0)
             leader = registry.enter_context(member(connection, "restored", "http://restored"))
-            wait_until("it leads", lambda: leader.leads)
+            wait_until(lambda: leader.leads, "it leads")
             assert register(leader, "kept") == 1
             shutil.copytree(tmp_path / "data", tmp_path / "backup")
             assert register(leader, "lost") == 2
         with InProcessBroker(tmp_path / "backup", settings), registry:
-            wait_until("it has read the topic again", lambda: not leader._topic.view.state.versions("lost"))
+            wait_until(lambda: not leader._topic.view.state.versions("lost"), "it has read the topic again")
             assert register(leader, "new") == 2

@@ -52,9 +52,9 @@ from moldau.worker.shutdown import ShutdownFlag
 from tests.console.test_app import log_in
 from tests.registry.rest.test_auth import basic
 from tests.support.apps.connect_cluster import committed_values
-from tests.support.clients.group_members import wait_until
 from tests.support.console.asgi_client import Web
 from tests.support.tenants import PASSWORD, Site, tenant_broker
+from tests.support.waiting import wait_until
 from tests.tenants.test_layers import worker_of
 
 pytestmark = pytest.mark.slow
@@ -95,7 +95,7 @@ def served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Served]:
         settings = RegistrySettings(port=0, tenant_limits=TenantSchemaLimits(BYTES_MAX, 3))
         with closing(RegistryServer(site.root, settings)) as registry:
             registry.start()
-            wait_until("it leads", lambda: registry.leadership.leads)
+            wait_until(lambda: registry.leadership.leads, "it leads")
             found = Served(site, registry.url, [])
             yield found
             for client in found.clients:
@@ -445,7 +445,7 @@ def test_a_sink_reads_each_topic_with_its_owners_schema(served: Served, tmp_path
     with worker_of(served.site, "blue", tmp_path, {"key.converter": "StringConverter"}) as worker:
         worker.await_ready()
         assert worker.put(sink) == 201
-        wait_until("all are written", lambda: out.exists() and out.read_text().count("\n") == 3)
+        wait_until(lambda: out.exists() and out.read_text().count("\n") == 3, "all are written")
     assert sorted(re.findall(r"cents=(\d+)", out.read_text())) == ["7", "999", "999"]
 
 
@@ -461,15 +461,15 @@ def test_readers_say_that_a_share_has_ended_and_a_sink_resumes_with_it(served: S
         worker.await_ready()
         assert worker.put(sink) == 201
         wait_until(
-            "it has committed", lambda: '"kafka_offset": 2' in json.dumps(worker("GET", "/connectors/out/offsets"))
+            lambda: '"kafka_offset": 2' in json.dumps(worker("GET", "/connectors/out/offsets")), "it has committed"
         )
         tenants.unshare_topic(served.site.root, "red", "pay", "blue")
         with pytest.raises(MissingSourceTopic, match="to share it again"):
             copying_worker(served, "red-pay", ShutdownFlag(), once=True).run()
-        wait_until("it warns", lambda: "red-pay was deleted or is no longer shared" in worker.log.read_text())
+        wait_until(lambda: "red-pay was deleted or is no longer shared" in worker.log.read_text(), "it warns")
         produce_form.send(served.site.connection("red/admin"), "pay", None, b"later", [])
         tenants.share_topic(served.site.root, "red", "pay", "blue", "red-pay")
-        wait_until("it resumes", lambda: b"later" in out.read_bytes())
+        wait_until(lambda: b"later" in out.read_bytes(), "it resumes")
 
 
 def dead_letter(served: Served, origin: str) -> None:
@@ -583,10 +583,10 @@ def test_a_stream_program_follows_a_moved_share_with_the_new_owners_schema(
     running = threading.Thread(target=copying_worker(served, "red-pay", stopping, once=False).run)
     running.start()
     try:
-        wait_until("red's is copied", lambda: committed_values(blue, "out"))
+        wait_until(lambda: committed_values(blue, "out"), "red's is copied")
         with moving:
             move_share_to_green(served)
-        wait_until("green's are copied", lambda: len(committed_values(blue, "out")) == 3)
+        wait_until(lambda: len(committed_values(blue, "out")) == 3, "green's are copied")
     finally:
         stopping.request()
         running.join()
@@ -817,7 +817,7 @@ def read_by_sink(served: Served, folder: Path) -> None:
     with worker_of(served.site, "blue", folder, {"key.converter": "StringConverter"}) as worker:
         worker.await_ready()
         assert worker.put(sink) == 201
-        wait_until("it is written", lambda: out.exists() and out.read_text())
+        wait_until(lambda: out.exists() and out.read_text(), "it is written")
 
 
 def unmarked_copy(served: Served) -> Connection:

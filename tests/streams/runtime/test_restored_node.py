@@ -24,7 +24,7 @@ from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
 from tests.support.apps.connect_cluster import committed_values
 from tests.support.brokers.in_process import InProcessBroker
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -81,7 +81,7 @@ class Node:
         thread = threading.Thread(target=worker.run, daemon=True)
         thread.start()
         try:
-            wait_until("it runs", lambda: worker.session is not None and worker.session.has_run)
+            wait_until(lambda: worker.session is not None and worker.session.has_run, "it runs")
             yield worker
         finally:
             stopping.request()
@@ -106,15 +106,15 @@ def test_a_running_program_drops_state_that_includes_lost_records(node: Node, is
         worker = program.enter_context(node.running(counting()))
         node.back_up()
         node.visit(3)
-        wait_until("they are counted", lambda: 3 in node.results())
+        wait_until(lambda: 3 in node.results(), "they are counted")
         if is_restarted:  # it has the state from the changelog, and has read no record itself
             program.close()
             worker = program.enter_context(node.running(counting()))
         first_session = worker.session
         node.restore()
-        wait_until("it notices", lambda: worker.session is not first_session)
+        wait_until(lambda: worker.session is not first_session, "it notices")
         node.visit(1)
-        wait_until("it is counted", node.results)
+        wait_until(node.results, "it is counted")
         assert node.results() == [1]
 
 
@@ -122,10 +122,10 @@ def test_a_running_program_drops_lost_state_although_the_log_has_grown_again(nod
     with node.running(counting()) as worker:
         node.back_up()
         node.visit(1)
-        wait_until("it is counted", node.results)
+        wait_until(node.results, "it is counted")
         first_session = worker.session
         node.restore(("in", None, VISIT), ("in", None, VISIT))
-        wait_until("both are counted", lambda: 2 in node.results())
+        wait_until(lambda: 2 in node.results(), "both are counted")
         assert worker.session is not first_session
         assert node.results()[-1] == 2
 
@@ -142,11 +142,11 @@ def test_a_restart_of_the_node_keeps_the_state_in_memory(node: Node, monkeypatch
     monkeypatch.setattr("moldau.streams.runtime.membership._SESSION_TIMEOUT_MS", 60_000)  # for a slow restart
     with node.running(counting()) as worker:
         node.visit(1)
-        wait_until("it is counted", node.results)
+        wait_until(node.results, "it is counted")
         first_session = worker.session
         node.start("data")
         node.visit(1)
-        wait_until("it is counted", lambda: 2 in node.results())
+        wait_until(lambda: 2 in node.results(), "it is counted")
         assert worker.session is first_session
         assert not errors
 
@@ -161,12 +161,12 @@ def titles() -> App:
 def test_a_global_table_drops_lost_rows_although_the_log_has_grown_again(node: Node, new_keys: list[bytes]) -> None:
     with node.running(titles()) as worker:
         node.visit(1)
-        wait_until("it is joined", lambda: node.results("title"))
+        wait_until(lambda: node.results("title"), "it is joined")
         node.back_up()
         produce_form.send(node.connection, "other", b"a", b'{"title": "lost"}', [])
-        wait_until("it has the row", lambda: worker.session._global_tables._reader.positions["other", 0])
+        wait_until(lambda: worker.session._global_tables._reader.positions["other", 0], "it has the row")
         node.restore(*(("other", key, b'{"title": "new"}') for key in new_keys), ("in", None, VISIT))
-        wait_until("it is joined", lambda: len(node.results("title")) == 2)
+        wait_until(lambda: len(node.results("title")) == 2, "it is joined")
         assert node.results("title") == ["new", None]  # sorted
 
 
@@ -177,7 +177,7 @@ def test_a_restart_of_the_node_keeps_a_global_table(node: Node, monkeypatch: pyt
         first_session = worker.session
         node.start("data")
         node.visit(1)
-        wait_until("it is joined", lambda: node.results("title"))
+        wait_until(lambda: node.results("title"), "it is joined")
         assert node.results("title") == ["kept"]
         assert worker.session is first_session
 
@@ -188,9 +188,9 @@ def test_a_global_table_drops_lost_rows(node: Node) -> None:
     with node.running(titles()) as worker:
         first_session = worker.session
         node.restore()
-        wait_until("it notices", lambda: worker.session is not first_session)
+        wait_until(lambda: worker.session is not first_session, "it notices")
         node.visit(1)
-        wait_until("it is joined", lambda: node.results("title"))
+        wait_until(lambda: node.results("title"), "it is joined")
         assert node.results("title") == [None]
 
 
@@ -205,7 +205,7 @@ def test_a_committed_offset_after_the_log_end_does_not_restart_the_program(node:
     consumer.close()
     with node.running(app) as worker:
         first_session = worker.session
-        wait_until("both topics are read", lambda: len(node.results("page")) == 2)
+        wait_until(lambda: len(node.results("page")) == 2, "both topics are read")
         assert worker.session is first_session
 
 

@@ -15,7 +15,7 @@ from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.model import EARLIEST, LATEST
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 CLUSTER = {
@@ -109,7 +109,7 @@ class WorkerProcess(ConnectApi):
 
 
 def eventually(what: str, condition: Callable[[], bool]) -> None:
-    wait_until(what, condition, 90)
+    wait_until(condition, what)
 
 
 def committed_records(connection: Connection, topic: str) -> list[tuple[bytes | None, bytes | None]]:

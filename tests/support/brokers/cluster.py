@@ -29,8 +29,8 @@ from moldau.core.protocol.messages.metadata import (
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port, free_ports
 from tests.support.brokers.process import BrokerProcess, children_of, cpu_seconds_of
-from tests.support.clients.group_members import wait_until
 from tests.support.peer import ApacheKafka
+from tests.support.waiting import wait_until
 from tests.support.wire.batches import whole_batches
 from tests.support.wire.connection import Wire
 
@@ -79,7 +79,7 @@ class Nodes(Generic[B]):
 
     def leader(self, topic: str, index: int = 0) -> B:
         """The node that leads a partition; waits until one does."""
-        wait_until(f"somebody leads {topic}-{index}", lambda: self.partition(topic, index).leader_id in self.running)
+        wait_until(lambda: self.partition(topic, index).leader_id in self.running, f"somebody leads {topic}-{index}")
         return self.nodes[self.partition(topic, index).leader_id]
 
     def active_controller(self) -> int:
@@ -97,7 +97,7 @@ class Nodes(Generic[B]):
             state = self.partition(topic, index)
             return len(state.isr_nodes) >= (len(state.replica_nodes) if replicas is None else replicas)
 
-        wait_until(f"the replicas of {topic}-{index} are in sync", in_sync)
+        wait_until(in_sync, f"the replicas of {topic}-{index} are in sync")
 
     def stored(self, topic: str, index: int = 0) -> list[bytes]:
         """Of a partition that is on all nodes: the segments of each replica, put together."""

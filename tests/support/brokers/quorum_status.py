@@ -13,7 +13,7 @@ from moldau.core.protocol.messages.describe_quorum import (
     DescribeQuorumResponse,
     PartitionData,
 )
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 
 
@@ -47,7 +47,7 @@ def described(ports: Iterable[int]) -> PartitionData:
         found[0] = describe(ports)
         return found[0] is not None
 
-    wait_until("the quorum has a leader", has_leader)
+    wait_until(has_leader, "the quorum has a leader")
     assert found[0] is not None
     return found[0]
 
@@ -61,7 +61,7 @@ def wait_for_leader(ports: Iterable[int], other_than: int = 0) -> int:
         found[0] = state.leader_id if state is not None else 0
         return found[0] not in (0, other_than)
 
-    wait_until("the quorum has another leader", has_leader)
+    wait_until(has_leader, "the quorum has another leader")
     return found[0]
 
 
@@ -74,4 +74,4 @@ def wait_for_voters(ports: Iterable[int], *ids: int) -> None:
             return False
         return len({voter.log_end_offset for voter in state.current_voters}) == 1
 
-    wait_until(f"nodes {ids} vote and have everything", all_vote)
+    wait_until(all_vote, f"nodes {ids} vote and have everything")

@@ -6,7 +6,7 @@ from moldau.core.protocol.messages import describe_configs
 from moldau.core.protocol.messages import describe_share_group_offsets as describe
 from moldau.core.protocol.messages.elect_leaders import ElectLeadersRequest
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.wire.share_member import GROUP_RESOURCE, call, configure_group
 from tests.support.workloads.share_workers import GROUP, TOPIC
@@ -39,7 +39,7 @@ def configure(cluster, settings):
         (result,) = ask(node, describe_configs.DescribeConfigsRequest([resource])).results
         return {entry.name: entry.value for entry in result.configs} == settings
 
-    wait_until("every node has the settings", lambda: all(map(has_them, cluster.running.values())))
+    wait_until(lambda: all(map(has_them, cluster.running.values())), "every node has the settings")
 
 
 def move_leader(cluster, topic, leader):
@@ -55,7 +55,7 @@ def move_leader(cluster, topic, leader):
         views = [ask(node, MetadataRequest([MetadataRequestTopic(name=topic)])) for node in cluster.running.values()]
         return {part.leader_id for view in views for part in view.topics[0].partitions[:1]} == {leader}
 
-    wait_until(f"node {leader} leads {topic}", leads, PATIENCE_S)
+    wait_until(leads, f"node {leader} leads {topic}", timeout_s=PATIENCE_S)
 
 
 def lags(cluster):

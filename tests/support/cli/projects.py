@@ -13,7 +13,7 @@ from pathlib import Path
 from moldau.client.config import Connection
 from moldau.client.pipeline.monitor import PipelineMonitor
 from tests.support.brokers.process import START_S, clean_environment
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 MOLDAU = (sys.executable, "-m", "moldau")
 
@@ -43,7 +43,7 @@ def running(
         return "\nready" in output.read_text()
 
     try:
-        wait_until("the platform is ready", is_ready, START_S)
+        wait_until(is_ready, "the platform is ready", timeout_s=START_S)
         yield json.loads((state / "addresses.json").read_text())
     finally:
         process.terminate()
@@ -71,6 +71,6 @@ def wait_until_records_move(addresses: Mapping[str, str], nodes: Sequence[str]) 
             return not idle
 
         try:
-            wait_until("records move", all_have_moved, 100.0)
+            wait_until(all_have_moved, "records move", timeout_s=100.0)
         finally:
             print("without a rate:", idle)

@@ -9,7 +9,7 @@ from moldau.client.admin.offsets import topic_offsets
 from moldau.client.config import Connection
 from moldau.client.model import LATEST
 from moldau.client.net.broker_pool import BrokerPool
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 
@@ -48,4 +48,4 @@ class TransactionalTopic:
         self._end += 1
         with BrokerPool(self._connection) as brokers:
             topics = [describe_topic(brokers, self.name)]
-            wait_until("the marker", lambda: topic_offsets(brokers, topics, LATEST)[self.key] == self._end)
+            wait_until(lambda: topic_offsets(brokers, topics, LATEST)[self.key] == self._end, "the marker")

@@ -12,8 +12,8 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from tests.support import requirements
-from tests.support.clients.group_members import wait_until
 from tests.support.peer import SOURCES, java
+from tests.support.waiting import wait_until
 
 Command = Callable[[str], list[str]]
 
@@ -120,7 +120,7 @@ class Host:
     def leave(self, name: str) -> None:
         """Close a member as a program would, and wait until it is."""
         self._say(f"leave {name}")
-        wait_until(f"{name} has left", lambda: name in self.watch.left, 60)
+        wait_until(lambda: name in self.watch.left, f"{name} has left")
         self._members.discard(name)
 
     def empty(self) -> None:

@@ -10,7 +10,7 @@ from moldau.core.protocol.messages import share_acknowledge, share_fetch
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest
 from moldau.core.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from moldau.core.protocol.schema import schema_of
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 from tests.support.wire.simple_requests import new_name
 
 GROUP_RESOURCE = 32
@@ -68,7 +68,7 @@ class ShareMember:
             return assignment and any(self.partition in topic.partitions for topic in assignment.topic_partitions)
 
         call(self.wire, FindCoordinatorRequest(coordinator_keys=[self.group]))
-        wait_until("the member has its partition", is_assigned)
+        wait_until(is_assigned, "the member has its partition")
         return self
 
     def leave(self):

@@ -11,7 +11,7 @@ from moldau.client.admin.offsets import partition_offsets
 from moldau.client.config import Connection
 from moldau.client.diagnostics.remote_health import remote_problems
 from moldau.client.net.broker_pool import BrokerPool
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 PATIENCE_S = 60
 EARLIEST, MAX_TIMESTAMP, EARLIEST_LOCAL, LATEST_TIERED = -2, -3, -4, -5
@@ -57,7 +57,7 @@ def wait_for_problem(bootstrap, text):
         found.extend(each for each in remote_problems(Connection.build(bootstrap, "")) if text in each.reason)
         return found
 
-    wait_until(f"a problem says {text}", look, PATIENCE_S)
+    wait_until(look, f"a problem says {text}", timeout_s=PATIENCE_S)
     return found[0]
 
 
@@ -88,7 +88,9 @@ class TieredTopic:
 
     def wait_remote(self, offset):
         wait_until(
-            f"all below {offset} is only remote", lambda: (self.offset(EARLIEST_LOCAL) or 0) >= offset, PATIENCE_S
+            lambda: (self.offset(EARLIEST_LOCAL) or 0) >= offset,
+            f"all below {offset} is only remote",
+            timeout_s=PATIENCE_S,
         )
 
     def read(self, offset=EARLIEST, **settings):

@@ -17,8 +17,8 @@ from confluent_kafka.admin import AdminClient, NewPartitions
 from tests.connect.cdc.generated.databases import Database
 from tests.connect.cdc.generated.statements import TABLES
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
 from tests.support.registry.confluent_serdes import CONVERTERS
+from tests.support.waiting import wait_until
 
 _WORKER = "offset.storage.partitions=1\nmoldau.restart.delay.ms=100\nmoldau.restart.delay.max.ms=500\n"
 _DROP_SLOT = re.compile(r"SELECT pg_drop_replication_slot\('\w+'\)")
@@ -109,7 +109,7 @@ class Pipeline:
 
     def start(self) -> None:
         self._process = self._run(*map(self._file, self.settings))
-        wait_until("the worker answers", self._answers, 120)
+        wait_until(self._answers, "the worker answers", timeout_s=120)
 
     def _answers(self) -> bool:
         assert self._process.poll() is None, self.log.read_text()

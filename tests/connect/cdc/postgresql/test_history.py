@@ -12,7 +12,7 @@ from moldau.connect.cdc.postgresql.timelines import ServerLog, Timeline
 from moldau.connect.connector import StoredStop
 from tests.support.apps.postgres_capture import SERVER_SETTINGS, Database, Run, summary
 from tests.support.apps.postgresql import VERSIONS, PostgreSQL
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -263,7 +263,7 @@ def test_a_failover_stops_only_if_the_standby_lagged(lags: bool) -> None:
                     run.drain()
                     return bool(watcher.execute(is_synced).rowcount)
 
-                wait_until("the standby has the slot", slot_is_synced)
+                wait_until(slot_is_synced, "the standby has the slot")
             if lags:
                 standby.kill()
             source.run("INSERT INTO t VALUES (2)")

@@ -20,8 +20,8 @@ from tests.support.apps.connect_rig import until
 from tests.support.apps.postgres_capture import Database, Run, summary
 from tests.support.apps.record_copy import comparable, copied_rows
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
 from tests.support.requirements import need
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -45,7 +45,7 @@ def test_a_snapshot_gives_way_to_a_migration(database):
         run.until(lambda: run.records)
         migration = pool.submit(database.run, "ALTER TABLE t ADD c int DEFAULT 5")
         with psycopg.connect(database.server.address, autocommit=True) as other:
-            wait_until("the migration waits", lambda: other.execute("SELECT FROM pg_locks WHERE NOT granted").rowcount)
+            wait_until(lambda: other.execute("SELECT FROM pg_locks WHERE NOT granted").rowcount, "the migration waits")
         for _ in range(2):
             time.sleep(0.002)
             run.poll()
@@ -61,7 +61,7 @@ def test_a_snapshot_holds_no_lock_while_a_migration_has_its_next_table(database)
         with database.connection.transaction():
             database.run("LOCK u")
             finished = pool.submit(run.until, lambda: len(run.records) == 9)
-            wait_until("t is free", lambda: not database.run("SELECT 1 FROM pg_locks WHERE relation = 't'::regclass"))
+            wait_until(lambda: not database.run("SELECT 1 FROM pg_locks WHERE relation = 't'::regclass"), "t is free")
         finished.result()
     assert summary(run.records) == [("r", key) for key in range(1, 10)]
 

@@ -10,7 +10,7 @@ import pytest
 from moldau.core.base.errors import ConfigError
 from tests.support.apps.postgres_capture import Database, Run, summary
 from tests.support.apps.postgresql import PostgreSQL
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -82,7 +82,7 @@ def test_the_slot_follows_commits_and_advances_while_the_tables_are_quiet(databa
         )
         while (batch := run.source.poll(1.0)) is None or not batch.records:  # returned, but never committed
             pass
-        wait_until("the lag shows", lambda: run.source.gauges.get("slot_lag_bytes", 0) > 500_000)
+        wait_until(lambda: run.source.gauges.get("slot_lag_bytes", 0) > 500_000, "the lag shows")
         assert database.run(CONFIRMED)[0][0] <= run.position["lsn_commit"]
         run.restart()
         assert summary(run.drain()) == [("c", 2)]
@@ -97,12 +97,12 @@ def test_lost_changes_stop_the_connector(database: Database, fate: str) -> None:
     database.run(TABLE)
     with Run(database) as run:
         run.drain()
-    wait_until("the slot is free", lambda: not database.run("SELECT 1 FROM pg_replication_slots WHERE active"))
+    wait_until(lambda: not database.run("SELECT 1 FROM pg_replication_slots WHERE active"), "the slot is free")
     database.run("INSERT INTO t VALUES (2)")
     if fate == "invalidated":
         database.run("ALTER SYSTEM SET max_slot_wal_keep_size = 0", "SELECT pg_reload_conf()")
         lost = "SELECT 1 FROM pg_replication_slots WHERE wal_status = 'lost'"
-        wait_until("it is lost", lambda: database.run("SELECT txid_current(), pg_switch_wal()", "CHECKPOINT", lost))
+        wait_until(lambda: database.run("SELECT txid_current(), pg_switch_wal()", "CHECKPOINT", lost), "it is lost")
         database.run("ALTER SYSTEM RESET max_slot_wal_keep_size", "SELECT pg_reload_conf()")
     elif fate == "publication":
         database.run("DROP PUBLICATION dbz_publication")

@@ -11,7 +11,7 @@ from moldau.client.config import Connection
 from tests.connect.cdc.verify.rig import Pair
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.postgres_capture import CONNECTOR_CLASS, Database
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -54,7 +54,7 @@ def test_a_job_without_signals_is_repaired_by_the_printed_steps(
     with rig.worker() as running:
         running.create(capture)
         wait_until(
-            "the row is read again", lambda: any("db.public.it_s" in task.topics for _, task in running.local_tasks())
+            lambda: any("db.public.it_s" in task.topics for _, task in running.local_tasks()), "the row is read again"
         )
 
 

@@ -22,10 +22,10 @@ from moldau.security import acl_text
 from moldau.worker.authentication import BrokerAuthenticator
 from moldau.worker.rest import RestError
 from tests.support.brokers.ports import refusing_port
-from tests.support.clients.group_members import wait_until
 from tests.support.console.asgi_client import Web
 from tests.support.console.browser import Chromium, Console
 from tests.support.tenants import PASSWORD, Site, tenant_broker
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -108,7 +108,7 @@ def test_tenant_service_flags_are_parsed_or_rejected() -> None:
 
 
 def test_the_operator_sees_usage_against_limits_and_shares(site: Site) -> None:
-    wait_until("it is measured", lambda: tenants.describe_tenant(site.root, "crimson").usage["partitions"] == "4")
+    wait_until(lambda: tenants.describe_tenant(site.root, "crimson").usage["partitions"] == "4", "it is measured")
     with console(site) as web:
         log_in(web, "root")
         listing = web.get("/tenants").text

@@ -17,9 +17,9 @@ from moldau.core.protocol.messages.find_coordinator import FindCoordinatorReques
 from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.control_socket import controlled
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
 from tests.support.coordinators.share_queue import SETTINGS, Queue, share_broker
 from tests.support.deploy.metrics_scrape import ask
+from tests.support.waiting import wait_until
 from tests.support.wire import batches
 from tests.support.wire.connection import Wire
 from tests.support.wire.share_member import ShareMember, call, configure_group
@@ -42,12 +42,12 @@ def test_work_and_pruning_during_a_backup_do_not_change_it(tmp_path, monkeypatch
         member, log, take = before.member(), broker.broker.replicas.get(SHARE_STATE, 0).log, StagingArea.take
         assert member.fetch() == [(0, 4, 1)]
         assert member.acknowledge(0, 2, ACCEPT, RELEASE, REJECT) == 0
-        wait_until("the log is pruned", lambda: log.start_offset > 0)
+        wait_until(lambda: log.start_offset > 0, "the log is pruned")
 
         def take_late(staging, snapshot):
             end_offset = log.end_offset
             assert member.acknowledge(3, 4, REJECT, ACCEPT) == 0
-            wait_until("all state of the backup is pruned", lambda: log.start_offset >= end_offset)
+            wait_until(lambda: log.start_offset >= end_offset, "all state of the backup is pruned")
             return take(staging, snapshot)
 
         monkeypatch.setattr(StagingArea, "take", take_late)
@@ -65,7 +65,7 @@ def test_a_group_whose_state_is_missing_starts_at_the_oldest_record(tmp_path, ca
     shutil.rmtree(tmp_path / f"{SHARE_STATE}-0")
     with share_broker(tmp_path) as broker, Queue(broker, before) as queue:
         member = queue.member()
-        wait_until("the state is recreated", lambda: queue.progress() == (0, 3))
+        wait_until(lambda: queue.progress() == (0, 3), "the state is recreated")
         assert member.fetch() == [(0, 2, 1)]
         assert member.acknowledge(0, 2, ACCEPT) == 0
     assert "its state is missing" in caplog.text
@@ -76,7 +76,7 @@ def join(cluster, stack):
     leader = cluster.leader("jobs")
     wire = stack.enter_context(Wire(leader.host, leader.port))
     request = FindCoordinatorRequest(coordinator_keys=["workers"])
-    wait_until("the group has a coordinator", lambda: not call(wire, request).coordinators[0].error_code)
+    wait_until(lambda: not call(wire, request).coordinators[0].error_code, "the group has a coordinator")
     (coordinator,) = call(wire, request).coordinators
     with Wire(coordinator.host, coordinator.port) as to_coordinator:
         member = ShareMember(to_coordinator, "workers", wait_for_topic(wire, "jobs")).join()
@@ -88,7 +88,7 @@ def join(cluster, stack):
 def test_the_state_in_a_later_backup_is_not_ahead_of_the_topics_of_another_node(tmp_path, capsys):
     def reject_one(offset):
         assert produce(member.wire, member.topic, batches.build([b"job"])).error_code == 0
-        wait_until("the member has the record", member.fetch)
+        wait_until(member.fetch, "the member has the record")
         assert member.acknowledge(offset, offset, REJECT) == 0
 
     def back_up_the_topics():
@@ -123,8 +123,8 @@ def test_the_state_in_a_later_backup_is_not_ahead_of_the_topics_of_another_node(
     with cluster, ExitStack() as stack:
         member = join(cluster, stack)
         new = batches.build([b"new"] * 3)  # before the first fetch, so that the log is not shorter than the state
-        wait_until("the leader takes records", lambda: not produce(member.wire, member.topic, new).error_code)
+        wait_until(lambda: not produce(member.wire, member.topic, new).error_code, "the leader takes records")
         lag = 'moldau_sharegroup_lag{group="workers",topic="jobs",partition="0"} 4'
-        wait_until("the coordinator exports the lag", lambda: lag in ask("127.0.0.1", metrics_port, "/metrics").body)
-        wait_until("the member has records", member.fetch)
+        wait_until(lambda: lag in ask("127.0.0.1", metrics_port, "/metrics").body, "the coordinator exports the lag")
+        wait_until(member.fetch, "the member has records")
         assert [(got.first_offset, got.last_offset) for got in member.result.acquired_records] == [(1, 4)]

@@ -26,10 +26,10 @@ from moldau.security.acl import AclOperation, AclResourceType
 from moldau.security.audit.journal import AuditWrite
 from moldau.security.audit.verification import AuditVerification, verify
 from tests.support.brokers.in_process import InProcessBroker
-from tests.support.clients.group_members import wait_until
 from tests.support.deploy.metrics_scrape import samples
 from tests.support.log.log_batches import make_batch
 from tests.support.security.authorized_broker import ME, SETTINGS, STRANGER, allow
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import fetch_one, new_topic, produce, wait_for_topic
 
@@ -69,7 +69,7 @@ def test_changes_and_denials_are_audited(tmp_path: Path) -> None:
                     stranger.call(MetadataRequest(None), MetadataResponse, 12)  # a listing denies nothing
                     asked = MetadataRequest([MetadataRequestTopic(bytes(16), "secret")])
                     assert stranger.call(asked, MetadataResponse, 12).topics[0].error_code == 29
-                wait_until("it is written", partial(has_denials, audit, run + 1))
+                wait_until(partial(has_denials, audit, run + 1), "it is written")
                 if run == 1:
                     records = bytes(fetch_one(wire, wait_for_topic(wire, "audit")).records)
                     batches = [record for batch in read_batches(records) for record in batch.records()]
@@ -113,14 +113,14 @@ def test_administration_is_rejected_while_the_audit_disk_fails(strict: InProcess
     auditor._files.write = fail  # type: ignore[method-assign]
     with strict.connect() as wire:
         topic = new_topic(wire)
-        wait_until("the failure is known", lambda: auditor.trail.failing)
+        wait_until(lambda: auditor.trail.failing, "the failure is known")
         assert create(wire, "refused") == ErrorCode.KAFKA_STORAGE_ERROR
         assert produce(wire, topic, make_batch()).error_code == 0
         assert samples(strict).get("moldau_audit_waiting_bytes") > 0
         auditor._files.write = write  # type: ignore[method-assign]
-        wait_until("it is written again", lambda: not auditor.trail.failing)
+        wait_until(lambda: not auditor.trail.failing, "it is written again")
         assert create(wire, "made") == 0
-        wait_until("all is written", lambda: samples(strict).get("moldau_audit_events_total") == 2)
+        wait_until(lambda: samples(strict).get("moldau_audit_events_total") == 2, "all is written")
     assert [each["data"]["asked"]["topics"][0]["name"] for each in events(tmp_path / "audit")[1:]] == [
         topic.name,
         "made",

@@ -14,9 +14,9 @@ from moldau.core.protocol.messages.expire_delegation_token import (
 )
 from moldau.security.sasl.scram import ScramMechanism
 from tests.support.brokers.in_process import InProcessBroker
-from tests.support.clients.group_members import wait_until
 from tests.support.manual_clock import ManualClock
 from tests.support.security.sasl_logins import SETTINGS, by_password, by_token, new_token
+from tests.support.waiting import wait_until
 
 
 @pytest.mark.parametrize("mechanism", list(ScramMechanism))
@@ -55,7 +55,7 @@ def test_an_expired_token_is_rejected_and_removed(tmp_path: Path) -> None:
         with broker.connect() as wire:
             assert by_token(wire, made.token_id, bytes(made.hmac)).error_code == 58
         broker.on_loop(broker.broker.time_moved)
-        wait_until("it is removed", lambda: not list(delegation_tokens.tokens(broker.broker.controller.image)))
+        wait_until(lambda: not list(delegation_tokens.tokens(broker.broker.controller.image)), "it is removed")
 
 
 def test_a_token_of_a_group_does_not_log_in_as_the_user_of_that_name(tmp_path: Path) -> None:

@@ -45,12 +45,12 @@ from moldau.security.tenants.settings import DELETED_TENANTS, EXTERNAL_LOGINS
 from moldau.security.tenants.tenant import Tenant
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
 from tests.support.security import certificates
 from tests.support.security.sasl_logins import SHA256, by_bearer, by_password, by_token, handshake, new_token, said
 from tests.support.security.scram_client import final_message
 from tests.support.security.token_issuer import claims, token
 from tests.support.tenants import PASSWORD, Site, tenant_broker
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Closed, Wire
 
 FAILED = ErrorCode.SASL_AUTHENTICATION_FAILED
@@ -264,7 +264,7 @@ def test_librdkafka_reaches_its_tenant_with_a_token_or_a_certificate(
     try:
         consumer.subscribe([name])
         received: list[Any] = []
-        wait_until("a record arrives", lambda: received.extend(consumer.consume(1, 0.1)) or bool(received))
+        wait_until(lambda: received.extend(consumer.consume(1, 0.1)) or bool(received), "a record arrives")
         assert [(each.topic(), each.value()) for each in received] == [(name, b"hello")]
         assert [(each.topic, each.offset) for each in consumer.commit(asynchronous=False)] == [(name, 1)]
         assert consumer.list_topics(timeout=60).cluster_id == tenants.describe_tenant(site.root, "red").tenant.id

@@ -33,11 +33,11 @@ from moldau.security.sasl.scram import ScramMechanism
 from tests.support import peer
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
 from tests.support.security import certificates
 from tests.support.security.sasl_logins import SHA256, by_bearer, by_token, new_token
 from tests.support.security.token_issuer import claims, token
 from tests.support.tenants import PASSWORD, Site, tenant_broker, tenant_cluster
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Closed, Wire
 
 OAUTH = {
@@ -166,7 +166,7 @@ def test_groups_decide_and_change_with_reauthentication(site: Site, folder: Path
         with logged_in(site, outsider) as wire:
             assert topics(wire) == []
     logged = json.dumps(["Group:red/devs", "Group:red/guests"], separators=(",", ":"))
-    wait_until("groups are audited", lambda: any(logged in f.read_text() for f in (folder / "audit").iterdir()))
+    wait_until(lambda: any(logged in f.read_text() for f in (folder / "audit").iterdir()), "groups are audited")
 
 
 def test_suspending_closes_and_rejects(site: Site) -> None:

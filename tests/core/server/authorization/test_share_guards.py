@@ -19,10 +19,10 @@ from moldau.core.protocol.messages.share_group_describe import ShareGroupDescrib
 from moldau.core.server.authorization.redaction import with_redaction
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.security.acl import CLUSTER_NAME, AclBinding, AclOperation, AclPermissionType, AclResourceType, PatternType
-from tests.support.clients.group_members import wait_until
 from tests.support.coordinators.share_queue import SETTINGS
 from tests.support.security.user_queue import DEAD_LETTER_TOPIC, UserQueue
 from tests.support.tenants import ROOT, tenant_broker
+from tests.support.waiting import wait_until
 from tests.support.wire import batches
 from tests.support.wire.share_member import ShareMember, call, progress, reset_offset
 from tests.support.wire.simple_requests import produce
@@ -190,7 +190,7 @@ def test_changes_to_a_share_group_and_denials_are_audited(queue, audit_dir):
         events = [json.loads(line)["data"] for line in lines if queue.group in line and line.endswith("\n")]
         return {event["request"]: event for event in events}
 
-    wait_until("the events are written", lambda: "ShareFetch" in latest())
+    wait_until(lambda: "ShareFetch" in latest(), "the events are written")
     events, topic = latest(), {"topic_name": queue.topic.name}
     assert events["ShareFetch"]["denied"] == [{"operation": "read", "resource": "group", "name": queue.group}]
     assert events["DeleteShareGroupOffsets"]["asked"] == {"group_id": queue.group, "topics": [topic]}

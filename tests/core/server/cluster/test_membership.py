@@ -19,9 +19,9 @@ from moldau.core.protocol.stored.metadata import FeatureLevelRecord, PartitionRe
 from moldau.core.server.cluster.broker_lifecycle import BrokerLifecycleState
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
 from tests.support.metadata.broker_requests import FEATURES
 from tests.support.virtual_cluster.cluster_simulation import World
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 
 
@@ -44,7 +44,7 @@ def test_a_node_sends_controller_requests_to_itself(broker: InProcessBroker) -> 
     member = broker.broker.member
     request = AllocateProducerIdsRequest(1, member.lifecycle.epoch)
     broker.on_loop(lambda: member.channel("test").ask(request, answers.append, 30_000))
-    wait_until("the answer is there", lambda: bool(answers))
+    wait_until(lambda: bool(answers), "the answer is there")
     assert (answers[0].error_code, answers[0].producer_id_len) == (ErrorCode.NONE, 1000)
 
 
@@ -79,14 +79,14 @@ def test_a_controller_that_nobody_else_reaches_answers_its_own_broker(tmp_path: 
             log_dirs=[bytes([2] * 16)],
         )
         before.on_loop(lambda: controller.membership.register_broker(request))
-        wait_until("it is registered", lambda: 2 in controller.image.brokers)
+        wait_until(lambda: 2 in controller.image.brokers, "it is registered")
     with InProcessBroker(tmp_path) as started:
         image = started.broker.controller.image
-        wait_until("its controller has registered", lambda: ("controller", 1) in started.broker.controller.image.kept)
+        wait_until(lambda: ("controller", 1) in started.broker.controller.image.kept, "its controller has registered")
         answers: list[Any] = []
         heartbeat = BrokerHeartbeatRequest(1, image.brokers[1].epoch, image.offset)
         started.on_loop(lambda: started.broker.member.channel("test").ask(heartbeat, answers.append, 30_000))
-        wait_until("the heartbeat is answered", lambda: bool(answers))
+        wait_until(lambda: bool(answers), "the heartbeat is answered")
         assert (answers[0].error_code, answers[0].is_fenced) == (ErrorCode.NONE, False)
     assert started.errors == []
 
@@ -99,7 +99,7 @@ def test_a_node_takes_no_vote_in_a_cluster_whose_features_it_does_not_serve(
         controller = broker.broker.controller
         assert controller.quorum.may_join()
         broker.on_loop(lambda: controller.writer.append([FeatureLevelRecord(name="streams.version", feature_level=1)]))
-        wait_until("the feature is there", lambda: "streams.version" in controller.image.features)
+        wait_until(lambda: "streams.version" in controller.image.features, "the feature is there")
         assert not controller.quorum.may_join()
         assert "cannot become a voter (this release does not support the cluster's features: moldau " in caplog.text
 
@@ -119,7 +119,7 @@ def test_an_ended_process_is_known_by_its_directory(tmp_path: Path) -> None:
         topic = bytes([7] * 16)
         partition = PartitionRecord(0, topic, [1, 2], [1, 2], leader=2, directories=[own, own])
         broker.on_loop(lambda: controller.writer.append([TopicRecord(name="t", topic_id=topic), partition]))
-        wait_until("the topic is there", lambda: "t" in controller.image.topics_by_name)
+        wait_until(lambda: "t" in controller.image.topics_by_name, "the topic is there")
         assert member.lifecycle.predecessor() == image.brokers[1].epoch
         introduce(b"its own, of now!")
         assert member.lifecycle.predecessor() == -1  # two processes have one id: the other one may live

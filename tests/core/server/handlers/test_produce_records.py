@@ -19,8 +19,8 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
 )
 from moldau.core.protocol.messages.produce import PartitionProduceResponse, ProduceResponse
 from tests.core.server.handlers.conftest import Held
-from tests.support.clients.group_members import wait_until
 from tests.support.log.log_batches import TIMESTAMP
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import Topic, fetch_one, new_topic, produce, produce_request
 
@@ -206,7 +206,7 @@ def test_a_process_that_is_killed_costs_no_batch(held: Held) -> None:
     asked = [held.wire.send(produce_request(topic, batch(b"%d" % n + LARGE)), 9) for n in range(3)]
     gates = held.broker.broker.replicas.validation_queues
     assert gates is not None
-    wait_until("all three wait", lambda: held.broker.on_loop(lambda: gates.bytes_held) > 3 * len(LARGE))
+    wait_until(lambda: held.broker.on_loop(lambda: gates.bytes_held) > 3 * len(LARGE), "all three wait")
     for pid in pool.pids:
         os.kill(pid, signal.SIGKILL)
     for each in asked:

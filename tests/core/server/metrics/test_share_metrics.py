@@ -7,9 +7,9 @@ from moldau.core.protocol.messages import create_partitions, delete_records
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from moldau.core.server.metrics import definitions as names
 from moldau.core.server.metrics.exporter import MetricsExporter
-from tests.support.clients.group_members import wait_until
 from tests.support.coordinators.share_queue import Queue, share_broker
 from tests.support.deploy.metrics_scrape import Samples, samples
+from tests.support.waiting import wait_until
 from tests.support.wire.share_member import call
 from tests.support.wire.simple_requests import new_topic
 
@@ -40,7 +40,7 @@ def test_a_working_group_is_counted_and_keeps_its_lag_without_members(queue):
     assert values(queue, names.SHARE_SESSIONS, names.SHARE_SESSION_PARTITIONS) == [1, 1]
     member.leave()
     member.wire.close()
-    wait_until("the leader drops the group", lambda: not samples(queue.broker).labels_of(names.SHARE_LOCKED.name))
+    wait_until(lambda: not samples(queue.broker).labels_of(names.SHARE_LOCKED.name), "the leader drops the group")
     queue.produce(4)
     assert values(queue, names.SHARE_GROUPS, names.SHARE_SESSIONS, names.SHARE_LAG, state="empty") == [1, 0, 7]
     topics = [delete_records.DeleteRecordsTopic(queue.topic.name, [delete_records.DeleteRecordsPartition(0, 8)])]
@@ -67,7 +67,7 @@ def test_expired_dropped_and_deleted_records_are_counted(queue):
     for delivery in (1, 2):
         assert member.fetch(wait_ms=600_000) == [(0, 5, delivery)]
     counters = (names.SHARE_EXPIRED, names.SHARE_EXHAUSTED, names.SHARE_DROPPED)
-    wait_until("both locks have expired", lambda: values(queue, *counters) == [12, 6, 6])
+    wait_until(lambda: values(queue, *counters) == [12, 6, 6], "both locks have expired")
     queue.produce(2, 1)
     topics = [delete_records.DeleteRecordsTopic(queue.topic.name, [delete_records.DeleteRecordsPartition(0, 8)])]
     call(queue.wire, delete_records.DeleteRecordsRequest(topics, 30_000))

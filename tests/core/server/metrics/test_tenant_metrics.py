@@ -16,9 +16,9 @@ from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTo
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse, DeleteTopicState
 from moldau.security import acl_text
 from moldau.security.audit.verification import verify
-from tests.support.clients.group_members import wait_until
 from tests.support.deploy.metrics_scrape import samples
 from tests.support.tenants import Site, tenant_broker
+from tests.support.waiting import wait_until
 
 LIMIT = {"tenant": "red", "limit": "max.partitions"}
 
@@ -37,7 +37,7 @@ def use(site: Site) -> None:
 def test_usage_limits_and_rejections_are_exported_per_tenant(tmp_path: Path) -> None:
     with tenant_broker(tmp_path, {"moldau.metrics.principal": "User:root"}, names=()) as site:
         use(site)
-        wait_until("it is measured", lambda: samples(site.server).get("moldau_tenant_usage", **LIMIT) == 2)
+        wait_until(lambda: samples(site.server).get("moldau_tenant_usage", **LIMIT) == 2, "it is measured")
         page = samples(site.server)
     assert page.get("moldau_tenant_limit", **LIMIT) == 3
     assert page.get("moldau_tenant_rejections_total", **LIMIT) == 1

@@ -6,10 +6,10 @@ from pathlib import Path
 
 from moldau.security.tls import x509
 from tests.support.brokers.in_process import InProcessBroker
-from tests.support.clients.group_members import wait_until
 from tests.support.deploy.metrics_scrape import samples
 from tests.support.security.certificates import Site
 from tests.support.security.tls import client_context
+from tests.support.waiting import wait_until
 
 
 def test_handshakes_and_certificate_expiry_are_exported(tmp_path: Path) -> None:
@@ -25,4 +25,4 @@ def test_handshakes_and_certificate_expiry_are_exported(tmp_path: Path) -> None:
             total = [page.get("moldau_tls_handshakes_total", outcome=outcome) for outcome in ("done", "failed")]
             return (*total, page.get("moldau_tls_handshakes_open"))
 
-        wait_until("both are counted", lambda: counted() == (1, 1, 0))
+        wait_until(lambda: counted() == (1, 1, 0), "both are counted")

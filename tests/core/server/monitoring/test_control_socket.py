@@ -18,7 +18,7 @@ from moldau.core.log.log_dirs.backup_snapshot import DirectorySnapshot
 from moldau.core.offline.backup.control_client import BrokerControlClient
 from moldau.core.server.monitoring.control_socket import CONNECTIONS_MAX, LINE_MAX
 from tests.support.brokers.control_socket import controlled
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 
 def test_a_snapshot_holds_files_until_release_or_disconnect(tmp_path: Path) -> None:
@@ -33,7 +33,7 @@ def test_a_snapshot_holds_files_until_release_or_disconnect(tmp_path: Path) -> N
             assert (removals.holds, asking.ask("changed")) == (1, [])
             assert (asking.ask("release"), removals.holds) == (True, 0)
             asking.ask("cut")
-        wait_until("the files are let go", lambda: removals.holds == 0, 30)
+        wait_until(lambda: removals.holds == 0, "the files are let go")
         assert running.errors == []
     assert not (tmp_path / "data" / CONTROL_FILE).exists()
 
@@ -71,7 +71,7 @@ def test_a_hold_ends_by_itself(tmp_path: Path) -> None:
         with BrokerControlClient(str(tmp_path)) as asking:
             with suppress(StorageError, OSError):
                 asking.ask("cut")
-            wait_until("it is let go", lambda: removals.holds == 0, 30)
+            wait_until(lambda: removals.holds == 0, "it is let go")
             with pytest.raises((StorageError, OSError)):
                 asking.ask("changed")
         assert removals.holds == 0

@@ -20,9 +20,9 @@ from moldau.core.server.monitoring.http_endpoints import out_of_sync_replica
 from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
 from tests.support.deploy.metrics_scrape import Answer, Samples, ask
 from tests.support.log.log_batches import make_batch
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import new_topic, produce
 from tests.support.wire.topic_admin import make_topic
@@ -115,7 +115,7 @@ def test_a_restarted_broker_is_ready_only_after_catching_up(tmp_path: Path) -> N
         make_topic(cluster.bootstrap, "orders", 8, replicas=[(1, 2, 3)] * 8)
         back = cluster.nodes[3]
         back.stop()
-        wait_until("the leader counts what is missing", lambda: under_replicated() == 8)
+        wait_until(lambda: under_replicated() == 8, "the leader counts what is missing")
         producer = Producer({"bootstrap.servers": cluster.bootstrap, "acks": "all"})
         for number in range(20_000):
             producer.produce("orders", bytes(500), partition=number % 8)
@@ -124,11 +124,11 @@ def test_a_restarted_broker_is_ready_only_after_catching_up(tmp_path: Path) -> N
         port = free_port()
         back.configs["moldau.metrics.listener"] = f"127.0.0.1:{port}"
         back.start()
-        wait_until("it is ready for the next", lambda: ask("127.0.0.1", port, "/readyz/replicas").status == 200, 60)
+        wait_until(lambda: ask("127.0.0.1", port, "/readyz/replicas").status == 200, "it is ready for the next")
         with Wire(back.host, back.port) as wire:
             topics = wire.call(MetadataRequest([MetadataRequestTopic(name="orders")]), MetadataResponse, 12).topics
         assert all(3 in partition.isr_nodes for partition in topics[0].partitions)
-        wait_until("nothing is missing", lambda: under_replicated() == 0)
+        wait_until(lambda: under_replicated() == 0, "nothing is missing")
 
 
 def test_one_log_directory_of_several_does_not_take_the_broker_away(tmp_path: Path) -> None:

@@ -28,9 +28,9 @@ from moldau.core.protocol.messages.sasl_authenticate import SaslAuthenticateRequ
 from moldau.core.protocol.messages.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
 from moldau.security.sasl.scram import ScramMechanism, salted_password
 from tests.support.brokers.in_process import InProcessBroker
-from tests.support.clients.group_members import wait_until
 from tests.support.manual_clock import ManualClock
 from tests.support.security.sasl_logins import by_scram
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Closed, Wire, frame
 from tests.support.wire.share_member import ShareMember
 from tests.support.wire.simple_requests import fetch_request, new_topic
@@ -238,7 +238,7 @@ def test_a_session_is_renewed_behind_a_join_that_outlasts_it(broker: InProcessBr
         member = leader.call(join, JoinGroupResponse, 3).member_id
         joining = wire.send(join, 3)
         sessions = broker.broker.listeners.clients._sessions
-        wait_until("it waits", lambda: broker.on_loop(lambda: any(each._responses.queue for each in sessions)))  # type: ignore[attr-defined]
+        wait_until(lambda: broker.on_loop(lambda: any(each._responses.queue for each in sessions)), "it waits")  # type: ignore[attr-defined]
         broker.on_loop(lambda: [_an_hour_ago(each) for each in sessions])
         renewing = wire.send(SaslHandshakeRequest("PLAIN"), 1)
         wire.wait_delivered()
@@ -263,7 +263,7 @@ def test_a_fetch_does_not_outlast_the_session(broker: InProcessBroker, api: str)
         else:
             wire.send(ShareMember(wire, "workers", topic).join().fetch_request(wait_ms=60_000), 2)
         sessions = broker.broker.listeners.clients._sessions
-        wait_until("it waits", lambda: broker.on_loop(lambda: any(each._responses.queue for each in sessions)))  # type: ignore[attr-defined]
+        wait_until(lambda: broker.on_loop(lambda: any(each._responses.queue for each in sessions)), "it waits")  # type: ignore[attr-defined]
         broker.on_loop(lambda: [each._session_expired() for each in list(sessions)])  # type: ignore[attr-defined]
         assert wire.closed_by_broker()
         handshake(writer)  # who waits for nothing may still renew it

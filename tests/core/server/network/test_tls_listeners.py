@@ -27,10 +27,10 @@ from moldau.core.server.config.tls_config import TlsLimits, tls_settings
 from moldau.core.server.network.tls_listeners import PendingHandshakes, TlsListeners
 from moldau.security.tls import certificates, x509
 from tests.support.brokers.in_process import InProcessBroker
-from tests.support.clients.group_members import wait_until
 from tests.support.manual_clock import ManualClock
 from tests.support.security.certificates import DAYS, OURS, Site, authority, issued
 from tests.support.security.tls import client_context
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Closed, Wire, frame
 
 RULES = "RULE:^CN=(team-.*)$/$1/"
@@ -80,7 +80,7 @@ def test_a_client_certificate_sets_the_principal(site: Site, broker: InProcessBr
     with over_tls(broker, site.client("team-a")) as named, over_tls(broker) as nameless:
         assert served(named)
         assert served(nameless)
-        wait_until("nobody else is there", lambda: principals(broker) == {"User:team-a", "User:ANONYMOUS"})
+        wait_until(lambda: principals(broker) == {"User:team-a", "User:ANONYMOUS"}, "nobody else is there")
 
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
@@ -98,9 +98,9 @@ def test_a_resumed_tls_session_keeps_its_principal(
             wire.socket = connection = context.wrap_socket(wire.socket, session=session)
             assert served(wire)
             assert connection.session_reused is resumed
-            wait_until("nobody else is there", lambda: principals(broker) == {"User:team-b"})
+            wait_until(lambda: principals(broker) == {"User:team-b"}, "nobody else is there")
             session = connection.session
-        wait_until("it is gone", lambda: not principals(broker))
+        wait_until(lambda: not principals(broker), "it is gone")
 
 
 def test_many_requests_at_once_are_answered_in_their_order(site: Site, broker: InProcessBroker) -> None:
@@ -122,11 +122,11 @@ def test_stalled_handshakes_do_not_block_other_clients(site: Site, tmp_path: Pat
         idle = [socket.create_connection((broker.host, broker.port)) for _ in range(20)]
         with over_tls(broker) as wire:
             assert served(wire)
-        wait_until("all but the last ones made room", lambda: handshakes.failed >= 15)
+        wait_until(lambda: handshakes.failed >= 15, "all but the last ones made room")
         assert 0 < len(handshakes) <= 5
         clock.advance(TlsLimits().handshake_timeout_ms + 1)
         broker.on_loop(broker.broker.time_moved)
-        wait_until("the rest is ended in time", lambda: handshakes.failed == 20)
+        wait_until(lambda: handshakes.failed == 20, "the rest is ended in time")
         for each in idle:
             each.close()
 
@@ -160,7 +160,7 @@ def test_the_audit_log_has_failed_handshakes_but_not_empty_connections(site: Sit
         with broker.connect() as wire:
             wire.send_bytes(b"GET / HTTP/1.0\r\n\r\n")
             assert wire.closed_by_broker()
-        wait_until("both are over", lambda: broker.broker.listeners.tls.handshakes.failed == 2)
+        wait_until(lambda: broker.broker.listeners.tls.handshakes.failed == 2, "both are over")
     told = "".join(path.read_text() for path in audit.iterdir())
     assert told.count("the TLS handshake failed") == told.count("the client does not use TLS") == 1
 
@@ -188,7 +188,7 @@ def test_files_that_change_are_taken_and_broken_ones_are_not(tmp_path: Path) -> 
         with over_tls(broker) as old:
             assert served(old)
             replaced(site.broker, "second")
-            wait_until("the new certificate is shown", lambda: shown(broker) == "CN=second")
+            wait_until(lambda: shown(broker) == "CN=second", "the new certificate is shown")
             Path(site.broker).write_text("half a file")
             broker.on_loop(broker.broker.listeners.tls.reload)
             assert shown(broker) == "CN=second"
@@ -212,7 +212,7 @@ def test_files_in_a_directory_that_are_written_over_are_taken(tmp_path: Path) ->
     with InProcessBroker(tmp_path / "data", settings) as broker:
         assert shown(broker) == "CN=first"
         written("second")
-        wait_until("the new certificate is shown", lambda: shown(broker) == "CN=second")
+        wait_until(lambda: shown(broker) == "CN=second", "the new certificate is shown")
 
 
 def alter(broker: InProcessBroker, name: str, value: str) -> tuple[int, str | None]:
@@ -233,7 +233,7 @@ def test_settings_of_a_listener_change_while_it_serves(tmp_path: Path) -> None:
         assert (code, "No such file" in str(text)) == (42, True)
         assert shown(broker) == "CN=broker"
         assert alter(broker, "ssl.keystore.location", str(tmp_path / "other.pem"))[0] == 0
-        wait_until("the new certificate is shown", lambda: shown(broker) == "CN=other")
+        wait_until(lambda: shown(broker) == "CN=other", "the new certificate is shown")
         assert alter(broker, "ssl.key.password", "secret")[0] == 42  # the metadata would keep it as it is
         assert alter(broker, "ssl.client.auth", "required")[0] == 0
 
@@ -243,7 +243,7 @@ def test_settings_of_a_listener_change_while_it_serves(tmp_path: Path) -> None:
             except (Closed, OSError):
                 return True
 
-        wait_until("who shows no certificate is not let in", refused)
+        wait_until(refused, "who shows no certificate is not let in")
 
 
 def test_settings_that_were_altered_hold_after_a_restart(tmp_path: Path) -> None:
@@ -289,7 +289,7 @@ def test_a_connection_ends_with_its_client_certificate(tmp_path: Path) -> None:
         assert served(named)
         assert served(nameless)
         clock.advance((DAYS + 1) * 86_400_000)
-        wait_until("it is closed", lambda: principals(broker) == {"User:ANONYMOUS"})
+        wait_until(lambda: principals(broker) == {"User:ANONYMOUS"}, "it is closed")
         assert served(nameless)
         # OpenSSL accepts it by the real clock, as it accepts a resumed session.
         with over_tls(broker, site.client("alice")) as again, pytest.raises((Closed, OSError)):

@@ -21,8 +21,8 @@ from moldau.core.server.process import runner as module
 from moldau.core.server.process.runner import loop_factory
 from tests.core.server.cluster.test_stored_metadata import store_metadata
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
 from tests.support.security.certificates import Site
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 
 SERVE = (
@@ -234,7 +234,7 @@ def test_a_start_that_waits_for_other_nodes_can_be_stopped(tmp_path: Path, proce
         },
     )
     processes.append(waiting)
-    wait_until("it waits", lambda: _answers(metrics))
+    wait_until(lambda: _answers(metrics), "it waits")
     assert waiting.end(signal.SIGTERM) == 0
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 
 # Each "broker" appends its pid to a file, says that it serves, and waits for SIGTERM. Notes of dead ones are printed.
 SCRIPT = """
@@ -79,10 +79,10 @@ def test_a_dead_broker_is_restarted_and_all_stop_together(tmp_path: Path, starte
     started.append(supervised)
     assert supervised.line() == "all serve\n"
     (victim,) = pids(second)
-    wait_until("it has left its note", (tmp_path / "b.noted").exists)
+    wait_until((tmp_path / "b.noted").exists, "it has left its note")
     os.kill(victim, signal.SIGKILL)
     assert supervised.line() == f"note of {victim}\n"
-    wait_until("another process has taken its place", lambda: len(pids(second)) == 2)
+    wait_until(lambda: len(pids(second)) == 2, "another process has taken its place")
     assert len(pids(first)) == 1
     supervised.process.send_signal(signal.SIGTERM)
     assert supervised.end() == 0
@@ -96,7 +96,7 @@ def test_a_suspended_broker_does_not_block_the_stop(tmp_path: Path, started: lis
     assert supervised.line() == "all serve\n"
     (pid,) = pids(tmp_path / "b")
     os.kill(pid, signal.SIGSTOP)
-    wait_until("it is suspended", lambda: ") T " in Path(f"/proc/{pid}/stat").read_text())
+    wait_until(lambda: ") T " in Path(f"/proc/{pid}/stat").read_text(), "it is suspended")
     supervised.process.send_signal(signal.SIGTERM)
     assert supervised.end() == 0
 

@@ -16,8 +16,8 @@ from moldau.core.protocol.messages import incremental_alter_configs as configs
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from moldau.core.server.share import dead_letters
 from moldau.core.server.share.dead_letters import EXHAUSTED, HEADER_PREFIX, REJECTED
-from tests.support.clients.group_members import wait_until
 from tests.support.coordinators.share_queue import Queue, share_broker
+from tests.support.waiting import wait_until
 from tests.support.wire.share_member import call
 from tests.support.wire.simple_requests import Topic, fetch_one, new_topic, produce
 
@@ -112,7 +112,7 @@ def test_a_record_without_deliveries_left_becomes_a_dead_letter(queue, end):
         assert member.acknowledge(0, 0, RELEASE) == 0
     elif end == "disconnect":
         member.wire.close()
-    wait_until("the record is archived", lambda: queue.progress() == (1, 0))
+    wait_until(lambda: queue.progress() == (1, 0), "the record is archived")
     assert summary(queue) == [(0, b"job-0", EXHAUSTED)]
     assert header(letters(queue)[0], "delivery.count") == "2"
 
@@ -149,7 +149,7 @@ def test_a_transaction_marker_gets_no_dead_letter(queue, kinds):
     producer.begin_transaction()
     producer.produce(queue.topic.name, b"a")
     producer.commit_transaction(60)
-    wait_until("the marker is there", lambda: len(stored_batches(queue, queue.topic.name)) == 2)
+    wait_until(lambda: len(stored_batches(queue, queue.topic.name)) == 2, "the marker is there")
     send(queue, b"b")
     member = queue.member()
     for kind in kinds:
@@ -184,7 +184,7 @@ def test_records_wait_for_a_deleted_dead_letter_topic(tmp_path, restarts):
         assert queue.progress() == (0, 1)
         enable(queue)
         assert queue.member().fetch(wait_ms=10) == []
-        wait_until("the record is archived", lambda: queue.progress() == (2, 0))
+        wait_until(lambda: queue.progress() == (2, 0), "the record is archived")
         assert summary(queue) == [(0, b"job-0", EXHAUSTED)]
 
     with share_broker(tmp_path) as broker, Queue(broker) as queue:
@@ -226,7 +226,7 @@ def test_a_rejection_reports_why_the_topic_cannot_be_created(tmp_path, monkeypat
         assert acknowledge_all(member, REJECT) == ErrorCode.UNKNOWN_SERVER_ERROR
         assert "collides" in member.result.error_message
         queue.configure({TOPIC: ""})
-        wait_until("the record is given up", lambda: queue.progress() == (1, 0))
+        wait_until(lambda: queue.progress() == (1, 0), "the record is given up")
 
 
 @pytest.mark.parametrize(

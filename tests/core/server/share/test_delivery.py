@@ -20,8 +20,8 @@ from moldau.core.protocol.messages.share_acknowledge import ShareAcknowledgeResp
 from moldau.core.protocol.messages.share_fetch import ShareFetchResponse
 from moldau.core.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from tests.support.brokers.in_process import HeldFiles
-from tests.support.clients.group_members import wait_until
 from tests.support.coordinators.share_queue import Queue, share_broker
+from tests.support.waiting import wait_until
 from tests.support.wire import batches
 from tests.support.wire.share_member import call, progress, reset_offset
 from tests.support.wire.simple_requests import new_topic
@@ -79,7 +79,7 @@ def test_latest_is_stored_before_any_fetch(queue):
     queue.configure({"share.auto.offset.reset": "latest"})
     queue.produce(5)
     member = queue.member()
-    wait_until("the start offset is stored", lambda: queue.progress() == (5, 0))
+    wait_until(lambda: queue.progress() == (5, 0), "the start offset is stored")
     queue.produce(1)
     assert member.fetch() == [(5, 5, 1)]
 
@@ -94,7 +94,7 @@ def test_a_marker_is_never_acquired_alone(queue):
     assert member.fetch() == [(0, 0, 1)]
     assert member.acknowledge(0, 0, ACCEPT) == 0
     producer.commit_transaction(30)
-    wait_until("the marker is finished", lambda: not member.fetch(wait_ms=10) and queue.progress() == (2, 0))
+    wait_until(lambda: not member.fetch(wait_ms=10) and queue.progress() == (2, 0), "the marker is finished")
 
 
 def test_the_connection_of_a_busy_member_is_not_idle(tmp_path):
@@ -177,7 +177,7 @@ def test_an_idle_group_notices_lost_records_and_keeps_its_earlier_acknowledgemen
     earlier.rename(log)
     with share_broker(data) as broker, Queue(broker, before) as queue:
         queue.produce(2)
-        wait_until("the new jobs count", lambda: queue.progress() == (0, 3))
+        wait_until(lambda: queue.progress() == (0, 3), "the new jobs count")
         assert queue.member().fetch() == [(0, 0, 2), (3, 4, 1)]
 
 
@@ -186,7 +186,7 @@ def test_a_topic_that_is_created_after_a_member_has_joined_is_read_from_its_star
     call(queue.wire, DeleteTopicsRequest([DeleteTopicState(queue.topic.name)], timeout_ms=30_000))
     call(queue.wire, FindCoordinatorRequest(coordinator_keys=[queue.group]))
     join = ShareGroupHeartbeatRequest(queue.group, "early", 0, None, [queue.topic.name])
-    wait_until("the member has joined", lambda: call(queue.wire, join).error_code == 0)
+    wait_until(lambda: call(queue.wire, join).error_code == 0, "the member has joined")
     queue.topic = new_topic(queue.wire, name=queue.topic.name)
     queue.produce(3)
     assert queue.member().fetch() == [(0, 2, 1)]
@@ -263,7 +263,7 @@ def test_a_start_offset_beyond_the_log_does_not_skip_new_records(queue, caplog):
     assert reset_offset(queue.wire, queue.group, queue.topic, 100) == 0
     member = queue.member()
     assert member.fetch(wait_ms=10) == []
-    wait_until("it has moved back", lambda: queue.progress() == (2, 0))
+    wait_until(lambda: queue.progress() == (2, 0), "it has moved back")
     queue.produce(1)
     assert member.fetch() == [(2, 2, 1)]
     assert "it was at offset 100, but the log ends at 2" in caplog.text
@@ -304,7 +304,7 @@ def test_state_survives_pruning_and_a_restart(tmp_path, durability):
         assert member.fetch() == [(0, 9, 1)]
         for offset in range(10):
             assert member.acknowledge(offset, offset, RELEASE if offset in (2, 7) else ACCEPT) == 0
-        wait_until("the log is pruned", lambda: broker.broker.replicas.get(SHARE_STATE, 0).log.start_offset > 0)
+        wait_until(lambda: broker.broker.replicas.get(SHARE_STATE, 0).log.start_offset > 0, "the log is pruned")
     with share_broker(tmp_path, settings) as broker, Queue(broker, before) as queue:
         assert queue.member().fetch() == [(2, 2, 2), (7, 7, 2)]
         assert queue.progress() == (2, 2)

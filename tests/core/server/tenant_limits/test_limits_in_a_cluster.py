@@ -14,8 +14,8 @@ from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, Del
 from moldau.core.protocol.messages.produce import ProduceResponse
 from tests.support import peer
 from tests.support.brokers.cluster import Cluster
-from tests.support.clients.group_members import wait_until
 from tests.support.tenants import Site, tenant_broker, tenant_cluster
+from tests.support.waiting import wait_until
 from tests.support.wire import batches
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import Place, Topic, new_topic, produce, produce_request
@@ -46,7 +46,7 @@ def test_limits_hold_across_three_nodes(tmp_path: Path) -> None:
         tenants.alter_tenant(site.root, "red", limits)
         with site.wire(ADMIN, 0) as one, site.wire(ADMIN, 1) as two, site.wire(ADMIN, 2) as three:
             wires = {1: one, 2: two, 3: three}
-            wait_until("a fourth connection is rejected", lambda: not can_log_in(site, 0))
+            wait_until(lambda: not can_log_in(site, 0), "a fourth connection is rejected")
             assert [create(one, "small", 3), create(two, "large", 1)] == [0, 0]
             assert [create(wire, "more", 1) for wire in wires.values()] == [ErrorCode.POLICY_VIOLATION] * 3
             cluster.wait_in_sync("red.large")
@@ -57,14 +57,14 @@ def test_limits_hold_across_three_nodes(tmp_path: Path) -> None:
             other, third = sorted(places.keys() - {filled})
 
             def writes(error: int) -> None:
-                wait_until(f"error {error}", lambda: produce(wires[other], places[other], SMALL).error_code == error)
+                wait_until(lambda: produce(wires[other], places[other], SMALL).error_code == error, f"error {error}")
 
             # One copy would fit, and another broker leads it.
-            wait_until("it is stored", lambda: not produce(wires[filled], Topic("large"), LARGE).error_code)
+            wait_until(lambda: not produce(wires[filled], Topic("large"), LARGE).error_code, "it is stored")
             writes(ErrorCode.POLICY_VIOLATION)
             cluster.nodes[filled].kill()
-            wait_until("the dead broker's connection is not counted", lambda: can_log_in(site, other - 1))
-            wait_until("another broker leads", lambda: cluster.partition("red.large").leader_id in (other, third))
+            wait_until(lambda: can_log_in(site, other - 1), "the dead broker's connection is not counted")
+            wait_until(lambda: cluster.partition("red.large").leader_id in (other, third), "another broker leads")
             writes(ErrorCode.POLICY_VIOLATION)
             deletion = DeleteTopicsRequest(topic_names=["large"], timeout_ms=30_000)
             assert not wires[other].call(deletion, DeleteTopicsResponse, 5).responses[0].error_code
@@ -75,7 +75,7 @@ def test_limits_hold_across_three_nodes(tmp_path: Path) -> None:
             assert not produce(wires[third], places[third], LARGE, acks=1).error_code
             small = produce_request(places[other], SMALL, acks=1)  # alone, 20 a second stay within the limit
             wait_until(
-                "it is throttled too", lambda: wires[other].call(small, ProduceResponse, 9).throttle_time_ms > 5000
+                lambda: wires[other].call(small, ProduceResponse, 9).throttle_time_ms > 5000, "it is throttled too"
             )
 
 

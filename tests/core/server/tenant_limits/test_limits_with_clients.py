@@ -27,9 +27,9 @@ from moldau.core.protocol.messages.produce import ProduceResponse
 from moldau.core.server.network.sasl_session import SaslSession
 from moldau.core.server.tenant_limits.exchange import USAGE_RESOURCE
 from moldau.security.acl_text import parse
-from tests.support.clients.group_members import wait_until
 from tests.support.security.sasl_logins import SHA256, new_token
 from tests.support.tenants import Site, tenant_broker
+from tests.support.waiting import wait_until
 from tests.support.wire import batches
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import Topic, fetch_one, fetch_request, new_topic, produce, produce_request
@@ -122,7 +122,7 @@ def test_partitions_are_limited_however_they_are_created(new_team: NewTeam) -> N
     assert [topic.error_code for topic in found] == [0, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION]
     assert error_of(admin.delete_topics(["c"])["c"]) is None
     assert error_of(admin.create_partitions([NewPartitions("a", 4)])["a"]) is None
-    wait_until("five partitions are counted", lambda: team.usage("partitions") == 5)
+    wait_until(lambda: team.usage("partitions") == 5, "five partitions are counted")
     assert team.usage("rejections.max.partitions") == 4
 
 
@@ -171,8 +171,8 @@ def test_a_tenant_over_its_storage_can_read_commit_and_delete(new_team: NewTeam)
     admin = AdminClient(team.settings)
     (deletion,) = admin.delete_records([TopicPartition("t", 0, 10)]).values()  # half of the only segment
     deletion.result(60)
-    wait_until("it can write again", lambda: delivered(producer, "t") is None)
-    wait_until("the deletion is counted", lambda: 10_000 < team.usage("storage.bytes") < 12_000)
+    wait_until(lambda: delivered(producer, "t") is None, "it can write again")
+    wait_until(lambda: 10_000 < team.usage("storage.bytes") < 12_000, "the deletion is counted")
 
 
 def test_producers_are_throttled_and_new_connections_do_not_escape(new_team: NewTeam) -> None:
@@ -182,7 +182,7 @@ def test_producers_are_throttled_and_new_connections_do_not_escape(new_team: New
     throttles: list[Any] = []
     producer = Producer({**team.settings, "throttle_cb": throttles.append})
     assert delivered(producer, "t", bytes(500_000)) is None
-    wait_until("librdkafka reports the throttle", lambda: producer.poll(0.05) >= 0 and bool(throttles))
+    wait_until(lambda: producer.poll(0.05) >= 0 and bool(throttles), "librdkafka reports the throttle")
     assert throttles[0].throttle_time == 10
     response = team.wire().call(produce_request(topic, KILOBYTE), ProduceResponse, 9)
     (part,) = response.responses[0].partition_responses
@@ -208,7 +208,7 @@ def test_reading_a_shared_topic_counts_for_the_reader(new_team: NewTeam) -> None
     consumer = reader.consumer("g", throttle_cb=throttles.append)
     consumer.assign([TopicPartition("shared", 0, 0)])
     assert first_error(consumer) is None
-    wait_until("librdkafka reports the throttle", lambda: consumer.poll(0.05) is None and bool(throttles))
+    wait_until(lambda: consumer.poll(0.05) is None and bool(throttles), "librdkafka reports the throttle")
     again = reader.wire().call(fetch_request(Topic("shared")), FetchResponse, 12)
     assert (again.responses, again.throttle_time_ms) == ([], 10_000)
     assert (owner.usage("bytes.out"), reader.usage("bytes.out") // 1000) == (0, 500)
@@ -244,7 +244,7 @@ def test_connections_are_limited_at_login(new_team: NewTeam) -> None:
     first, _second = team.wire(), team.wire()
     problems: list[Any] = []
     producer = Producer({**team.settings, "error_cb": problems.append})
-    wait_until("librdkafka reports it", lambda: producer.poll(0.05) >= 0 and bool(problems))
+    wait_until(lambda: producer.poll(0.05) >= 0 and bool(problems), "librdkafka reports it")
     assert "max.connections=2" in problems[0].str()
     other.wire()
     assert team.usage("connections") == 2
@@ -281,7 +281,7 @@ def test_producer_ids_are_limited(new_team: NewTeam) -> None:
     problems: list[Any] = []
     third = Producer({**team.settings, "enable.idempotence": True, "error_cb": problems.append})
     with pytest.raises(KafkaException, match="FATAL,code=CLUSTER_AUTHORIZATION_FAILED"):
-        wait_until("it gives up", lambda: third.poll(0.05) < 0)
+        wait_until(lambda: third.poll(0.05) < 0, "it gives up")
 
     invented = [produce(wire, topic, batches.build([b"v"], batches.Producer(id, 0, 0))) for id in (10**9, 10**9 + 1)]
     assert [each.error_code for each in invented] == [0, ErrorCode.POLICY_VIOLATION]
@@ -337,8 +337,8 @@ def test_only_nodes_get_the_usage_report(new_team: NewTeam, site: Site) -> None:
             assert result.error_code
             assert not result.configs
         wait_until(
-            "the report names the tenant",
             lambda: f"{team.name}/" in str(root.call(request, DescribeConfigsResponse, 4).results[0].configs),
+            "the report names the tenant",
         )
 
 
@@ -353,7 +353,7 @@ def test_closed_connections_leave_nothing_to_the_garbage_collector(new_team: New
         before = sessions()
         for _ in range(20):
             team.wire().close()
-        wait_until("they are freed", lambda: sessions() <= before)
+        wait_until(lambda: sessions() <= before, "they are freed")
     finally:
         gc.enable()
 

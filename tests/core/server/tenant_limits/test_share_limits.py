@@ -9,11 +9,11 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.coordinators.share.in_flight import ACCEPT, REJECT
 from moldau.core.protocol.messages.share_acknowledge import ShareAcknowledgeResponse
 from moldau.core.protocol.messages.share_fetch import AcknowledgementBatch
-from tests.support.clients.group_members import wait_until
 from tests.support.coordinators.share_queue import SETTINGS
 from tests.support.manual_clock import ManualClock
 from tests.support.security.user_queue import UserQueue
 from tests.support.tenants import tenant_broker
+from tests.support.waiting import wait_until
 from tests.support.wire.share_member import ShareMember, call, progress, reset_offset
 from tests.support.wire.simple_requests import fetch_one
 
@@ -61,7 +61,7 @@ def test_share_groups_count_as_groups(red, clock):
     set_limit(red, "max.groups", 1)
     red.member()
     clock.advance(1000)
-    wait_until("the group is measured", lambda: account(red).usage.groups == 1)
+    wait_until(lambda: account(red).usage.groups == 1, "the group is measured")
     rejected = ShareMember(red.wire, "second", red.topic).heartbeat()
     assert rejected.error_code == ErrorCode.GROUP_MAX_SIZE_REACHED
     assert "max.groups=1" in rejected.error_message
@@ -81,7 +81,7 @@ def test_a_tenant_gets_only_its_part_of_the_share_sessions(red):
     with UserQueue(red.site, "blue/admin") as blue:
         assert open_session(blue.member()) == 0
     members[0].wire.close()
-    wait_until("the closed session has made room", lambda: open_session(members[2]) == 0)
+    wait_until(lambda: open_session(members[2]) == 0, "the closed session has made room")
 
 
 def test_over_the_fetch_rate_records_and_acknowledgements_still_arrive(red, clock):
@@ -117,7 +117,7 @@ def test_dead_letters_wait_for_storage_and_count_as_produced(red, clock):
     member, produced = red.member(), account(red).produced.used
     assert member.fetch() == [(0, 0, 1)]
     sent = member.wire.send(member.acknowledge_request(0, 0, REJECT), 2)
-    wait_until("the dead letter is rejected", lambda: "max.storage.bytes" in account(red).current_usage().rejections)
+    wait_until(lambda: "max.storage.bytes" in account(red).current_usage().rejections, "the dead letter is rejected")
     assert fetch_one(red.wire, dead).high_watermark == 0
     set_limit(red, "max.storage.bytes", 20_000)
     clock.advance(1000)

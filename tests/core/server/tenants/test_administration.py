@@ -41,9 +41,9 @@ from moldau.core.server.quotas.rates import QuotaConfig
 from moldau.security.acl import AclBinding, AclFilter, AclOperation, AclPermissionType, AclResourceType, PatternType
 from moldau.security.tenants.settings import TENANT_RESOURCE
 from moldau.security.tenants.tenant import Tenant
-from tests.support.clients.group_members import wait_until
 from tests.support.security.sasl_logins import SHA256
 from tests.support.tenants import Site, tenant_broker, tenant_cluster
+from tests.support.waiting import wait_until
 
 RED, BLUE, ROOT = "red/admin", "blue/admin", "root"
 DENIED = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
@@ -73,8 +73,8 @@ def ask(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Admins]:
         ask = Admins(site)
         for user in (RED, BLUE):
             ask.ids[user] = ask(user, CreateTopicsRequest([CreatableTopic("t", 1, 1)], 30_000), 7).topics[0].topic_id
-        wait_until("a coordinator", lambda: not ask(RED, FindCoordinatorRequest("g"), 3).error_code)
-        wait_until("loaded groups", lambda: not ask(RED, OffsetFetchRequest("g", None), 7).error_code)
+        wait_until(lambda: not ask(RED, FindCoordinatorRequest("g"), 3).error_code, "a coordinator")
+        wait_until(lambda: not ask(RED, OffsetFetchRequest("g", None), 7).error_code, "loaded groups")
         yield ask
         for wire in ask.wires.values():
             wire.close()
@@ -170,15 +170,15 @@ def check_acls(site: Site) -> None:
     acls.create_acls(blue, own)
     with pytest.raises(KafkaError, match="must be User:NAME"):
         acls.create_acls(red, [allow(user, "U", "User:a", PatternType.PREFIXED), *own])
-    wait_until("the ACLs are there", lambda: acls.acls(red) == sorted(own))
+    wait_until(lambda: acls.acls(red) == sorted(own), "the ACLs are there")
     wait_until(
-        "the wildcard is a prefix",
         lambda: allow(topic, "red.", "User:red/*", PatternType.PREFIXED) in acls.acls(site.root),
+        "the wildcard is a prefix",
     )
     assert acls.delete_acls(red, [AclFilter(topic, "t", PatternType.MATCH)]) == 1
     assert acls.delete_acls(red, [AclFilter()]) == 2
     assert acls.delete_acls(blue, [AclFilter()]) == 3
-    wait_until("the operator's are left", lambda: acls.acls(site.root) == sorted(operators))
+    wait_until(lambda: acls.acls(site.root) == sorted(operators), "the operator's are left")
 
 
 def test_acls_are_the_tenants_own(ask: Admins) -> None:

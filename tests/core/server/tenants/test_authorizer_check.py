@@ -17,8 +17,8 @@ from tests.support.brokers.cluster import CLUSTER_ID, Cluster
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
 from tests.support.tenants import tenant_broker
+from tests.support.waiting import wait_until
 
 AUTHORIZER = "authorizer.class.name"
 SECURED = {AUTHORIZER: STANDARD_AUTHORIZER, "super.users": "User:ANONYMOUS"}
@@ -27,7 +27,7 @@ NO_AUTHORIZER = "the cluster has tenants (red), but this node has no authorizer"
 
 def assert_exits(node: MoldauBroker) -> None:
     node.launch()
-    wait_until("the node exits", lambda: not node.running)
+    wait_until(lambda: not node.running, "the node exits")
     assert NO_AUTHORIZER in node.log_tail()
 
 
@@ -54,7 +54,7 @@ def test_a_voter_without_an_authorizer_blocks_the_first_tenant_and_cannot_return
         third.stop()
         third.configs[AUTHORIZER] = STANDARD_AUTHORIZER
         third.start()
-        wait_until("its controller has registered again", lambda: _created(root))
+        wait_until(lambda: _created(root), "its controller has registered again")
 
         third.stop()
         del third.configs[AUTHORIZER]

@@ -23,8 +23,8 @@ from moldau.core.protocol.messages.offset_commit import (
     OffsetCommitResponse,
 )
 from moldau.core.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchResponse
-from tests.support.clients.group_members import wait_until
 from tests.support.tenants import Site, tenant_broker
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 
 UNKNOWN = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
@@ -59,7 +59,7 @@ def commit(wire: Wire, names: list[str]) -> list[tuple[str, int]]:
 def test_offset_commit_responds_with_tenant_names_and_stores_real_ones(site: Site) -> None:
     with site.wire("red/admin") as wire, site.wire("root") as root:
         wire.call(FindCoordinatorRequest("g"), FindCoordinatorResponse, 3)
-        wait_until("the coordinator has loaded", lambda: commit(wire, ["orders"]) == [("orders", 0)])
+        wait_until(lambda: commit(wire, ["orders"]) == [("orders", 0)], "the coordinator has loaded")
         for names in REQUESTS:
             assert commit(wire, names) == [(name, CODES[name]) for name in names]
         stored = root.call(OffsetFetchRequest("red.g", None), OffsetFetchResponse, 7)

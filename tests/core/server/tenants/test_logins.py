@@ -13,10 +13,10 @@ from moldau.core.protocol.messages.elect_leaders import ElectLeadersRequest, Ele
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
-from tests.support.clients.group_members import wait_until
 from tests.support.security import certificates
 from tests.support.security.sasl_logins import by_password, by_scram, by_token, new_token
 from tests.support.tenants import PASSWORD, ROOT, Site, tenant_broker
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 
 PLAIN_USERS = (ROOT, "red/plain", "later/plain")
@@ -106,4 +106,4 @@ def test_a_request_for_the_real_cluster_is_audited(site: Site, audit: Path) -> N
         lines = [line for file in audit.rglob("*") if file.is_file() for line in file.read_text().splitlines()]
         return any("ElectLeaders" in line and "User:red/admin" in line for line in lines)
 
-    wait_until("the denial is recorded", recorded)
+    wait_until(recorded, "the denial is recorded")

@@ -11,10 +11,10 @@ from moldau.core.protocol.batch import read_batches
 from moldau.core.protocol.messages import describe_share_group_offsets as describe
 from moldau.core.protocol.messages.share_fetch import ShareFetchResponse
 from moldau.core.protocol.messages.share_group_describe import ShareGroupDescribeRequest
-from tests.support.clients.group_members import wait_until
 from tests.support.coordinators.share_queue import SETTINGS
 from tests.support.security.user_queue import DEAD_LETTER_TOPIC, UserQueue
 from tests.support.tenants import ROOT, tenant_broker
+from tests.support.waiting import wait_until
 from tests.support.wire.share_member import call, configure_group, progress
 from tests.support.wire.simple_requests import fetch_one, new_name
 
@@ -70,7 +70,7 @@ def test_a_tenants_reader_runs_a_share_consumer_with_dead_letters(site, red):
                 consumer.acknowledge(message, AcknowledgeType.ACCEPT if is_good else AcknowledgeType.REJECT)
             return len(received) == 2
 
-        wait_until("both records have arrived", has_both)
+        wait_until(has_both, "both records have arrived")
         assert not any(consumer.commit_sync().values())
     assert received == [(red.topic.name, b"good"), (red.topic.name, b"bad")]
     assert letters(red, dead) == [(b"bad", red.group, red.topic.name)]

@@ -11,8 +11,8 @@ from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTo
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse, DeleteTopicState
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
 from moldau.core.protocol.messages.produce import ProduceResponse
-from tests.support.clients.group_members import wait_until
 from tests.support.tenants import tenant_cluster
+from tests.support.waiting import wait_until
 from tests.support.wire import batches
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import Topic, produce_request
@@ -30,11 +30,11 @@ def test_every_broker_maps_forwarded_and_replicated_requests(tmp_path: Path) -> 
         with site.wire("red/admin") as red:
             (created,) = red.call(ORDERS, CreateTopicsResponse, 7).topics
             assert (created.name, created.error_code) == ("orders", 0)
-            wait_until("the topic is known", lambda: topics(red) == ["orders"])
+            wait_until(lambda: topics(red) == ["orders"], "the topic is known")
             leader = red.call(MetadataRequest(None), MetadataResponse, 12).topics[0].partitions[0].leader_id
         for node in range(3):
             with site.wire("red/admin", node) as red, site.wire("blue/admin", node) as blue:
-                wait_until("the topic is known", lambda: topics(red) == ["orders"])
+                wait_until(lambda: topics(red) == ["orders"], "the topic is known")
                 assert topics(blue) == []
                 (again,) = red.call(ORDERS, CreateTopicsResponse, 7).topics
                 assert (again.name, again.error_message) == ("orders", "Topic 'orders' already exists.")

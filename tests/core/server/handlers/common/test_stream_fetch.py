@@ -38,7 +38,7 @@ from moldau.core.protocol.messages.produce import (
 )
 from moldau.core.server.handlers.common import stream_batches, stream_fetch
 from tests.support.brokers.in_process import HeldFiles, InProcessBroker
-from tests.support.clients.group_members import wait_until
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 
 V = 12  # names topics
@@ -190,7 +190,7 @@ def test_uncached_index_blocks_are_read_on_the_pool(tmp_path: Path, monkeypatch:
             assert events(response) == [("s0", 1), ("s1", 1), ("s2", 1)]
             return bool(files.cached)
 
-        wait_until("the index is stored", loads_from_the_disk)
+        wait_until(loads_from_the_disk, "the index is stored")
         resent = [produce("t", "s9", 0, id="x")]
         pipelined = [produce("t", f"s{number}", version) for number in range(5) for version in (1, 2)]
         for requests in (resent, pipelined):
