@@ -5,19 +5,22 @@ SHELL := /bin/bash
 VENV_PYTHON := .venv/bin/python
 PYTEST := $(VENV_PYTHON) -m pytest
 STAGE := tools/stage.sh
-# `check` writes here which files hold tests for the later stages.
-LATER_FILES := .pytest_cache/later_files.txt
+RUN_TESTS := $(VENV_PYTHON) -m tools.run_tests
+MYPY := $(VENV_PYTHON) -m mypy
+NEW_SEED := $(shell echo $$((RANDOM * 32768 + RANDOM)))
 # Many container images set this. Each broker that a test starts would then compile its sources: half of its start.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-run setup-check setup-docs setup-prove run check test prove bench docs reference dist clean
+.NOTPARALLEL:
+.PHONY: help setup setup-run setup-check setup-docs setup-prove run lint check check-changed test test-all test-external
+.PHONY: prove bench docs reference dist clean
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-setup: ## what `make test` needs: Python and system packages, Apache Kafka, clients in other languages
-	@$(STAGE) setup tools/setup.sh test
+setup: ## what `make test-all` needs: Python and system packages, Apache Kafka, clients in other languages
+	@$(STAGE) setup tools/setup.sh test-all
 
 setup-run setup-check setup-docs setup-prove: setup-%:
 	@tools/setup.sh $*
@@ -25,22 +28,34 @@ setup-run setup-check setup-docs setup-prove: setup-%:
 run: setup-run ## the whole platform on this machine's log files (FOR=SECONDS, ARGS=flags of `moldau up`)
 	@exec $(VENV_PYTHON) tools/run.py '$(FOR)' $(ARGS)
 
-check: setup-check ## style, types, layers, unit tests
+lint: setup-check
 	@.venv/bin/ruff check
 	@.venv/bin/ruff format --check --quiet
 	@$(STAGE) layers .venv/bin/lint-imports
-	@$(STAGE) 'types and unit' $(VENV_PYTHON) tools/check.py $(LATER_FILES)
+
+check: lint ## style, layers, types and unit tests
+	@$(STAGE) check $(RUN_TESTS) unit --beside '$(MYPY)'
 	@$(VENV_PYTHON) tools/sizes.py
 
-# More workers than cores: tests with processes wait much of their time.
-test: setup check ## check, then real clients, durability, malformed input, the wheel
-	@$(STAGE) 'types on macOS' $(VENV_PYTHON) -m mypy --platform darwin --cache-dir .mypy_cache/darwin & types=$$!; \
-	$(STAGE) slow $(PYTEST) -n 5 -p tests.support.scheduling -m "(slow or external) and not alone and not prove" --durations=10 @$(LATER_FILES) && wait $$types
-	@$(STAGE) alone $(PYTEST) -m "alone and not prove" tests/durability
+SINCE ?= HEAD
+check-changed: lint ## the same, with only the tests that uncommitted changes can affect (SINCE=COMMIT for more)
+	@$(STAGE) check-changed $(RUN_TESTS) unit --beside '$(MYPY)' --changed-since '$(SINCE)'
 
-prove: setup-prove ## the tests marked `prove`, then long runs of simulations, fuzzers and fault tests
-	@$(PYTEST) -m prove
-	@PROVE=1 $(PYTEST) -p no:randomly --timeout=7200 $$(git grep -lE '\b(amount|examples|Seeds|proving)\(|@given' -- 'tests/*/test_*.py')
+test: lint ## check, and the scenarios with real processes and clients; needs only Python
+	@$(STAGE) test $(RUN_TESTS) unit,slow --beside '$(MYPY)'
+
+test-all: test test-external ## test, then test-external
+
+test-external: setup ## the tests with Apache Kafka, other languages' clients, databases, browsers and the manual's pages
+	@$(STAGE) test-external $(RUN_TESTS) external --beside '$(MYPY) --platform darwin --cache-dir .mypy_cache/darwin'
+
+prove: export PROVE = 1
+prove: export PROVE_SHARE ?= 0.01
+prove: export PROVE_SEED ?= $(NEW_SEED)
+prove: setup-prove ## all tests, with long runs, large matrices and the deployments, in random order and with new seeds
+	@echo "To repeat this run: PROVE_SEED=$$PROVE_SEED make prove"
+	@PYTHONHASHSEED=$$PROVE_SEED $(STAGE) prove $(RUN_TESTS) unit,slow,external,prove \
+		--pytest="-p randomly --randomly-seed=$$PROVE_SEED --timeout=7200"
 
 bench: setup-prove ## Moldau beside its peers; updates bench/results.json and the figures in the docs
 	@$(VENV_PYTHON) -m bench --save
@@ -61,4 +76,4 @@ dist: setup-check ## build the wheel and the sdist into dist/, and check them
 	@$(PYTEST) -q tests/test_release.py tests/test_wheel.py
 
 clean: ## remove what was built (not the caches of other tools)
-	@rm -rf .venv dist site bench/build .mypy_cache .ruff_cache .pytest_cache .import_linter_cache
+	@rm -rf .venv build dist site bench/build .mypy_cache .ruff_cache .pytest_cache .import_linter_cache

@@ -6,6 +6,7 @@ import atexit
 import gc
 import logging
 import os
+import random
 import shutil
 import signal
 import tempfile
@@ -18,11 +19,7 @@ from hypothesis.internal.conjecture import providers
 
 from moldau.core.base.memory import GC_THRESHOLDS
 from tests.support import requirements, scale
-from tests.support.simulation import seeds
 from tests.support.threads import OwnThreads, own_threads
-
-LONG, LONG_S = ("slow", "external", "prove"), 400
-DATABASE_FIXTURES = ("postgresql", "postgresql_server", "mariadb", "mariadb_server")
 
 # Figures that tests hand over with the `result` fixture, in the order they came.
 _results: list[tuple[str, dict[str, object]]] = []
@@ -32,7 +29,13 @@ Result = Callable[..., None]
 
 # A machine that stalls for a second says nothing about a property: no example has a time limit.
 settings.register_profile(
-    "patient", max_examples=scale.examples(25), deadline=None, suppress_health_check=[HealthCheck.too_slow]
+    "patient",
+    max_examples=scale.examples(25),
+    deadline=None,
+    suppress_health_check=[HealthCheck.too_slow],
+    derandomize=not scale.proving(),
+    database=None,
+    print_blob=True,
 )
 settings.load_profile("patient")
 
@@ -70,21 +73,10 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.enable()
 
 
-def pytest_itemcollected(item: pytest.Item) -> None:
-    """A test with a database server is `slow`. In `make check`, each shard would start a server of its own."""
-    names = list(getattr(item, "fixturenames", ()))
-    if "request" in names and hasattr(item, "callspec"):  # a parameter may name a fixture for `getfixturevalue`
-        names += [value for value in item.callspec.params.values() if isinstance(value, str)]
-    if any(name in DATABASE_FIXTURES for name in names):
-        item.add_marker(pytest.mark.slow)
-
-
-@pytest.hookimpl(trylast=True)
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Tests with processes get more time than the others: what takes half a minute may take two on a slow machine."""
-    for item in items if config.getoption("timeout", None) is None else ():
-        if any(item.get_closest_marker(kind) for kind in LONG) and item.get_closest_marker("timeout") is None:
-            item.add_marker(pytest.mark.timeout(LONG_S))
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Give each test the same random numbers in every run. In `make prove`, pytest-randomly seeds them instead."""
+    if not item.config.pluginmanager.hasplugin("randomly"):
+        random.seed(item.nodeid)
 
 
 @pytest.fixture(autouse=True, scope="module")
@@ -126,15 +118,10 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
         terminalreporter.write_line(f"{name}: " + ", ".join(f"{key}={value}" for key, value in figures.items()))
 
 
-def pytest_sessionfinish(session: pytest.Session) -> None:
-    if scale.proving() and _results and not hasattr(session.config, "workerinput"):
-        seeds.remember()
-
-
 def pytest_unconfigure(config: pytest.Config) -> None:
     """End with one line for each failure. In CI, pytest's own summary has whole messages, which can be a whole log."""
     reporter = config.pluginmanager.get_plugin("terminalreporter")
-    if reporter is None or hasattr(config, "workerinput"):
+    if reporter is None:
         return
     for report in [*reporter.stats.get("error", []), *reporter.stats.get("failed", [])]:
         crash = getattr(report.longrepr, "reprcrash", None)

@@ -1,8 +1,6 @@
-"""Each `make prove` continues with the seeds after those of the last one."""
+"""`make test` runs the same seeds every time, and `make prove` new ones."""
 
 from __future__ import annotations
-
-from pathlib import Path
 
 import pytest
 
@@ -10,31 +8,25 @@ from tests.support import scale
 from tests.support.simulation import seeds
 
 
-def test_proofs_continue_where_the_last_ones_ended(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    page = tmp_path / "seeds.json"
-    monkeypatch.setattr(seeds, "ENDS", page)
-    monkeypatch.setattr(seeds, "proven", {})
+@pytest.fixture(autouse=True)
+def _as_in_make_test(monkeypatch):
+    for name in ("PROVE", "PROVE_SEED", "PROVE_SHARE", "SEED"):
+        monkeypatch.delenv(name, raising=False)
+
+
+def test_a_proof_starts_at_its_own_seed_and_a_failure_says_how_to_repeat_it(monkeypatch):
     monkeypatch.setenv("PROVE", "1")
-    monkeypatch.delenv("SEED", raising=False)
-    monkeypatch.delenv("PROVE_SHARE", raising=False)
+    monkeypatch.setenv("PROVE_SEED", "700")
+    simulation = seeds.Seeds("some", test=1, prove=5, piece=3)
     ran: list[int] = []
-    for _ in range(2):
-        each = seeds.Seeds("some", test=1, prove=5, piece=3)
-        for piece in each.pieces():
-            each.run(piece.values[0], ran.append)
-        seeds.remember(page)
-    assert ran == list(range(10))
-    seeds.proven.clear()
-    failing = seeds.Seeds("some", test=1, prove=5, piece=3)
-    with pytest.raises(AssertionError, match=r"seed 10: lost\nagain: SEED=10 .*test_seeds.py::test_proofs_continue"):
-        failing.run(10, _fail)
-    assert seeds.proven == {}
+    for piece in simulation.pieces():
+        simulation.run(piece.values[0], ran.append)
+    assert ran == list(scale.seed_range("some", test=1, prove=5)) == [700, 701, 702, 703, 704]
+    with pytest.raises(AssertionError, match=r"seed 700: lost\nagain: SEED=700 .*test_seeds.py::test_a_proof_starts"):
+        simulation.run(700, _fail)
 
 
-def test_make_check_runs_a_fifth_of_the_seeds_and_the_slow_stage_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(seeds, "proven", {})
-    monkeypatch.delenv("PROVE", raising=False)
-    monkeypatch.delenv("SEED", raising=False)
+def test_make_check_runs_a_fifth_of_the_seeds_and_the_slow_stage_the_others():
     simulation = seeds.Seeds("some", test=10, prove=50, piece=6)
     quick: list[int] = []
     slow: list[int] = []

@@ -1,11 +1,12 @@
 #!/bin/sh
-# Prepares a checkout: `setup.sh run|docs|check|test|prove` installs what that make target needs, and no more.
+# Prepares a checkout: `setup.sh run|docs|check|test-all|prove` installs what that make target needs, and no more.
 #
 # Needs git, make and Python 3.11 or newer. It is safe to repeat: each step leaves a stamp that names its inputs.
+# Only `test-all` and `prove` install anything outside the checkout. They use root or sudo where they have it.
 # A system package or toolchain that cannot be installed is reported, and the tests that need it are skipped.
 set -eu
 cd "$(dirname "$0")/.."
-what=${1:-test}
+what=${1:-test-all}
 venv=.venv
 
 say() { printf 'setup: %s\n' "$*" >&2; }
@@ -88,8 +89,6 @@ make_venv() {
     python=$(find_python)
     say "virtual environment of $("$python" -V) in $venv"
     if "$python" -m venv --clear "$venv" >/dev/null 2>&1; then return; fi
-    version=$("$python" -c 'import sys; print("%d.%d" % sys.version_info[:2])')
-    if { apt "python$version-venv" || apt python3-venv; } && "$python" -m venv --clear "$venv" >/dev/null 2>&1; then return; fi
     "$python" -m venv --clear --without-pip "$venv"
     if "$python" -m pip --version >/dev/null 2>&1 && "$python" -m pip --python "$venv/bin/python" install -q pip; then return; fi
     for wheel in /usr/share/python-wheels/pip-*.whl; do
@@ -152,6 +151,7 @@ python_packages() {
         say "Python packages at the versions of requirements/dev.txt"
         pip_install -r requirements/dev.txt
         pip_install --no-deps --no-build-isolation -e .
+        "$venv/bin/python" -m compileall -q -j 0 moldau # as pip does for a package that is not editable
         stamp .installed "$key"
     fi
 }
@@ -161,13 +161,13 @@ run | docs | check)
     python_packages
     exit 0
     ;;
-test | prove)
+test-all | prove)
     system_packages &
     python_packages
     wait
     ;;
 *)
-    say "unknown target $what: use run, docs, check, test or prove"
+    say "unknown target $what: use run, docs, check, test-all or prove"
     exit 2
     ;;
 esac

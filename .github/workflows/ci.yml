@@ -13,10 +13,10 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  check:
-    name: make check, Python ${{ matrix.python }}
+  test:
+    name: make test, Python ${{ matrix.python }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 20
+    timeout-minutes: 30
     strategy:
       fail-fast: false
       matrix:
@@ -31,7 +31,7 @@ jobs:
           python-version: ${{ matrix.python }}
           cache: pip
           cache-dependency-path: requirements/dev.txt
-      - run: make check
+      - run: make test
         env:
           PYTHON: ${{ steps.python.outputs.python-path }} # otherwise the set-up takes the fastest Python that it finds
 
@@ -54,10 +54,11 @@ jobs:
       - run: .venv/bin/python -m pip install -c requirements/dev.txt pytest pytest-timeout hypothesis
       - run: .venv/bin/python -m pytest tests/macos
 
-  test:
-    name: make test
+  # With the job `test`, this is `make test-all`.
+  test-external:
+    name: make test-external
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
         with:
@@ -77,6 +78,7 @@ jobs:
           node-version: 20
       - name: Allow user namespaces, in which the manual's samples run
         run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
-      - run: .ci/run
+      - run: make test-external
         env:
+          REQUIRE_PEERS: "1"
           PYTHON: ${{ steps.python.outputs.python-path }}

@@ -21,7 +21,7 @@ from tests.support.faults.memory_files import MemoryFiles
 from tests.support.log.log_batches import TIMESTAMP, Sender, make_batch
 from tests.support.metadata.disk_node import DiskNode
 from tests.support.metadata.images import Random
-from tests.support.scale import amount
+from tests.support.scale import amount, first_seed
 
 CONFIG = QuorumConfig(snapshot_bytes=400)
 SMALL = LogConfig(segment_bytes=900, index_interval_bytes=300)
@@ -104,7 +104,7 @@ def start_and_read(files: MemoryFiles) -> str:
 @pytest.mark.slow
 def test_a_mutated_directory_is_served_rejected_or_reported_as_damaged(result: Result) -> None:
     count = amount("directories", test=200, prove=100_000)
-    seed = random.SystemRandom().randrange(1 << 32)
+    seed = first_seed()
     original, outcomes = filled(), dict.fromkeys(("served", "refused", "detected"), 0)
     for number in range(count):
         dice = random.Random(seed + number)

@@ -1,6 +1,7 @@
 """What a test needs from outside the repository, and what happens where it cannot be had.
 
-Without it a test is skipped and the closing lines name it; with REQUIRE_PEERS=1 it fails instead.
+Without it a test is skipped and the closing lines name it; with REQUIRE_PEERS=1 it fails instead. Only a test marked
+`external` or `prove` may ask for anything, also on a machine that has it.
 """
 
 from __future__ import annotations
@@ -16,6 +17,9 @@ from tests.support import peer
 # How a skip of this kind begins: conftest collects them for the closing lines.
 MISSING = "missing here: "
 
+# Whether the running test's tier may need more than Python. The plugin `tiers` sets it.
+allowed = True
+
 
 def required() -> bool:
     """Whether a missing peer or tool is a failure (continuous integration)."""
@@ -24,6 +28,7 @@ def required() -> bool:
 
 def unavailable(what: str) -> NoReturn:
     """End the test: `what` cannot be had on this machine."""
+    _check_tier(what)
     if required():
         pytest.fail(f"{MISSING}{what} (REQUIRE_PEERS is set)", pytrace=False)
     pytest.skip(MISSING + what)
@@ -31,6 +36,7 @@ def unavailable(what: str) -> NoReturn:
 
 def need(command: str) -> str:
     """The path of an executable the test uses."""
+    _check_tier(command)
     found = shutil.which(command)
     if found is None:
         unavailable(command)
@@ -39,6 +45,12 @@ def need(command: str) -> str:
 
 def need_peer() -> None:
     """Apache Kafka's jars and a Java to run them."""
+    _check_tier("Apache Kafka")
     lacking = peer.missing()
     if lacking is not None:
         unavailable(lacking)
+
+
+def _check_tier(what: str) -> None:
+    if not allowed:
+        pytest.fail(f"This test needs {what}, but `make test` needs only Python. Mark the test `external`.")

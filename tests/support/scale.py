@@ -1,4 +1,4 @@
-"""How much a long test does: little in `make test`, much in `make prove` (PROVE=1)."""
+"""Says how much a long test does: little in `make test`, and much in `make prove`, which sets PROVE=1."""
 
 from __future__ import annotations
 
@@ -23,6 +23,16 @@ def amount(name: str, *, test: int, prove: int) -> int:
         return int(given)
     share = float(os.environ.get("PROVE_SHARE") or 1) if proving() else 0
     return test + round((prove - test) * share)
+
+
+def first_seed() -> int:
+    """Return 0, or in `make prove` the random number that it has printed as PROVE_SEED."""
+    return int(os.environ.get("PROVE_SEED") or 0)
+
+
+def seed_range(name: str, *, test: int, prove: int) -> range:
+    """Return `amount(name, ...)` seeds: the same ones in every `make test`, and new ones in each `make prove`."""
+    return range(first_seed(), first_seed() + amount(name, test=test, prove=prove))
 
 
 def examples(count: int) -> int:

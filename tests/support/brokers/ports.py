@@ -15,13 +15,10 @@ _given: set[int] = set()
 
 
 def _ours() -> range:
-    """What this process may give away: pytest's workers run side by side, and no port is for two of them."""
-    number, count = map(int, os.environ.get("TEST_SHARD", "1/1").split("/"))
-    worker = number - 1
-    if "PYTEST_XDIST_WORKER" in os.environ:
-        worker = int(os.environ["PYTEST_XDIST_WORKER"].removeprefix("gw"))
-        count = int(os.environ["PYTEST_XDIST_WORKER_COUNT"])
-    return range(FIRST + worker % count, LAST, count)
+    """Return the ports of this process. Jobs of `tools/run_tests.py` run side by side, each in a slot of its own."""
+    number, count = map(int, os.environ.get("TEST_SLOT", "1/1").split("/"))
+    size = (LAST - FIRST) // count
+    return range(FIRST + (number - 1) * size, FIRST + number * size)
 
 
 def free_port() -> int:
@@ -43,7 +40,7 @@ def free_ports(count: int) -> int:
     for _ in range(100):
         first = free_port()
         behind = range(first + 1, first + count)
-        if behind.stop <= LAST and all(port not in _given and _is_free(port) for port in behind):
+        if behind.stop <= _ours().stop and all(port not in _given and _is_free(port) for port in behind):
             _given.update(behind)
             return first
     raise RuntimeError(f"no {count} free ports in a row found")

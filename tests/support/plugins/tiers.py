@@ -1,0 +1,83 @@
+"""Sorts each test into the tier of one make target, and keeps it within the rules of that tier.
+
+`--tiers unit,slow` runs only the tests of these tiers. Without the option, pytest runs whatever it is given.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Generator
+from pathlib import Path
+
+import pytest
+
+from tests.support import requirements
+
+# A test belongs to the last of these whose mark it has. A unit test has none.
+TIERS = ("unit", "slow", "external", "prove")
+# A test that uses one of these fixtures is `external` without a mark of its own.
+EXTERNAL_FIXTURES = {
+    *("apache_kafka", "store_kafka", "chromium"),
+    *("postgresql", "postgresql_server", "logical_server"),
+    *("mariadb", "mariadb_server", "binlog_mariadb"),
+}
+PROCESS_TIMEOUT_S = 400
+_FILE_MARK = re.compile(r"^pytestmark = [^#\n]*\bpytest\.mark\.(slow|external|prove)\b", re.MULTILINE)
+
+
+def tier_of(item: pytest.Item) -> str:
+    return next((tier for tier in reversed(TIERS) if item.get_closest_marker(tier)), "unit")
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--tiers", type=_parse_tiers, default=TIERS, help=f"run only these of {','.join(TIERS)}")
+
+
+def _parse_tiers(text: str) -> tuple[str, ...]:
+    tiers = tuple(text.split(","))
+    if not set(tiers) <= set(TIERS):
+        raise pytest.UsageError(f"--tiers {text}: the tiers are {', '.join(TIERS)}")
+    return tiers
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Skip the import of a file whose `pytestmark` puts all its tests after the selected tiers."""
+    if collection_path.match("test_*.py") and (mark := _FILE_MARK.search(collection_path.read_text(encoding="utf-8"))):
+        return all(TIERS.index(tier) < TIERS.index(mark[1]) for tier in config.getoption("tiers")) or None
+    return None
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    fixtures = set(getattr(item, "fixturenames", ()))
+    if "request" in fixtures and hasattr(item, "callspec"):  # a parameter may name a fixture for `getfixturevalue`
+        fixtures |= {value for value in item.callspec.params.values() if isinstance(value, str)}
+    if fixtures & EXTERNAL_FIXTURES:
+        item.add_marker(pytest.mark.external)
+
+
+@pytest.hookimpl(trylast=True)  # after the conftest files that mark whole folders
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    tiers = config.getoption("tiers")
+    config.hook.pytest_deselected(items=[item for item in items if tier_of(item) not in tiers])
+    items[:] = [item for item in items if tier_of(item) in tiers]
+    if config.getoption("timeout", None) is None:
+        for item in items:
+            if tier_of(item) != "unit" and item.get_closest_marker("timeout") is None:
+                item.add_marker(pytest.mark.timeout(PROCESS_TIMEOUT_S))
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    requirements.allowed = tier_of(item) in ("external", "prove")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """Turn a skip in `make test` into a failure, so that a green run on Linux means the same everywhere."""
+    report = yield
+    is_selected_by_tier = item.config.getoption("tiers") != TIERS
+    if report.skipped and is_selected_by_tier and sys.platform == "linux" and tier_of(item) in ("unit", "slow"):
+        report.outcome = "failed"
+        report.longrepr = f"`make test` skips nothing. Mark the test `external`, or remove its cause: {report.longrepr}"
+    return report

@@ -1,0 +1,93 @@
+"""The runner and its plugins, on a small project: each test runs in its tier, and no failure is lost."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+pytestmark = pytest.mark.slow
+
+ROOT = Path(__file__).parents[2]
+SETTINGS = """[pytest]
+addopts = -p tests.support.plugins.tiers -p tests.support.plugins.costs -p tests.support.plugins.failure_logs
+markers =
+  slow
+  external
+  prove
+  alone
+  timeout
+"""
+HEADER = """import os, pytest
+from tests.support import requirements
+
+@pytest.fixture
+def postgresql(): ...
+
+@pytest.fixture(autouse=True)
+def record(request):
+    with open("ran", "a") as ran:
+        print(request.node.name, file=ran)
+"""
+TIERED = """
+def test_unit(): ...
+@pytest.mark.slow
+def test_slow(): ...
+def test_database(postgresql): requirements.need("sh")
+@pytest.mark.prove
+def test_long(postgresql): ...
+"""
+
+
+def run_tests(project, files, *arguments):
+    (project / "pytest.ini").write_text(SETTINGS)
+    for name, source in files.items():
+        (project / name).parent.mkdir(parents=True, exist_ok=True)
+        (project / name).write_text(HEADER + source)
+    variables = {"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "TMPDIR": str(project)}
+    command = [sys.executable, "-m", "tools.run_tests", *arguments]
+    done = subprocess.run(command, cwd=project, env=os.environ | variables, capture_output=True, text=True)
+    return done.returncode, done.stdout + done.stderr, sorted((project / "ran").read_text().split())
+
+
+def test_each_test_of_the_chosen_tiers_runs_once_and_its_cost_is_shown(tmp_path):
+    files = {
+        "tests/core/test_tiered.py": TIERED,
+        "tests/test_other.py": "def test_other(): ...",
+        "tests/test_never_imported.py": "pytestmark = [pytest.mark.external]\n1 / 0",
+    }
+    status, output, ran = run_tests(tmp_path, files, "unit,slow")
+    assert (status, ran) == (0, ["test_other", "test_slow", "test_unit"]), output
+    assert "s elapsed  tests/core/test_tiered.py\n" in output
+    assert output.endswith("3 passed, 0 failed, 0 skipped\n")
+    assert "test_tiered.py::test_slow" in (tmp_path / "build/test-costs/unit,slow.tsv").read_text()
+
+
+def test_the_external_tier_has_the_tests_with_servers_and_those_that_run_alone(tmp_path):
+    alone = "@pytest.mark.external\n@pytest.mark.alone\ndef test_alone(): ..."
+    status, output, ran = run_tests(tmp_path, {"tests/durability/test_tiered.py": TIERED + alone}, "external")
+    assert (status, ran) == (0, ["test_alone", "test_database"]), output
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems may skip tests")
+def test_failures_skips_undeclared_needs_and_crashes_fail_the_run(tmp_path):
+    failing = """
+def test_fails(tmp_path):
+    (tmp_path / "broker.log").write_text("the cause" + " in the log")
+    assert False
+def test_skips(): pytest.skip("not here")
+def test_needs(): requirements.need("sh")
+"""
+    files = {"tests/test_failing.py": failing, "tests/core/test_crash.py": "def test_crash(): os._exit(9)"}
+    status, output, _ = run_tests(tmp_path, files, "unit", "--beside", "false")
+    *_, failed_jobs, counts = output.splitlines()
+    assert (status, counts) == (1, "0 passed, 3 failed, 0 skipped"), output
+    assert sorted(failed_jobs.partition(".")[0].removeprefix("FAILED: ").split(", ")) == [
+        "false",
+        "tests",
+        "tests/core",
+    ]
+    assert "the cause in the log" in output

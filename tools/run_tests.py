@@ -1,0 +1,174 @@
+"""Runs the tests of some tiers in parallel jobs, and prints what they cost: `python -m tools.run_tests unit,slow`.
+
+A job is one pytest process with the tests of one folder. So the order of tests does not depend on the machine, each
+test file is imported once, and a shared server runs only as long as its folder's tests. The variable JOBS says how many
+jobs run at once. The cost of each test is written to `build/test-costs/`.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor, as_completed
+from pathlib import Path
+from queue import SimpleQueue
+from typing import NamedTuple
+
+from tools.affected_tests import affected_tests, changed_files
+
+# Each of these folders is a job, without the listed folders below it. The longest come first, so that all end together.
+FOLDERS = (
+    *("tests/durability", "tests/interop", "tests/streams", "tests/connect/cdc", "tests/manual", "tests/eventstore"),
+    *("tests/connect", "tests/core/server", "tests/core", "tests/cli", "tests/console", "tests/conformance"),
+    "tests",
+)
+ALONE_FOLDER = "tests/durability"  # the only one with tests that are marked `alone`
+COSTS = Path("build/test-costs")
+SHOWN_FILES = 15
+NO_TESTS = 5  # pytest's exit status if a folder has no test of the tiers
+PROGRESS_LINE = re.compile(r"^[.sxXFE]+ *(\[ *\d+%\])?\n", re.MULTILINE)
+
+
+class Job(NamedTuple):
+    name: str
+    command: list[str]
+
+
+class Outcome(NamedTuple):
+    job: Job
+    status: int
+    output: str
+    seconds: float
+
+
+class Cost(NamedTuple):
+    """One line that `tests/support/plugins/costs.py` has written."""
+
+    cpu_s: float
+    wall_s: float
+    outcome: str
+    test: str
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("tiers", help="some of unit, slow, external and prove, with commas between them")
+    parser.add_argument("--beside", action="append", default=[], metavar="COMMAND", help="run this as a further job")
+    parser.add_argument("--changed-since", metavar="COMMIT", help="run only the files that a change can affect")
+    parser.add_argument("--pytest", default="", metavar="OPTIONS", help="further options for pytest")
+    arguments = parser.parse_args()
+    files = None
+    if arguments.changed_since:
+        files = affected_tests(Path.cwd(), changed_files(Path.cwd(), arguments.changed_since))
+        print(f"{len(files)} test files can be affected by the changes since {arguments.changed_since}")
+
+    # Concurrent runs of pytest would delete each other's default temporary folder.
+    scratch = Path(tempfile.mkdtemp(prefix="moldau-"))
+    scratch.chmod(0o755)  # some tests run servers as other users
+    jobs = [Job(command, shlex.split(command)) for command in arguments.beside]
+    options = [f"--tiers={arguments.tiers}", *shlex.split(arguments.pytest)]
+    jobs += [pytest_job(folder, [*options, "-m", "not alone", *paths], scratch) for folder, paths in split(files)]
+    failed = run_jobs(jobs)
+    if "external" in arguments.tiers:
+        failed += run_jobs([pytest_job("alone", [*options, "-m", "alone", ALONE_FOLDER], scratch)])
+    costs = read_costs(scratch)
+    report(costs, COSTS / f"{arguments.tiers}.tsv")
+    if failed:
+        print(f"FAILED: {', '.join(failed)}. The temporary files of failed tests are in {scratch}.")
+    else:
+        shutil.rmtree(scratch, ignore_errors=True)
+    counts = Counter(cost.outcome for cost in costs)
+    print(f"{counts['passed']} passed, {counts['failed']} failed, {counts['skipped']} skipped")
+    return 1 if failed else 0
+
+
+def split(files: list[str] | None) -> Iterator[tuple[str, list[str]]]:
+    """Yield each job's folder with the arguments that select its tests: all of them, or only those in `files`."""
+    for folder in FOLDERS:
+        if files is None and Path(folder).exists():
+            yield folder, [folder, *(f"--ignore={inner}" for inner in FOLDERS if inner.startswith(f"{folder}/"))]
+        elif own_files := [path for path in files or () if folder_of(path) == folder]:
+            yield folder, own_files
+
+
+def pytest_job(name: str, arguments: list[str], scratch: Path) -> Job:
+    own = scratch / str((*FOLDERS, "alone").index(name))  # short, because the path of a Unix socket is limited
+    return Job(name, [sys.executable, "-m", "pytest", "-q", f"--basetemp={own}", f"--costs={own}.tsv", *arguments])
+
+
+def folder_of(path: str) -> str:
+    return max((folder for folder in FOLDERS if path.startswith(f"{folder}/")), key=len)
+
+
+def run_jobs(jobs: list[Job]) -> list[str]:
+    """Run the jobs, print the output of each when it ends, and return the names of those that failed."""
+    # Two jobs for each core, because tests with processes wait about half of their time.
+    count = int(os.environ.get("JOBS") or min(2 * (os.cpu_count() or 1), 12))
+    slots: SimpleQueue[str] = SimpleQueue()
+    for number in range(count):
+        slots.put(f"{number + 1}/{count}")
+    print(f"jobs: {len(jobs)}, at most {count} at once", flush=True)
+    failed = []
+    pool = ThreadPoolExecutor(count)
+    try:
+        for future in as_completed([pool.submit(run_job, job, slots) for job in jobs]):
+            job, status, output, seconds = future.result()
+            if status == NO_TESTS and "pytest" in job.command:
+                continue
+            ending = "passed" if status == 0 else f"FAILED with status {status}"
+            print(
+                f"== {job.name}: {ending} in {int(seconds) // 60}:{int(seconds) % 60:02}\n{output}", end="", flush=True
+            )
+            if status != 0:
+                failed.append(job.name)
+    finally:
+        pool.shutdown(cancel_futures=True)  # after Ctrl-C, which also reaches the running jobs
+    return failed
+
+
+def run_job(job: Job, slots: SimpleQueue[str]) -> Outcome:
+    """Run a job in a free slot, which gives it ports of its own."""
+    slot, started = slots.get(), time.monotonic()
+    try:
+        # A file instead of a pipe, which a process that a test leaves behind would keep open.
+        with tempfile.TemporaryFile("w+", errors="replace") as output:
+            variables = {"PYTHONHASHSEED": "0", **os.environ, "TEST_SLOT": slot}
+            status = subprocess.call(job.command, env=variables, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+            output.seek(0)
+            return Outcome(job, status, PROGRESS_LINE.sub("", output.read()), time.monotonic() - started)
+    finally:
+        slots.put(slot)
+
+
+def read_costs(scratch: Path) -> list[Cost]:
+    lines = [line for path in scratch.glob("*.tsv") for line in path.read_text(encoding="utf-8").splitlines()]
+    rows = (line.split("\t", 3) for line in lines)
+    return [Cost(float(cpu_s), float(wall_s), outcome, test) for cpu_s, wall_s, outcome, test in rows]
+
+
+def report(costs: list[Cost], path: Path) -> None:
+    """Write all costs to `path`, and print the most expensive files."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text("".join("\t".join(map(str, cost)) + "\n" for cost in sorted(costs, reverse=True)), encoding="utf-8")
+    cpu_s: Counter[str] = Counter()
+    wall_s: Counter[str] = Counter()
+    for cost in costs:
+        file = cost.test.partition("::")[0]
+        cpu_s[file] += cost.cpu_s
+        wall_s[file] += cost.wall_s
+    print(f"== The tests took {cpu_s.total():.0f} CPU seconds; {path} lists each. The most expensive files:")
+    for file, seconds in cpu_s.most_common(SHOWN_FILES):
+        print(f"{seconds:7.1f} s CPU {wall_s[file]:7.1f} s elapsed  {file}")
+
+
+if __name__ == "__main__":
+    sys.exit(main())
