@@ -65,6 +65,12 @@ def test_every_module_starts_with_a_docstring() -> None:
     assert [short(path) for path, source in sources().items() if not docstring.match(source)] == []
 
 
+def test_there_is_one_generic_wait_function() -> None:
+    definition = re.compile(r"^(?:async )?def _?(?:until|eventually|(?:async_)?wait_until)\(", re.MULTILINE)
+    defining = [short(path) for path in python_files("tests") if definition.search(sources()[path])]
+    assert defining == ["tests/support/waiting.py"]
+
+
 def test_no_pattern_repeats_a_group_possessively() -> None:
     """Python before 3.11.5 matches that wrongly. Write an atomic group instead."""
     possessive = re.compile(r"(?<!\\)\)(?:[*+?]|\{+[0-9,]+\}+)\+(?![`,])")

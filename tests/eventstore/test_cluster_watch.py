@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -18,6 +17,7 @@ from moldau.eventstore.subscriptions.status import SubscriptionStatus
 from tests.support.apps.accounts import EVENTS, Deposited
 from tests.support.apps.event_store_connections import connection_to
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.waiting import async_wait_until
 
 
 class UnreachableLog(TopicLog):
@@ -46,12 +46,6 @@ def quick_checks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cluster_watch, "CHECK_EVERY_S", 0.005)
 
 
-async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(30):
-        while not condition():
-            await asyncio.sleep(0.005)
-
-
 @pytest.mark.parametrize("kind", ["view", "subscription"])
 def test_an_outage_is_logged_and_reported_until_it_ends(
     kind: str, store_broker: InProcessBroker, tmp_path: Path, caplog: pytest.LogCaptureFixture
@@ -69,13 +63,15 @@ def test_an_outage_is_logged_and_reported_until_it_ends(
             else:
                 running = asyncio.create_task(mail.run(store, status=status))
             await store.append("a", [Deposited(1)])
-            await until(lambda: status.report().events == 1)
+            await async_wait_until(lambda: status.report().events == 1)
             log.is_down = True
-            await until(lambda: any("the cluster is unreachable" in error.message for error in status.report().errors))
+            await async_wait_until(
+                lambda: any("the cluster is unreachable" in error.message for error in status.report().errors)
+            )
             assert status.report().state is not NodeState.RUNNING
             assert f"{kind} sums: the cluster is unreachable" in caplog.text
             log.is_down = False
-            await until(lambda: status.report().state is NodeState.RUNNING and not status.report().errors)
+            await async_wait_until(lambda: status.report().state is NodeState.RUNNING and not status.report().errors)
             assert f"{kind} sums: the cluster responds again" in caplog.text
             assert not running.done()
             running.cancel()
@@ -89,7 +85,7 @@ def test_a_leader_change_is_no_outage(caplog: pytest.LogCaptureFixture) -> None:
 
     async def main() -> None:
         watching = asyncio.create_task(cluster_watch.watch(log, "t", "view sums", reports.append))
-        await until(lambda: log.requests > 2 * cluster_watch.TOLERATED_CHECKS)
+        await async_wait_until(lambda: log.requests > 2 * cluster_watch.TOLERATED_CHECKS)
         watching.cancel()
 
     asyncio.run(main())

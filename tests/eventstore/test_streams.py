@@ -15,6 +15,7 @@ from moldau.eventstore.logs.log import PAGE, EncodedEvent
 from tests.support.apps.accounts import ACCOUNTS, EVENTS, Account, Deposit, Deposited, Opened
 from tests.support.apps.event_store_connections import Logs, Run
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.waiting import async_wait_until
 
 
 def test_a_command_without_events_is_not_carried_out_later(run: Run) -> None:
@@ -118,8 +119,7 @@ def test_a_state_is_loaded_as_of_a_version_or_a_time(run: Run) -> None:
         async with Store("t", EVENTS, log=logs()) as store:
             await store.append("a", [Opened("Ann"), Deposited(1)])
             then = (await anext(store.read("a"))).time
-            while (datetime.now(UTC) - then).total_seconds() < 0.002:
-                await asyncio.sleep(0.001)
+            await async_wait_until(lambda: (datetime.now(UTC) - then).total_seconds() >= 0.002)
             await store.handle(ACCOUNTS, "a", Deposit(2))
             states = [Account(), Account("Ann"), Account("Ann", 1), Account("Ann", 3)]
             for version, state in enumerate(states):

@@ -32,6 +32,7 @@ from moldau.worker.tracing import Tracer
 from tests.support.apps.account_views import BALANCES
 from tests.support.apps.accounts import ACCOUNTS, EVENTS, Account, Deposit, Deposited, Opened, Refused
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.waiting import async_wait_until
 
 
 def methods(kind: type) -> dict[str, Any]:
@@ -116,9 +117,7 @@ def test_the_callers_context_reaches_the_events() -> None:
 
 def test_iterators_can_be_abandoned() -> None:
     async def other_tasks(_: Store) -> None:
-        async with asyncio.timeout(30):
-            while len(asyncio.all_tasks()) > 2:  # this one, and the thread's own
-                await asyncio.sleep(0.001)
+        await async_wait_until(lambda: len(asyncio.all_tasks()) <= 2)  # this one, and the thread's own
 
     with SyncStore("t", EVENTS, log=MemoryLog(2)) as store:
         store.append("a", [Deposited(1)] * 1200)

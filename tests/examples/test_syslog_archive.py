@@ -38,7 +38,7 @@ def test_messages_are_stored_redacted(tmp_path: Path, kind: str) -> None:
         login = {"AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY}
         variables = {"S3_URL": store.url, "S3_BUCKET": BUCKET, "SYSLOG_ADDRESS": f"127.0.0.1:{port}", **login}
         project.start(*FREE_PORTS, "--set=up.drain.timeout.ms=40000", **variables)
-        project.wait_for("listener", lambda: is_open(port))
+        project.wait_for(lambda: is_open(port), "listener")
         subprocess.run(logger, input=sample(project), text=True, check=True)
         assert project.stop() == 0, project.output
         files = [str(path) for path in download(client_for(store.url), "topics/syslog", tmp_path / "files")]

@@ -110,10 +110,10 @@ def test_a_killed_platform_leaves_no_process_and_continues_without_loss(tmp_path
     with project.cleaned_up():
         project.start()
         project.append(30)
-        project.wait_for("rows", lambda: len(project.stored()) == 30)
+        project.wait_for(lambda: len(project.stored()) == 30, "rows")
         parts = descendants(project.process.pid)
         assert len(parts) >= 5
-    project.wait_for("end of all parts", lambda: not parts & live_processes().keys(), while_running=False)
+    project.wait_for(lambda: not parts & live_processes().keys(), "end of all parts", while_running=False)
     assert "Traceback" not in project.output
     project.append(30)
     assert project.run("--once") == 0, project.output
@@ -124,7 +124,7 @@ def test_ctrl_c_stops_several_brokers_and_waits_for_the_children_of_a_service(tm
     project = Project(tmp_path, BROKER + "brokers = 2" + WRAPPED_SERVICE, child=SLOW_TO_STOP)
     with project.cleaned_up():
         project.start()
-        project.wait_for("service", lambda: "waiting for SIGTERM" in project.output)
+        project.wait_for(lambda: "waiting for SIGTERM" in project.output, "service")
         assert project.stop() == 0, project.output
     assert "has cleaned up" in project.output
     assert len(list(tmp_path.glob("data*/.kafka_cleanshutdown"))) == 2

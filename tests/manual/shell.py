@@ -8,6 +8,8 @@ import time
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from tests.support.waiting import wait_until
+
 PATIENCE_S = float(os.environ.get("SAMPLE_TIMEOUT", "180"))
 # Everything is installed already. The environment is saved, so that `cd` and `export` reach the next command.
 PRELUDE = "set -a -o pipefail; pip() { :; }; trap 'env -0 >\"$0\"' EXIT\n"
@@ -96,12 +98,15 @@ class Shell:
         os.chdir(variables["PWD"])
 
     def run_in_background(self, command):
-        job, deadline = self._start(command), time.monotonic() + PATIENCE_S
+        job = self._start(command)
         self.background.append(job)
-        while (missing := job.missing_line()) is not None:
-            assert job.process.poll() is None, f"`{command.text}` ended without the line {missing!r}"
-            assert time.monotonic() < deadline, f"`{command.text}` does not print {missing!r}"
-            time.sleep(0.1)
+        wait_until(
+            lambda: job.missing_line() is None or job.process.poll() is not None,
+            f"`{command.text}` prints its lines",
+            state=lambda: f"no line {job.missing_line()!r}",
+            timeout_s=PATIENCE_S,
+        )
+        assert (missing := job.missing_line()) is None, f"`{command.text}` ended without the line {missing!r}"
 
     def interrupt(self):
         """Press Ctrl-C in the newest terminal."""

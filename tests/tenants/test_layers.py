@@ -20,8 +20,9 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.eventstore import Recorded, Store, Subscription, Transaction
 from tests.support.apps.accounts import ACCOUNTS, EVENTS, Account, Deposit, Deposited, Opened
-from tests.support.apps.connect_cluster import WorkerProcess, committed_values, eventually
+from tests.support.apps.connect_cluster import WorkerProcess, committed_values
 from tests.support.tenants import TENANTS, Site, tenant_broker
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -100,7 +101,7 @@ def test_distributed_workers_of_two_tenants_can_use_the_same_names(site: Site, t
             assert worker.put(file_source(tmp_path / f"{name}.log", "lines")) == 201
         for name, worker in workers.items():
             connection = site.connection(f"{name}/admin")
-            eventually("the offset is stored", partial(has_offset, connection))
+            wait_until(partial(has_offset, connection), "the offset is stored")
             assert committed_values(connection, "lines") == [name.encode()]
             assert worker.running_on() == [worker.address]
             (offset,) = worker("GET", "/connectors/logs/offsets")[1]["offsets"]

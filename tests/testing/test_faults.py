@@ -257,23 +257,19 @@ def test_advancing_time_expires_a_waiting_request(
     partition = broker._embedded.server.replicas.by_name[topic][0]
     assert partition is not None
     with faults.freeze(topic):
-        waits = wire.send(produce_request(Topic(topic), BATCH, timeout_ms=30_000), 9)
+        # The timeout is longer than the connection waits for a response, so real time cannot expire the request.
+        waits = wire.send(produce_request(Topic(topic), BATCH, timeout_ms=300_000), 9)
         wait_until(lambda: partition.waiting, "the request waits")
-        begun = time.monotonic()
-        faults.advance(31.0)
+        faults.advance(301.0)
         (answer,) = wire.receive(waits, ProduceResponse, 9).responses[0].partition_responses
         assert answer.error_code == ErrorCode.REQUEST_TIMED_OUT
-        assert time.monotonic() - begun < 20.0
 
 
 def test_records_grow_old_when_time_jumps(faults: Faults, broker: ThreadedBroker, wire: Wire) -> None:
     name = broker.create_topic("short-lived", config={"retention.ms": 60_000})
     assert produce(wire, Topic(name), make_batch(timestamp=time.time_ns() // 1_000_000)).base_offset == 0
     faults.advance(3600)
-    deadline = time.monotonic() + 20.0
-    while fetch_one(wire, Topic(name), 1).log_start_offset != 1:
-        assert time.monotonic() < deadline, "retention took no notice"
-        time.sleep(0.02)
+    wait_until(lambda: fetch_one(wire, Topic(name), 1).log_start_offset == 1, "retention deletes the record")
 
 
 def test_the_wall_clock_is_right_again_afterwards(faults: Faults, broker: ThreadedBroker) -> None:

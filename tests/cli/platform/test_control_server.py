@@ -8,6 +8,7 @@ from pathlib import Path
 from moldau.cli.common import platform_socket
 from moldau.cli.platform import control_server
 from moldau.core.base.unix_sockets import socket_directory
+from tests.support.waiting import async_wait_until
 
 
 def test_only_dead_sockets_are_removed_and_a_removed_one_returns(monkeypatch):
@@ -17,8 +18,7 @@ def test_only_dead_sockets_are_removed_and_a_removed_one_returns(monkeypatch):
         assert set(directory.iterdir()) == {directory / "live", *platform_socket.sockets_of(Path())}
         shutil.rmtree(directory)
         renewing = asyncio.create_task(server.keep_listening())
-        while not platform_socket.sockets_of(Path()):
-            await asyncio.sleep(0)
+        await async_wait_until(lambda: platform_socket.sockets_of(Path()))
         renewing.cancel()
         server.close()
         assert not any(directory.iterdir())

@@ -93,10 +93,10 @@ def test_ready_waits_for_ports_but_only_warns_of_what_the_user_must_provide(tmp_
     with project.cleaned_up():
         with socket.create_server(("127.0.0.1", syslog)):
             project.launch()
-            project.wait_for("the reason", lambda: "services.web (nothing" in project.output)
+            project.wait_for(lambda: "services.web (nothing" in project.output, "the reason")
             assert "\nready" not in project.output
             (tmp_path / "go").touch()
-            project.wait_for("ready", lambda: "\nready: " in project.output)
+            project.wait_for(lambda: "\nready: " in project.output, "ready")
             socket.create_connection(("127.0.0.1", web)).close()
             for problem in ("connect: connector syslog has failed", "streams.counts: waiting for", "services.failing"):
                 assert f"warning: {problem}" in project.output
@@ -104,13 +104,13 @@ def test_ready_waits_for_ports_but_only_warns_of_what_the_user_must_provide(tmp_
             assert "topic lines does not exist" in capsys.readouterr().out
         (tmp_path / "database").touch()
         assert run(["connector", "restart", "syslog"]) == run(["topic", "create", "lines"]) == Exit.OK
-        project.wait_for("status", lambda: run(["status", "platform.toml"]) == Exit.OK)
+        project.wait_for(lambda: run(["status", "platform.toml"]) == Exit.OK, "status")
         socket.create_connection(("127.0.0.1", syslog)).close()
         program = json.loads((tmp_path / "elsewhere/addresses.json").read_text())["streams.counts"]
         urllib.request.urlopen(f"{program}/tables/words").close()
-        project.wait_for("the sink's warning", lambda: "copy: topic mistyped does not exist" in project.output)
+        project.wait_for(lambda: "copy: topic mistyped does not exist" in project.output, "the sink's warning")
         assert run(["connector", "delete", "copy", "--yes"]) == Exit.OK
-        project.wait_for("the deletion", lambda: run(["status"]) and " deleted " in capsys.readouterr().out)
+        project.wait_for(lambda: run(["status"]) and " deleted " in capsys.readouterr().out, "the deletion")
         project.stop(signal.SIGKILL)
         assert run(["status"]) == Exit.TIMEOUT
 

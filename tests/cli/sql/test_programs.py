@@ -67,12 +67,12 @@ def test_a_program_in_a_platform_waits_for_its_schema(tmp_path, capsys):
     sections = '[registry]\nlistener = 0\n[topics.bids]\n[streams.totals]\nsql = "shop.sql"'
     with Project(tmp_path, BROKER + sections).cleaned_up() as project:
         project.start()
-        project.wait_for("its note", lambda: "waiting for a schema" in project.output)
+        project.wait_for(lambda: "waiting for a schema" in project.output, "its note")
         schema = json.dumps({"type": "record", "name": "Bid", "fields": [{"name": "price", "type": "long"}]})
         producer = Producer({"bootstrap.servers": project.addresses["bootstrap"]})
         producer.produce("bids", serialized(project.addresses["registry"], "AVRO", "bids", schema, {"price": 7}))
         assert producer.flush(30) == 0
         del producer
         assert answer("--file", "shop.sql") == "7"
-        project.wait_for("the view", lambda: answer("SELECT cents FROM latest('total')") == "7")
+        project.wait_for(lambda: answer("SELECT cents FROM latest('total')") == "7", "the view")
         assert project.stop() == 0

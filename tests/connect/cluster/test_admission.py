@@ -11,9 +11,10 @@ from moldau.connect.cluster.admission import reason_to_stay_alone
 from moldau.connect.cluster.config_state import TaskId, assignment_record, connector_record
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from tests.connect.cluster.test_herder import write
-from tests.support.apps.connect_cluster import CLUSTER, WorkerProcess, eventually
+from tests.support.apps.connect_cluster import CLUSTER, WorkerProcess
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.security.limited_user import advised, team_in
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -45,6 +46,6 @@ def test_a_worker_whose_config_topic_cannot_be_created_runs_its_connectors_and_w
     settings = CLUSTER | {"config.storage.replication.factor": "3", "moldau.connectors.file": "none"}
     with WorkerProcess(tmp_path, rig.connection.bootstrap, settings, [rig.source()]) as worker:
         worker.await_ready()
-        eventually("the lines arrive", lambda: len(rig.values()) == 2)
+        wait_until(lambda: len(rig.values()) == 2, "the lines arrive")
         worker.stop()
     assert "this worker runs alone" in worker.log.read_text()

@@ -27,12 +27,13 @@ from moldau.connect.runtime.worker import ConnectWorker
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.base.errors import ConfigError
 from moldau.worker.rest_server import RestServer
-from tests.support.apps.connect_cluster import CLUSTER, ConnectApi, committed_records, eventually
+from tests.support.apps.connect_cluster import CLUSTER, ConnectApi, committed_records
 from tests.support.apps.connect_rig import QUICK, ConnectRig
 from tests.support.apps.connectors import written
 from tests.support.apps.divided_source import Directory, Files
 from tests.support.apps.web_server import Reply, Request, WebServer
 from tests.support.security.limited_user import advised, team_in
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -74,9 +75,9 @@ def test_any_worker_answers_and_sees_every_change(rig: ConnectRig, tmp_path: Pat
         assert two("POST", "/connectors", {"name": "files", "config": config})[0] == 201
         assert one("GET", "/connectors/files/config") == (200, config)
         assert one("POST", "/connectors", {"name": "files", "config": config})[0] == 409
-        eventually("each has a task", lambda: one.running_on() == sorted([one.address, two.address]))
-        eventually("activity adds up", lambda: two("GET", "/activity")[1]["files"]["records"] == 10)
-        eventually("topics", lambda: two("GET", "/connectors/files/topics")[1] == {"files": {"topics": ["lines"]}})
+        wait_until(lambda: one.running_on() == sorted([one.address, two.address]), "each has a task")
+        wait_until(lambda: two("GET", "/activity")[1]["files"]["records"] == 10, "activity adds up")
+        wait_until(lambda: two("GET", "/connectors/files/topics")[1] == {"files": {"topics": ["lines"]}}, "topics")
 
         assert one("PUT", "/connectors/files/pause")[0] == 202
         assert two.states("files")[0] == "PAUSED"
@@ -105,13 +106,13 @@ def test_any_worker_answers_and_sees_every_change(rig: ConnectRig, tmp_path: Pat
         assert two("PATCH", "/connectors/files/offsets", change)[0] == 200
         assert change["offsets"][0] in one("GET", "/connectors/files/offsets")[1]["offsets"]
         one("PUT", "/connectors/files/resume")
-        eventually("the line is read again", lambda: len(rig.values()) == 11)
+        wait_until(lambda: len(rig.values()) == 11, "the line is read again")
 
         assert two("DELETE", "/connectors/files")[0] == 204
         assert one("GET", "/connectors") == (200, [])
         assert one("DELETE", "/connectors/files")[0] == 404
-        eventually(
-            "no status is left", lambda: not any(dict(committed_records(rig.connection, "team-status")).values())
+        wait_until(
+            lambda: not any(dict(committed_records(rig.connection, "team-status")).values()), "no status is left"
         )
     assert sorted(rig.values()) == sorted([*files.expected(), b'"b:4"'])
 
@@ -121,14 +122,14 @@ def test_earlier_tasks_are_fenced_before_new_ones_start(rig: ConnectRig, tmp_pat
     files.grow("ab", 3)
     with member(rig.connection) as one:
         one.put(files.config("lines", 2))
-        eventually("all is read", lambda: len(rig.values()) == 6)
+        wait_until(lambda: len(rig.values()) == 6, "all is read")
         zombie = rig.connection.producer({"transactional.id": "team-files-5"})
         zombie.init_transactions(30)
         zombie.begin_transaction()
         zombie.produce("lines", b"zombie")
         zombie.flush()
         files.grow("0", 3)  # every file moves to the other task
-        eventually("the new file is read", lambda: len(rig.values()) == 9)
+        wait_until(lambda: len(rig.values()) == 9, "the new file is read")
         with pytest.raises(KafkaException, match=r"(?i)fenced"):
             zombie.commit_transaction(30)
     assert sorted(rig.values()) == files.expected()
@@ -193,7 +194,7 @@ def test_waiting_changes_share_a_transaction_but_not_their_errors(rig: ConnectRi
             pool.submit(store.write, hold)
             assert is_writing.wait(60)
             results = [pool.submit(create, *each) for each in changes]
-            eventually("all wait", lambda: len(store._waiting) == len(changes) + 1)
+            wait_until(lambda: len(store._waiting) == len(changes) + 1, "all wait")
             may_end.set()
             return sorted(each.result() for each in results)
 
@@ -216,11 +217,11 @@ def test_a_second_group_and_a_deleted_config_topic_are_detected(rig: ConnectRig)
     with member(rig.connection, group="renamed") as one:
         one.await_states("lines", "RUNNING", "RUNNING")
         cluster.delete_topic("team-status")
-        eventually("it is created again", lambda: cluster.has_topic("team-status"))
-        eventually("statuses are written again", lambda: bool(committed_records(rig.connection, "team-status")))
+        wait_until(lambda: cluster.has_topic("team-status"), "it is created again")
+        wait_until(lambda: bool(committed_records(rig.connection, "team-status")), "statuses are written again")
         assert {each.name: each.value for each in cluster.topic_configs("team-status")}["cleanup.policy"] == "compact"
         cluster.delete_topic("team-configs")
-        eventually("it is unhealthy", lambda: "team-configs was deleted" in one("GET", "/health")[1]["message"])
+        wait_until(lambda: "team-configs was deleted" in one("GET", "/health")[1]["message"], "it is unhealthy")
 
 
 def test_the_statuses_of_another_cluster_are_left_alone(rig: ConnectRig) -> None:
@@ -231,8 +232,8 @@ def test_the_statuses_of_another_cluster_are_left_alone(rig: ConnectRig) -> None
     with member(rig.connection):
         write(rig, "team-status", "status-task-theirs-0", theirs := status(f"{CONNECT_WORKER}00000000-1@w:1"))
         write(rig, "team-status", "status-task-gone-0", status(""))
-        eventually(
-            "cleaned up", lambda: (b"status-task-gone-0", None) in committed_records(rig.connection, "team-status")
+        wait_until(
+            lambda: (b"status-task-gone-0", None) in committed_records(rig.connection, "team-status"), "cleaned up"
         )
     assert dict(committed_records(rig.connection, "team-status"))[b"status-task-theirs-0"] == theirs
 
@@ -267,10 +268,10 @@ def test_a_stuck_task_shows_its_failure_between_restarts(rig: ConnectRig) -> Non
     with WebServer(reject_once) as target, member(rig.connection) as one:
         one.put({"name": "out", "connector.class": "HttpSink", "topics": "lines", "http.api.url": target.url})
         try:
-            eventually("the failure is shown", lambda: "restarted after a failure: lines-0" in task().get("trace", ""))
+            wait_until(lambda: "restarted after a failure: lines-0" in task().get("trace", ""), "the failure is shown")
         finally:
             released.set()
-        eventually("it has recovered", lambda: task().get("state") == "RUNNING" and "trace" not in task())
+        wait_until(lambda: task().get("state") == "RUNNING" and "trace" not in task(), "it has recovered")
 
 
 def test_unrunnable_stored_connectors_and_late_statuses_do_not_stop_a_worker(
@@ -284,7 +285,7 @@ def test_unrunnable_stored_connectors_and_late_statuses_do_not_stop_a_worker(
         assert "unknown connector" in one("GET", "/connectors/out/status")[1]["connector"]["trace"]
         one.put(rig.sink(file="${env:OUTPUT_FILE}"))
         one.await_states("out", "RUNNING", "RUNNING")
-        eventually("the sink writes", lambda: written(rig.output) == ["first"])
+        wait_until(lambda: written(rig.output) == ["first"], "the sink writes")
 
         late = {"state": "FAILED", "trace": "zombie", "worker_id": "gone:8083", "generation": 1 << 30}
         write(rig, "team-status", "status-task-out-0", json.dumps(late).encode())
@@ -293,16 +294,16 @@ def test_unrunnable_stored_connectors_and_late_statuses_do_not_stop_a_worker(
         def last_status() -> bytes:
             return dict(committed_records(rig.connection, "team-status"))[b"status-task-out-0"] or b""
 
-        eventually("the owner's status is the last again", lambda: b"RUNNING" in last_status())
+        wait_until(lambda: b"RUNNING" in last_status(), "the owner's status is the last again")
     assert str(rig.output) not in str(committed_records(rig.connection, "team-configs"))
 
 
 def test_connectors_from_files_stay_on_their_worker(rig: ConnectRig) -> None:
     rig.grow(2)
     with member(rig.connection, rig.source()) as one, member(rig.connection) as two:
-        eventually("it runs", lambda: len(rig.values()) == 2)
+        wait_until(lambda: len(rig.values()) == 2, "it runs")
         assert (one("GET", "/connectors")[1], two("GET", "/connectors")[1]) == (["lines"], [])
-        eventually("its name is reserved", lambda: bool(committed_records(rig.connection, "team-status")))
+        wait_until(lambda: bool(committed_records(rig.connection, "team-status")), "its name is reserved")
         status, body = two("PUT", "/connectors/lines/config", rig.source())
         assert (status, body["message"].endswith(f"worker {one.address} runs it from a file")) == (409, True)
         two.put(rig.sink())
@@ -328,7 +329,7 @@ def test_the_advised_rights_are_enough(tmp_path: Path) -> None:
         with member(team.bob) as one:
             one.put(files.config("lines", 2))  # one task, because of its one transactional id
             one.await_states("files", "RUNNING", "RUNNING")
-            eventually("both files are read", lambda: len(committed_records(team.admin, "lines")) == 2)
+            wait_until(lambda: len(committed_records(team.admin, "lines")) == 2, "both files are read")
 
 
 @pytest.mark.parametrize(("partitions", "policy", "why"), [(2, "compact", "2 partitions"), (1, "delete", "expire")])

@@ -44,9 +44,7 @@ def test_each_record_arrives_once_through_kill_9(rig: ConnectRig, tmp_path: Path
             node.write(cri(str(number)))
         with subprocess.Popen(command) as worker:
             try:
-                wait_until(
-                    lambda: min(len(numbers("pod")), len(numbers("unit"))) > first, "it is at work", timeout_s=120
-                )  # noqa: B023
+                wait_until(lambda first=first: min(len(numbers("pod")), len(numbers("unit"))) > first, timeout_s=120)
             finally:
                 worker.kill()
     subprocess.run([*command, "--once"], check=True, timeout=120)

@@ -20,10 +20,10 @@ from msgspec.msgpack import Ext, decode, encode
 from moldau.connect.listeners.forward import ForwardSource
 from moldau.connect.listeners.message_pack import Reader, StreamSplitter
 from moldau.connect.listeners.partial_lines import PartialLines, PartMarks
-from tests.support.apps.connect_rig import until
 from tests.support.apps.listener_rig import Listening, listening, rest_of
 from tests.support.apps.log_transforms import chain_of, one_by_one
 from tests.support.security.certificates import Site
+from tests.support.waiting import wait_until
 
 TIME = Ext(0, struct.pack(">II", 1795531741, 123_456_789))
 ENTRY = [TIME, {"log": "ERROR no", "kubernetes": {"pod": "web"}}]
@@ -75,7 +75,7 @@ def test_a_chunk_of_each_mode_is_acknowledged_after_its_commit(middle: list[Any]
     with listening(ForwardSource, "tcp") as listener, listener.connect() as sender:
         listener.commits.clear()
         sender.sendall(encode(None) + encode(["app.web", *middle, options | {"chunk": "abc=="}]))
-        until(lambda: listener.server.queue.size > 0)
+        wait_until(lambda: listener.server.queue.size > 0)
         with pytest.raises(BlockingIOError), socket.socket(fileno=socket.dup(sender.fileno())) as same:
             same.recv(1, socket.MSG_DONTWAIT)
         listener.commits.set()
@@ -209,7 +209,7 @@ def sent(listener: Listening, entries: list[Any]) -> socket.socket:
     sender, size = listener.connect(), listener.server.queue.size
     count = len(listener.values)
     sender.sendall(encode(["web", [*entries, ENTRY], {"chunk": "1"}]))
-    until(lambda: len(listener.values) > count or listener.server.queue.size > size)
+    wait_until(lambda: len(listener.values) > count or listener.server.queue.size > size)
     return sender
 
 
@@ -242,11 +242,11 @@ def test_a_chunk_with_a_part_is_acknowledged_only_when_its_line_is_committed() -
     listener_context = listening(ForwardSource, "tcp", container_partial_wait_ms="600000")
     with listener_context as listener, sent(listener, [part("a", 1, b"one ")]) as sender, listener.connect() as other:
         listener.awaited(1)
-        until(lambda: not listener.server.queue.size)
+        wait_until(lambda: not listener.server.queue.size)
         assert not has_response(listener, sender)
         listener.commits.clear()
         other.sendall(encode(["web", *part("a", 2, b"two", is_last=True)]))
-        until(lambda: listener.server.queue.size > 0)
+        wait_until(lambda: listener.server.queue.size > 0)
         assert not has_response(listener, sender)
         listener.commits.set()
         assert decode(sender.recv(100)) == {"ack": "1"}
@@ -289,7 +289,7 @@ def test_a_stop_commits_and_acknowledges_the_parts_of_a_line() -> None:
     with listener_context as listener, sent(listener, entries) as sender:
         listener.server.drain()
         assert decode(sender.recv(100)) == {"ack": "1"}
-        until(lambda: not listener.server.holds_records)
+        wait_until(lambda: not listener.server.holds_records)
         assert [value["message"] for value in joined(listener)] == ["one two", "four"]
     assert (listener.counts["incomplete_lines"], listener.counts["records_lost_at_stop"]) == (2, 0)
 
@@ -300,7 +300,7 @@ def test_parts_without_an_ack_that_a_stop_cannot_commit_are_counted() -> None:
         listener.commits.clear()
         entries = [part("a", 1, b"one "), part("b", 1, b"one "), part("a", 2, b"two", is_last=True)]
         sender.sendall(encode(["web", entries]))
-        until(lambda: listener.server.queue.size > 0)
+        wait_until(lambda: listener.server.queue.size > 0)
         listener.server.close()
     assert listener.counts["records_lost_at_stop"] == 2
 

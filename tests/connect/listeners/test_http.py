@@ -15,9 +15,9 @@ from pathlib import Path
 import pytest
 
 from moldau.connect.listeners.http import HttpSource
-from tests.support.apps.connect_rig import until
 from tests.support.apps.listener_rig import listening, post, rest_of
 from tests.support.security.certificates import Site
+from tests.support.waiting import wait_until
 
 HEAD = b"POST / HTTP/1.1\r\nHost: x\r\nContent-Type: text/plain\r\n"
 
@@ -123,7 +123,7 @@ def test_without_commits_senders_are_told_to_retry() -> None:
         listener.commits.clear()
         with ThreadPoolExecutor() as pool:
             waiting = [pool.submit(listener.post, b"a" * 40_000, "text/plain") for _ in range(2)]
-            until(lambda: not listener.server.queue.has_room)
+            wait_until(lambda: not listener.server.queue.has_room)
             response = listener.post(b"b", "text/plain")
             assert (response.status, response.headers["retry-after"]) == (429, "1")
             assert not any(each.done() for each in waiting)

@@ -29,10 +29,11 @@ from moldau.connect.runtime.views import task_view
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.settings import BadSettings
 from moldau.core.base.backoff import Backoff
-from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.listener_rig import connect, is_listening, listening, post
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 NEVER = {"transaction.boundary.interval.ms": "3600000"}
@@ -86,7 +87,7 @@ def test_a_stop_commits_what_was_received_even_while_paused(rig: ConnectRig) -> 
     port = free_port()
     with rig.worker() as worker:
         (task,) = worker.create(config("SyslogSource", port, node="a", **NEVER), TaskState.PAUSED).tasks
-        until(lambda: task.state is TaskState.PAUSED)
+        wait_until(lambda: task.state is TaskState.PAUSED)
         with connect(port) as sender:
             sender.sendall(lines(range(5000)).rstrip())
             worker.set_state("SyslogSource", TaskState.STOPPED)
@@ -98,7 +99,7 @@ def test_a_response_follows_the_commit_without_the_interval(rig: ConnectRig) -> 
     port = free_port()
     with rig.worker() as worker:
         (task,) = worker.create(config("HttpSource", port, **NEVER, **{"ack.timeout.ms": "50000"})).tasks
-        until(lambda: task.state is TaskState.RUNNING)
+        wait_until(lambda: task.state is TaskState.RUNNING)
         for number in (1, 2, 3):
             assert (post(port, b"a", "text/plain").status, task.records) == (200, number)
         worker.set_state("HttpSource", TaskState.PAUSED)
@@ -122,10 +123,10 @@ def test_a_failed_commit_keeps_the_connection_and_repeats_nothing(
     monkeypatch.setattr(BulkSourceTask, "_store", fail_once)
     with rig.worker(moldau_restart_delay_ms="60000") as worker:
         (task,) = worker.create(config("SyslogSource", port)).tasks
-        until(lambda: task.state is TaskState.RUNNING)
+        wait_until(lambda: task.state is TaskState.RUNNING)
         with connect(port) as sender:
             sender.sendall(lines(range(3000)))
-            until(lambda: task.state is TaskState.FAILED)
+            wait_until(lambda: task.state is TaskState.FAILED)
             sender.sendall(lines(range(3000, 3100)))
     assert messages(rig) == [str(each) for each in range(3100)]
 
@@ -138,7 +139,7 @@ def test_a_record_too_large_for_the_topic_is_split(rig: ConnectRig, schemas: str
     more = {"topic": "small", "value.converter": "JsonConverter", "value.converter.schemas.enable": schemas}
     with rig.worker() as worker:
         (task,) = worker.create(config("HttpSource", port, **more, **{"ack.timeout.ms": "50000"})).tasks
-        until(lambda: task.state is TaskState.RUNNING)
+        wait_until(lambda: task.state is TaskState.RUNNING)
         assert post(port, json.dumps([event, {"message": "next"}])).status == 200
     *pieces, last = [each.get("payload", each)["message"] for each in stored(rig, "small")]
     assert (json.loads("".join(pieces)).items() >= event.items(), last) == (True, "next")
@@ -150,7 +151,7 @@ def test_a_record_that_a_transform_makes_too_large_is_split(rig: ConnectRig) -> 
     more = {"transforms": "r", "transforms.r.type": "Redact", "transforms.r.replacement": "[an email address]"}
     with rig.worker() as worker:
         (task,) = worker.create(config("HttpSource", port, **more, **{"ack.timeout.ms": "50000"})).tasks
-        until(lambda: task.state is TaskState.RUNNING)
+        wait_until(lambda: task.state is TaskState.RUNNING)
         assert post(port, json.dumps(events)).status == 200
     *pieces, last = messages(rig)
     assert (json.loads("".join(pieces))["message"], last) == ("[an email address] " * 60_000, "next")
@@ -162,7 +163,7 @@ def test_transforms_apply_to_received_messages(rig: ConnectRig) -> None:
     redact = {"transforms": "redact", "transforms.redact.type": "Redact", "transforms.redact.patterns": "email,card"}
     with rig.worker() as worker:
         (task,) = worker.create(config("SyslogSource", port, **redact)).tasks
-        until(lambda: task.state is TaskState.RUNNING)
+        wait_until(lambda: task.state is TaskState.RUNNING)
         with connect(port) as sender:
             sender.sendall(b"<13>Nov 24 14:49:01 web app: paid by ann@example.org\n")
     (message,) = messages(rig)
@@ -174,8 +175,8 @@ def test_a_port_in_use_fails_the_task_until_it_is_free(rig: ConnectRig) -> None:
     with rig.worker() as worker:
         with listening(SyslogSource, "tcp") as other:
             (task,) = worker.create(config("SyslogSource", other.port)).tasks
-            until(lambda: f"cannot listen on tcp://127.0.0.1:{other.port}" in task.trace)
-        until(lambda: task.state is TaskState.RUNNING)
+            wait_until(lambda: f"cannot listen on tcp://127.0.0.1:{other.port}" in task.trace)
+        wait_until(lambda: task.state is TaskState.RUNNING)
 
 
 def test_once_is_rejected(rig: ConnectRig) -> None:
@@ -186,7 +187,7 @@ def test_a_preview_waits_for_records(connection: Connection) -> None:
     port = free_port()
 
     def send() -> None:
-        until(lambda: is_listening(port))
+        wait_until(lambda: is_listening(port))
         with connect(port) as sender:
             sender.sendall(lines(range(5)))
 
@@ -219,14 +220,14 @@ class Site:
 
     def start_worker(self) -> None:
         self.worker = subprocess.Popen(self._command, cwd=self._directory)
-        until(lambda: is_listening(self.http) and is_listening(self.syslog))
+        wait_until(lambda: is_listening(self.http) and is_listening(self.syslog))
 
     def worker_rss(self) -> int:
         return 1024 * int(subprocess.check_output(["ps", "-o", "rss=", "-p", str(self.worker.pid)]))
 
     def await_progress(self) -> None:
         before = len(self.acknowledged)
-        until(lambda: len(self.acknowledged) > before + 500)
+        wait_until(lambda: len(self.acknowledged) > before + 500)
 
     def send(self) -> None:
         for request in count():
@@ -268,7 +269,7 @@ def assert_acknowledged_are_stored_once(site: Site) -> None:
 @pytest.mark.slow
 def test_acknowledged_records_survive_kills_of_worker_and_broker(tmp_path: Path) -> None:
     with site_without_broker(tmp_path) as site:
-        until(lambda: site.deferred > 0)
+        wait_until(lambda: site.deferred > 0)
         site.broker.start()
         site.await_progress()
         site.worker.kill()

@@ -25,9 +25,9 @@ from moldau.connect.listeners.otlp import OtlpSource
 from moldau.connect.listeners.source import ListenerSource
 from moldau.connect.listeners.syslog import SyslogSource
 from moldau.connect.parsing.json_repair import repaired
-from tests.support.apps.connect_rig import until
 from tests.support.apps.listener_rig import Listening, listening
 from tests.support.scale import slow_after_first
+from tests.support.waiting import wait_until
 
 QUEUE_BYTES = 200_000
 SECONDS = 1795531741
@@ -264,7 +264,7 @@ def test_an_irregular_event_never_costs_its_batch(name: str, parser: dict[str, s
         for event, expected in events:
             start, rejected_before = len(listener.values), listener.counts["rejected_events"]
             reported = send(listener, [ordinary(b"before"), event, ordinary(b"after")])
-            until(lambda: any(value["message"] == "after" for value in listener.values[start:]))  # noqa: B023
+            wait_until(lambda: any(value["message"] == "after" for value in listener.values[start:]))  # noqa: B023
             first, *middle, _ = listener.values[start:]
             rejected = listener.counts["rejected_events"] - rejected_before
             assert (first["message"], rejected) == ("before", expected is None), event[:80]

@@ -20,9 +20,9 @@ from moldau.connect.listeners.datagrams import DatagramReader
 from moldau.connect.listeners.syslog import SyslogSource
 from moldau.connect.listeners.syslog_framing import SyslogFramer
 from moldau.connect.listeners.syslog_values import SyslogValues
-from tests.support.apps.connect_rig import until
 from tests.support.apps.listener_rig import listening, rest_of
 from tests.support.security.certificates import Site
+from tests.support.waiting import wait_until
 
 OWN = {"sender": "127.0.0.1", "node": "a"}
 LINE = b"<13>1 2026-11-24T14:49:01.5Z web app 7 - - %d\n"
@@ -182,7 +182,7 @@ def test_a_sender_with_a_client_certificate_is_accepted_over_tls(tmp_path: Path)
         with suppress(OSError), context.wrap_socket(listener.connect(), server_hostname="localhost") as stranger:
             stranger.sendall(LINE % 0)
             stranger.recv(1)
-        until(lambda: listener.counts["tls_failures"] == 1)
+        wait_until(lambda: listener.counts["tls_failures"] == 1)
         context.load_cert_chain(site.client("web"))
         with context.wrap_socket(listener.connect(), server_hostname="localhost") as sender:
             sender.sendall(b"".join(b"%d %b" % (len(LINE % each), LINE % each) for each in range(1, 3001)))
@@ -199,10 +199,10 @@ def test_a_full_queue_slows_tcp_and_counts_what_udp_drops() -> None:
             with pytest.raises(TimeoutError):  # noqa: PT012
                 while sent < 1 << 28:
                     sent += sender.send(line[sent % len(line) :])
-            until(lambda: not listener.server.queue.has_room)
+            wait_until(lambda: not listener.server.queue.has_room)
             for _ in range(5):
                 datagrams.sendto(LINE % 1, ("127.0.0.1", listener.port))
-            until(lambda: listener.counts["udp_dropped_queue_full"] == 5)
+            wait_until(lambda: listener.counts["udp_dropped_queue_full"] == 5)
             assert listener.server.queue.size < 400_000
         listener.commits.set()
         assert listener.messages(sent // len(line))[: sent // len(line)] == ["x" * 9995] * (sent // len(line))
@@ -221,7 +221,7 @@ def test_the_drops_of_the_kernel_are_counted() -> None:
             seen.update(received=len(reader.read().get("127.0.0.1", ())), dropped=reader.new_drops())
             return seen.total() == 100
 
-        until(is_complete)
+        wait_until(is_complete)
         assert 0 < seen["received"] < seen["dropped"]
 
 
@@ -231,7 +231,7 @@ def test_at_the_limit_only_an_idle_connection_makes_room() -> None:
             with listener.connect() as first:
                 first.sendall(LINE % 1)
                 listener.awaited(1)
-                until(lambda: all(each.is_reading for each in listener.server._connections))
+                wait_until(lambda: all(each.is_reading for each in listener.server._connections))
                 with listener.connect() as second:
                     second.sendall(LINE % 2)
                     assert rest_of(first if idle_ms == "0" else second) == b""

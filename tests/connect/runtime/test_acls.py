@@ -13,8 +13,9 @@ from moldau.client.config import Connection
 from moldau.connect.runtime import acls
 from moldau.connect.runtime.worker import ConnectWorker
 from moldau.connect.runtime.worker_settings import WorkerSettings
-from tests.support.apps.connect_rig import QUICK, ConnectRig, until
+from tests.support.apps.connect_rig import QUICK, ConnectRig
 from tests.support.security.limited_user import advised, team_in
+from tests.support.waiting import wait_until
 
 
 def test_a_connector_with_its_own_login_is_checked_with_that(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -60,7 +61,7 @@ def test_a_denied_dead_letter_topic_is_named(tmp_path: Path, caplog: pytest.LogC
         rig = ConnectRig(tmp_path, team.bob)
         with rig.worker() as worker:
             worker.create(rig.sink(**{"errors.tolerance": "all", "errors.deadletterqueue.topic.name": "bad"}))
-            until(lambda: "Authorization failed: requires write on topic bad" in caplog.text)
+            wait_until(lambda: "Authorization failed: requires write on topic bad" in caplog.text)
         assert "Starting without write on topic bad" in caplog.text
         assert advised(caplog.text) == ["write on topic bad"]
 
@@ -69,7 +70,7 @@ def test_once_does_not_try_again_without_rights(tmp_path: Path) -> None:
     with team_in(tmp_path / "data") as team:
         worker = ConnectWorker(WorkerSettings(QUICK), team.bob, once=True)
         (task,) = worker.create(ConnectRig(tmp_path, team.bob).source()).tasks
-        until(lambda: not task.alive)
+        wait_until(lambda: not task.alive)
         worker.close()
     assert "write on topic lines" in advised(task.failure)
     assert task.restarts == 0

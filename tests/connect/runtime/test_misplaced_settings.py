@@ -10,7 +10,8 @@ import pytest
 from moldau.connect import BadSettings
 from moldau.connect.runtime.config import ConnectorConfig, validate_config
 from moldau.connect.runtime.worker_settings import WorkerSettings
-from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.apps.connect_rig import ConnectRig
+from tests.support.waiting import wait_until
 
 CAPTURE = {"database.hostname": "db", "database.user": "u", "database.dbname": "shop", "topic.prefix": "db"}
 SINK = {"connection.url": "jdbc:postgresql://db/shop", "topics": "t"}
@@ -78,4 +79,6 @@ def test_the_task_warns_of_an_ignored_setting(
     source = {"connector.class": "JdbcSource", "connection.url": f"jdbc:sqlite:{tmp_path}/shop.db", "mode": "bulk"}
     with rig.worker() as worker:
         worker.add({"name": "shop", **source, "auto.create": "true"})
-        until(lambda: "shop: auto.create has no effect, as in Kafka Connect: it is a setting of sinks" in caplog.text)
+        wait_until(
+            lambda: "shop: auto.create has no effect, as in Kafka Connect: it is a setting of sinks" in caplog.text
+        )

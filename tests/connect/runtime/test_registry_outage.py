@@ -11,8 +11,9 @@ import pytest
 from moldau.client.admin.admin_client import Admin
 from moldau.connect.runtime.tasks import TaskState
 from moldau.serialization.registry_client import RegistryClient, RegistryNotListening
-from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.apps.connect_rig import ConnectRig
 from tests.support.registry.confluent_serdes import deserialized, serialized
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -58,20 +59,20 @@ def test_a_source_waits_and_writes_each_line_once(
     rig.input.write_text("a=1\n")
     with rig.worker(exactly_once_source_support=transactions) as worker:
         (task,) = worker.create(config).tasks
-        until(lambda: task.records == 1)
+        wait_until(lambda: task.records == 1)
         down.set()
         with rig.input.open("a") as file:
             file.write("b.c=3 a=2\n")  # it needs a new version
-        until(lambda: WAITING in task.trace)
+        wait_until(lambda: WAITING in task.trace)
         assert (task.state, task.restarts, task.skipped) == (TaskState.RUNNING, 0, 0)
         assert PASSWORD not in task.trace + caplog.text
         if transactions == "disabled":
             worker.restart_task("lines", 0)  # it stops although it waits
             assert not task.alive
             (task,) = worker.get("lines").tasks
-            until(lambda: WAITING in task.trace)
+            wait_until(lambda: WAITING in task.trace)
         down.clear()
-        until(lambda: len(rig.values()) == 2)
+        wait_until(lambda: len(rig.values()) == 2)
         assert (task.trace, task.restarts) == ("", 0)
     with RegistryClient(registry) as client:  # the second version continues the first
         fields = json.loads(client.version("lines-value").text)["fields"]
@@ -91,12 +92,12 @@ def test_a_sink_waits_in_its_group_and_skips_only_bad_records(
     more = {"errors.deadletterqueue.topic.name": "dead", "consumer.override.max.poll.records": "2"}
     with rig.worker() as worker:
         (task,) = worker.create(rig.sink(**avro, **more)).tasks
-        until(lambda: WAITING in task.trace)
+        wait_until(lambda: WAITING in task.trace)
         for number in range(1, 5):
             rig.produce(serialized(registry, "AVRO", "lines", '"string"', str(number)))
         assert [group.state.lower() for group in Admin(rig.connection).groups()] == ["stable"]
         down.clear()
-        until(lambda: task.records == 5)
+        wait_until(lambda: task.records == 5)
         assert (task.trace, task.restarts, task.skipped) == ("", 0, 1)
     assert list(map(json.loads, rig.output.read_text().splitlines())) == list("01234")
     assert rig.values("dead") == [b"not Avro"]

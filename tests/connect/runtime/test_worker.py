@@ -7,8 +7,9 @@ import pytest
 from moldau.connect import BadSettings, SourceConnector
 from moldau.connect.runtime.tasks import TaskState
 from moldau.connect.runtime.worker import ConnectorExists, UnknownConnector
-from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.connectors import written
+from tests.support.waiting import wait_until
 
 
 def test_no_record_is_lost_or_repeated_by_pause_stop_and_resume(rig: ConnectRig) -> None:
@@ -16,18 +17,18 @@ def test_no_record_is_lost_or_repeated_by_pause_stop_and_resume(rig: ConnectRig)
     with rig.worker() as worker:
         (source,) = worker.create(rig.source()).tasks
         (sink,) = worker.create(rig.sink()).tasks
-        until(lambda: len(written(rig.output)) == 10)
+        wait_until(lambda: len(written(rig.output)) == 10)
         worker.set_state("lines", TaskState.PAUSED)
         worker.set_state("out", TaskState.PAUSED)
-        until(lambda: source.state is sink.state is TaskState.PAUSED)
+        wait_until(lambda: source.state is sink.state is TaskState.PAUSED)
         rig.grow(10)
         worker.set_state("lines", TaskState.RUNNING)
-        until(lambda: len(rig.values()) == 20)
+        wait_until(lambda: len(rig.values()) == 20)
         assert len(written(rig.output)) == 10
         worker.set_state("out", TaskState.STOPPED)
         assert worker.get("out").tasks == []
         worker.set_state("out", TaskState.RUNNING)
-        until(lambda: len(written(rig.output)) == 20)
+        wait_until(lambda: len(written(rig.output)) == 20)
     assert written(rig.output) == [str(line) for line in range(20)]
 
 
@@ -37,9 +38,9 @@ def test_a_source_releases_its_locks_before_it_is_paused(rig: ConnectRig, monkey
     rig.grow(1)
     with rig.worker() as worker:
         (task,) = worker.create(rig.source()).tasks
-        until(lambda: task.records)
+        wait_until(lambda: task.records)
         worker.set_state("lines", TaskState.PAUSED)
-        until(lambda: task.state is TaskState.PAUSED)
+        wait_until(lambda: task.state is TaskState.PAUSED)
         assert len(released) == 1
 
 
@@ -52,7 +53,7 @@ def test_a_connector_can_be_reconfigured_and_deleted(rig: ConnectRig) -> None:
             worker.change(rig.source(topic_="other"))
         assert not worker.change(rig.source(topic="others"))
         rig.grow(5)
-        until(lambda: worker.get("lines").tasks[0].records == 5)
+        wait_until(lambda: worker.get("lines").tasks[0].records == 5)
         assert rig.values("others") == rig.expected()
         worker.delete("lines")
         with pytest.raises(UnknownConnector):

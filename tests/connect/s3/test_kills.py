@@ -7,8 +7,6 @@ import signal
 import subprocess
 import sys
 import threading
-import time
-from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
@@ -21,6 +19,7 @@ from tests.support.apps.s3_server import S3Server
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = [pytest.mark.prove, pytest.mark.timeout(900)]
@@ -82,15 +81,9 @@ def test_each_record_is_stored_once(tmp_path: Path) -> None:
                 return sum(map(len, server.client.list("topics")))
             return 0
 
-        def wait_for(condition: Callable[[], bool]) -> None:
-            deadline = time.monotonic() + 180
-            while not condition():
-                assert time.monotonic() < deadline, log.read_text()
-                time.sleep(0.1)
-
         def progress() -> None:
             before = count()
-            wait_for(lambda: count() >= before + 8)
+            wait_until(lambda: count() >= before + 8, timeout_s=180)
 
         load = Load(broker.bootstrap)
         load.start()
@@ -102,7 +95,7 @@ def test_each_record_is_stored_once(tmp_path: Path) -> None:
             running = worker()
         progress()
         server.kill()
-        wait_for(lambda: "s3://lake" in log.read_text())
+        wait_until(lambda: "s3://lake" in log.read_text(), timeout_s=180)
         server.start()
         progress()
         broker.kill()

@@ -19,8 +19,9 @@ from moldau.connect.s3.paths import Paths
 from moldau.connect.s3.sink import S3Sink
 from moldau.connect.settings import BadSettings
 from moldau.connect.testing import SinkContract
-from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.s3_memory import PLACE, SETTINGS, MemoryS3Sink, objects, records_of, rows, started, written
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 PARTITIONER = "io.confluent.connect.storage.partitioner."
@@ -230,14 +231,14 @@ def test_an_outage_needs_no_restart_and_a_stop_flushes(
 
     with rig.worker() as worker:
         (task,) = worker.create({**CONFIG, "flush.size": "2"}).tasks
-        until(lambda: bool(objects(store, "_moldau")))
+        wait_until(lambda: bool(objects(store, "_moldau")))
         with monkeypatch.context() as outage:
             outage.setattr(MemoryS3Sink, "hook", staticmethod(fail))
             for line in (b"a", b"b", b"c"):
                 rig.produce(line)
-            until(lambda: "connection refused" in task.trace)
+            wait_until(lambda: "connection refused" in task.trace)
             assert not Admin(rig.connection).committed("connect-lake")
-        until(lambda: task.counts["objects"] == 1 and task.gauges["open_files"] == 1)
+        wait_until(lambda: task.counts["objects"] == 1 and task.gauges["open_files"] == 1)
     assert (rows(objects(store)), task.restarts) == (["a", "b", "c"], 0)
     assert Admin(rig.connection).committed("connect-lake") == {("lines", 0): 3}
 

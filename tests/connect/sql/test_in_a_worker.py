@@ -19,10 +19,11 @@ from moldau.connect.sql.postgresql.dialect import PostgreSQL as Connection
 from moldau.connect.sql.sink.connector import SqlSink
 from tests.connect.sql.conftest import Target
 from tests.connect.sql.sink.test_connector import UPSERT, records, run
-from tests.support.apps.connect_rig import QUICK, ConnectRig, until
+from tests.support.apps.connect_rig import QUICK, ConnectRig
 from tests.support.apps.postgresql import PostgreSQL
 from tests.support.brokers.ports import free_port
 from tests.support.requirements import need
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 
@@ -41,7 +42,7 @@ def _once(rig: ConnectRig, config: dict[str, str]) -> WorkerTask:
     running = worker.ConnectWorker(WorkerSettings(QUICK), rig.connection, once=True)
     try:
         (task,) = running.create(config).tasks
-        until(lambda: not task.alive)
+        wait_until(lambda: not task.alive)
     finally:
         running.close()
     return task
@@ -81,7 +82,7 @@ def test_deleting_a_connector_cancels_its_statement(
     with psycopg.connect(postgresql.url.removeprefix("jdbc:")) as other, rig.worker() as running:
         other.execute("LOCK lines")
         (task,) = running.create(_sink(postgresql)).tasks
-        until(lambda: bool(postgresql.sql(waiting)))
+        wait_until(lambda: bool(postgresql.sql(waiting)))
         running.delete("c")
         assert not task.alive
         assert not postgresql.sql(waiting)
@@ -95,9 +96,9 @@ def test_a_lost_connection_skips_no_record(rig: ConnectRig, postgresql: Target) 
     with psycopg.connect(postgresql.url.removeprefix("jdbc:")) as other, rig.worker() as running:
         other.execute("LOCK lines IN SHARE MODE")  # the sink waits in the middle of its batch
         running.create(_sink(postgresql, **{"errors.tolerance": "all"}))
-        until(lambda: bool(postgresql.sql(terminate)))
+        wait_until(lambda: bool(postgresql.sql(terminate)))
         other.commit()
-        until(lambda: postgresql.sql("SELECT next_offset FROM moldau_connect_offsets") == [(3,)])
+        wait_until(lambda: postgresql.sql("SELECT next_offset FROM moldau_connect_offsets") == [(3,)])
     assert postgresql.sql("SELECT id FROM lines ORDER BY id") == [(1,), (2,), (3,)]
 
 
@@ -160,7 +161,7 @@ def test_sinks_share_one_connection_of_a_pooler(
     pooled = Target(f"postgresql://postgres@127.0.0.1:{port}/db")
     with subprocess.Popen([need("pgbouncer"), "-q", str(settings)]) as pooler:
         try:
-            until(lambda: _accepts(pooled.url))
+            wait_until(lambda: _accepts(pooled.url))
             for topic in "ab":
                 run(pooled, UPSERT, records(*((key, {"v": 42}) for key in range(1000)), topic=topic))
         finally:

@@ -24,10 +24,11 @@ from moldau.connect.runtime.tasks import ConnectorTaskFailed, TaskState
 from moldau.connect.testing import SinkContract
 from moldau.connect.web import base
 from moldau.connect.web.http_sink import HttpSink
-from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.web_server import Delivery, Reply, Request, WebServer, records_of
 from tests.support.requirements import need
 from tests.support.security.certificates import Site
+from tests.support.waiting import wait_until
 
 LOGS = TopicPartition("logs", 0)
 
@@ -282,13 +283,13 @@ def test_a_silent_server_stops_the_reading_but_not_a_pause(
     more = {"batch.max.size": "5", "consumer.override.max.poll.records": "10", "flush.timeout.ms": "50"}
     with rig.worker() as worker:
         (task,) = worker.create(in_a_worker(server, **more, **{"http.request.timeout.ms": "600000"})).tasks
-        until(lambda: "more slowly" in task.trace)
+        wait_until(lambda: "more slowly" in task.trace)
         task.is_paused = True
-        until(lambda: task.state is TaskState.PAUSED)
+        wait_until(lambda: task.state is TaskState.PAUSED)
         assert task.gauges["queued_records"] < 20
         released.set()
         task.is_paused = False
-        until(lambda: task.records == 100 and len(values(server)) == 100)
+        wait_until(lambda: task.records == 100 and len(values(server)) == 100)
     assert (values(server), task.restarts) == (list(range(100)), 0)
 
 

@@ -12,8 +12,8 @@ from moldau.console.pages.connectors import subscribed
 from moldau.console.records.masking import read
 from moldau.console.site import ConsoleOptions
 from tests.console.pages.conftest import Full
-from tests.support.apps.connect_rig import until
 from tests.support.console.asgi_client import Web
+from tests.support.waiting import wait_until
 
 
 @pytest.mark.slow
@@ -34,7 +34,7 @@ def test_a_connector_is_paused_and_resumed(full: Full) -> None:
     client = ConnectClient(full.around.connect)
     for action, state in (("pause", "PAUSED"), ("resume", "RUNNING"), ("restart", "RUNNING")):
         assert full.web.post("/connectors/act", {"connector": "reader", "action": action}).status == 200
-        until(lambda state=state: client.connector("reader").tasks[0].state == state)  # type: ignore[misc]
+        wait_until(lambda state=state: client.connector("reader").tasks[0].state == state)  # type: ignore[misc]
     assert (
         "Task 0 of reader"
         in full.web.post("/connectors/act", {"connector": "reader", "action": "task", "task": "0"}).text
@@ -51,7 +51,7 @@ def test_a_stopped_connector_can_begin_anew(full: Full) -> None:
     assert "reader starts from the beginning when it is resumed." in act("reset")
     assert "was resumed" in act("resume")
     client = ConnectClient(full.around.connect)
-    until(lambda: any(task.state == "RUNNING" for task in client.connector("reader").tasks))
+    wait_until(lambda: any(task.state == "RUNNING" for task in client.connector("reader").tasks))
 
 
 def test_a_connector_is_created_from_the_form(full: Full) -> None:
@@ -74,7 +74,7 @@ def test_an_empty_password_field_keeps_the_password(full: Full) -> None:
     # Saving restarts the connector. Other tests need it failed, also in the cache of the shared console.
     with Web({"here": full.around.bootstrap}, ConsoleOptions(connect=full.around.connect)) as web:
         done = web.post("/connectors/edit", {"connector": "broken", **form, "set.connection.password": ""})
-    until(lambda: client.connector("broken").failed > 0)
+    wait_until(lambda: client.connector("broken").failed > 0)
     assert "broken was saved." in done.text
     assert client.connector("broken").config == before
 
@@ -92,7 +92,7 @@ def test_errors_do_not_quote_masked_records(full: Full, tmp_path: Path, masked: 
 
 
 def test_a_sink_that_failed_before_its_first_commit_shows_its_lag(full: Full) -> None:
-    until(lambda: "State failed" in full.web.get("/connectors/show?connector=broken").text)
+    wait_until(lambda: "State failed" in full.web.get("/connectors/show?connector=broken").text)
     assert re.search(r"Lag 3\s00\d", full.web.get("/connectors/show?connector=broken").text)
 
 

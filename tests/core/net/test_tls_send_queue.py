@@ -18,6 +18,7 @@ from moldau.core.net.tls_send_queue import PIECE_BYTES, TlsBuffers, TlsSendQueue
 from moldau.core.net.tls_transport import TlsTransport
 from tests.core.net.test_send_queue import Held, Piece
 from tests.support.security.tls import client_context, server_context
+from tests.support.waiting import async_wait_until
 
 
 class Deaf(asyncio.BufferedProtocol):
@@ -136,8 +137,7 @@ def test_any_answers_arrive_as_they_were(content: tuple[int, bytes], seed: int) 
                 assert await ends.read(size) == expected[:size]
                 del expected[:size]
         assert await ends.read(len(expected)) == expected
-        while ends.outbox.waiting:
-            await asyncio.sleep(0)
+        await async_wait_until(lambda: not ends.outbox.waiting)
         assert [each.released for each in slices] == [1] * len(slices)
         assert "broken" not in ends.events
 
@@ -179,8 +179,7 @@ def test_a_closed_peer_breaks_the_queue_and_releases_its_slice(content: tuple[in
         ends.far.close()
         piece = Piece(handle, 0, 1 << 20)
         ends.outbox.write_chunks([piece])
-        while not ends.events:
-            await asyncio.sleep(0)
+        await async_wait_until(lambda: ends.events)
         assert ends.events == ["broken"]
         assert piece.released == 1
 

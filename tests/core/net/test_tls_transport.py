@@ -21,6 +21,7 @@ from moldau.core.net.tls_transport import (
     TlsTransport,
 )
 from tests.support.security.tls import client_context, server_context
+from tests.support.waiting import async_wait_until
 
 ROOM = 40_000
 
@@ -71,16 +72,10 @@ def run(loop: str, body: Callable[[Ear, socket.socket], Coroutine[Any, Any, None
         finally:
             far.close()
             server.close()
-            while "lost" not in ear.events:
-                await asyncio.sleep(0.001)
+            await async_wait_until(lambda: "lost" in ear.events)
 
     with asyncio.Runner(loop_factory=uvloop.new_event_loop if loop == "uvloop" else None) as runner:
         runner.run(main())
-
-
-async def until(holds: Callable[[], bool]) -> None:
-    while not holds():
-        await asyncio.sleep(0.001)
 
 
 async def secured(far: socket.socket) -> ssl.SSLSocket:
@@ -100,14 +95,14 @@ def test_bytes_arrive_whole_though_the_reader_pauses(loop: str) -> None:
         client = await secured(far)
         ear.pause_at = 100_000
         sending = asyncio.ensure_future(asyncio.to_thread(client.sendall, sent))
-        await until(lambda: len(ear.heard) >= 100_000)
+        await async_wait_until(lambda: len(ear.heard) >= 100_000)
         heard = len(ear.heard)
         for _ in range(10):
             await asyncio.sleep(0)
         assert len(ear.heard) == heard
         ear.transport.resume_reading()
         await sending
-        await until(lambda: len(ear.heard) == len(sent))
+        await async_wait_until(lambda: len(ear.heard) == len(sent))
         assert ear.heard == sent
         assert ear.events == ["secured"]
         client.close()
@@ -122,14 +117,14 @@ def test_the_low_water_mark_is_raised_for_a_large_request_and_reset_at_its_end(l
         client = await secured(far)
         ear.owed = size
         client.sendall(bytes(BULK_BYTES))
-        await until(lambda: len(ear.heard) == BULK_BYTES)
+        await async_wait_until(lambda: len(ear.heard) == BULK_BYTES)
         lowest = ear.transport.get_extra_info("socket").getsockopt
         assert lowest(socket.SOL_SOCKET, socket.SO_RCVLOWAT) == RECEIVE_THRESHOLD_BYTES
         await asyncio.to_thread(client.sendall, bytes(size - BULK_BYTES))
-        await until(lambda: len(ear.heard) == size)
+        await async_wait_until(lambda: len(ear.heard) == size)
         assert lowest(socket.SOL_SOCKET, socket.SO_RCVLOWAT) == 1
         client.sendall(b"next")
-        await until(lambda: len(ear.heard) == size + 4)
+        await async_wait_until(lambda: len(ear.heard) == size + 4)
         client.close()
 
     run(loop, body)
@@ -143,7 +138,7 @@ def test_a_large_request_that_is_sent_slowly_is_delivered(loop: str, monkeypatch
         ear.owed = 1_000_000
         for heard in (BULK_BYTES, BULK_BYTES + 1, BULK_BYTES + 2):
             client.sendall(bytes(heard - len(ear.heard)))
-            await until(lambda heard=heard: len(ear.heard) == heard)  # type: ignore[misc]
+            await async_wait_until(lambda heard=heard: len(ear.heard) == heard)  # type: ignore[misc]
         client.close()  # and the end is heard at once, however little came before it
 
     run(loop, body)
@@ -153,7 +148,7 @@ def test_close_sends_close_notify(loop: str) -> None:
     async def body(ear: Ear, far: socket.socket) -> None:
         client = await secured(far)
         client.suppress_ragged_eofs = False  # an end without close_notify would raise
-        await until(lambda: ear.transport.secured)
+        await async_wait_until(lambda: ear.transport.secured)
         ear.transport.close()
         assert await asyncio.to_thread(client.recv, 1) == b""
         client.close()
@@ -168,7 +163,7 @@ def test_a_client_without_tls_is_disconnected(loop: str, noise: bytes) -> None:
     async def body(ear: Ear, far: socket.socket) -> None:
         far.sendall(noise)
         far.shutdown(socket.SHUT_WR)
-        await until(lambda: "lost" in ear.events)
+        await async_wait_until(lambda: "lost" in ear.events)
         assert ear.events in (["the client does not use TLS", "lost"], [CLIENT_DISCONNECTED, "lost"])
         assert not ear.heard
 
@@ -177,7 +172,7 @@ def test_a_client_without_tls_is_disconnected(loop: str, noise: bytes) -> None:
 
 def test_data_sent_during_a_paused_handshake_arrives_after_the_resume(loop: str) -> None:
     async def body(ear: Ear, far: socket.socket) -> None:
-        await until(lambda: hasattr(ear, "transport"))
+        await async_wait_until(lambda: hasattr(ear, "transport"))
         ear.transport.pause_reading()
         client = await secured(far)
         client.sendall(b"early")
@@ -188,7 +183,7 @@ def test_data_sent_during_a_paused_handshake_arrives_after_the_resume(loop: str)
             await asyncio.sleep(0)
         del ear.get_buffer
         ear.transport.resume_reading()
-        await until(lambda: ear.heard == b"early")
+        await async_wait_until(lambda: ear.heard == b"early")
         client.close()
 
     run(loop, body)
@@ -208,14 +203,14 @@ def test_a_connection_that_waits_for_admission_starts_no_handshake(loop: str) ->
         server = await asyncio.get_running_loop().create_server(lambda: TlsAcceptor(take), "127.0.0.1", 0)
         with socket.create_connection(server.sockets[0].getsockname()) as far:
             client = asyncio.ensure_future(secured(far))
-            await until(lambda: hasattr(ear, "transport"))
+            await async_wait_until(lambda: hasattr(ear, "transport"))
             for _ in range(50):
                 await asyncio.sleep(0)
             assert not client.done()
             assert ear.transport.tls.version() is None
             ear.transport.resume_reading()
             (await asyncio.wait_for(client, 60)).close()
-            await asyncio.wait_for(until(lambda: "lost" in ear.events), 60)
+            await asyncio.wait_for(async_wait_until(lambda: "lost" in ear.events), 60)
         server.close()
         assert ear.events == ["secured", "lost"]
 
@@ -234,7 +229,7 @@ def test_records_of_one_byte_arrive_too(loop: str) -> None:
                 client.send(bytes([byte]))
 
         await asyncio.to_thread(send)
-        await until(lambda: len(ear.heard) == len(sent))
+        await async_wait_until(lambda: len(ear.heard) == len(sent))
         assert ear.heard == sent
         client.close()
 
@@ -259,7 +254,7 @@ def test_a_failure_to_identify_the_client_lets_no_data_through(loop: str) -> Non
         with socket.create_connection(server.sockets[0].getsockname()) as far:
             client = await secured(far)
             client.sendall(b"let me in")
-            await asyncio.wait_for(until(lambda: "lost" in ear.events), 60)
+            await asyncio.wait_for(async_wait_until(lambda: "lost" in ear.events), 60)
             client.close()
         server.close()
         assert not ear.heard
@@ -277,10 +272,10 @@ def test_a_paused_reader_learns_of_the_end_only_when_it_resumes(loop: str) -> No
             client.setblocking(False)
             with pytest.raises(ssl.SSLWantReadError):
                 client.unwrap()
-            await until(lambda: ear.heard == b"last requests")
+            await async_wait_until(lambda: ear.heard == b"last requests")
             was_closing = ear.transport.is_closing()
             ear.transport.resume_reading()
-            await until(lambda: "lost" in ear.events)
+            await async_wait_until(lambda: "lost" in ear.events)
         assert not was_closing
 
     run(loop, body)

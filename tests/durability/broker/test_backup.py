@@ -109,7 +109,7 @@ class Load:
         """Until everybody has got something done again."""
         for transformer in self.transformers:
             transformer.wait_for_more(transformer.committed())
-        wait_until(lambda: len(self.commits()) == PARTITIONS, "the group has committed", timeout_s=PATIENCE_S)
+        wait_until(lambda: len(self.commits()) == PARTITIONS, "the group has committed")
 
     def stop(self) -> None:
         for worker in (*self.producers, *self.members):
@@ -210,7 +210,7 @@ def test_all_nodes_of_a_cluster_are_restored(tmp_path: Path) -> None:
         for worker in (producer, member):
             worker.start()
         make_user(cluster.bootstrap)
-        wait_until(lambda: len(commits_of([member])) == PARTITIONS, "the group has committed", timeout_s=PATIENCE_S)
+        wait_until(lambda: len(commits_of([member])) == PARTITIONS, "the group has committed")
         before, commits = producer.sends(), commits_of([member])
         for id, node in cluster.nodes.items():
             moldau("backup", str(tmp_path / f"backup-{id}"), "--data-dir", str(node.data_dir))
@@ -253,7 +253,7 @@ def test_a_replica_that_moved_between_the_backups_is_not_taken_for_complete(tmp_
         assert producer.flush(60) == 0
         back_up(1, 3)
         reassign(connection, {("alone", 0): (3,), ("copied", 0): (3, 2)})
-        wait_until(lambda: not list_reassignments(connection), "both have moved", timeout_s=PATIENCE_S)
+        wait_until(lambda: not list_reassignments(connection), "both have moved")
         back_up(2)
     for id, node in cluster.nodes.items():
         node.data_dir = tmp_path / f"restored-{id}"

@@ -12,6 +12,7 @@ import pytest
 from tests.conftest import Result
 from tests.support import scale
 from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
@@ -87,10 +88,7 @@ def test_nothing_is_lost_by_kills_while_logs_are_compacted(tmp_path: Path, resul
             mid_round += bool(list((broker.data_dir / "killed-0").glob("*.cleaned")))
             cleaners = children(broker.pid)
             broker.kill()
-            deadline = time.monotonic() + 30
-            while not all(ended(pid) for pid in cleaners):
-                assert time.monotonic() < deadline, "a cleaning process outlived its broker"
-                time.sleep(0.01)
+            wait_until(lambda cleaners=cleaners: all(map(ended, cleaners)), "the cleaners end with their broker")
             broker.start()
             assert read(broker) == model
     finally:

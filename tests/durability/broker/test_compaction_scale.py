@@ -28,6 +28,7 @@ from moldau.core.protocol.messages.produce import (
 from tests.conftest import Result
 from tests.support import scale
 from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.waiting import wait_until
 from tests.support.wire import batches
 from tests.support.wire.connection import Wire
 from tests.support.wire.topic_admin import make_topic
@@ -148,10 +149,13 @@ def test_compacting_many_records_stays_within_memory_and_latency_bounds(tmp_path
     with broker:
         begun = time.monotonic()
         probe = Probe(broker)
-        while cleaned_to(broker) < upto:
+
+        def is_cleaned() -> bool:
+            nonlocal peak_mb
             peak_mb = max(peak_mb, child_peak_mb(broker.pid) or 0)
-            assert time.monotonic() - begun < 1800, "it came to no end"
-            time.sleep(0.05)
+            return cleaned_to(broker) >= upto
+
+        wait_until(is_cleaned, timeout_s=1800)
         seconds = time.monotonic() - begun
         during_ms = probe.p99_ms()
     newest = {keys[offset]: offset for offset in range(upto)}

@@ -6,7 +6,7 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -18,6 +18,7 @@ from tests.support import requirements
 from tests.support.brokers.cluster import NODES, Cluster
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.faults.power_cut_disk import PowerCutDisk
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.log_history import Send, problems
@@ -107,9 +108,7 @@ def test_a_full_disk_refuses_and_recovers_without_a_restart(small_disk: Path, tm
         assert problems(producer.sends, read_all(broker.bootstrap, TOPIC, 1)) == []
         ballast.unlink()
         freed = time.monotonic()
-        while producer.produce(100) != 0:
-            assert time.monotonic() - freed < 30, "space is back, producing is not"
-            time.sleep(0.05)
+        wait_until(lambda: producer.produce(100) == 0, "producing resumes when space is back")
         resumed_s = time.monotonic() - freed
         assert [producer.produce(10_000) for _ in range(50)] == [0] * 50
         before = read_all(broker.bootstrap, TOPIC, 1)
@@ -152,7 +151,7 @@ def test_a_start_on_a_full_disk_lets_topics_be_deleted(
             assert problems(producer.sends, read_all(broker.bootstrap, TOPIC, 1)) == []
             delete = [sys.executable, "-m", "moldau", "topic", "delete", "old", "--yes", "-b", broker.bootstrap]
             subprocess.run(delete, check=True, stdout=subprocess.DEVNULL)
-            wait_for(lambda: after.produce(100) == 0, "room was made, producing does not go on")
+            wait_until(lambda: after.produce(100) == 0, "producing resumes when room was made")
             assert [after.produce(10_000) for _ in range(50)] == [0] * 50
             wait_for_reserve(broker.data_dir)
     assert "the disk is full" in broker.log_path.read_text()
@@ -167,11 +166,11 @@ def test_a_cluster_goes_on_without_the_node_whose_disk_is_full(small_disk: Path,
         producer = IdempotentProducer(cluster, TOPIC, NODES, "p", pause_s=0.002)
         producer.start()
         try:
-            wait_for(lambda: producer.acknowledged > 0, "nothing is acknowledged")
+            wait_until(lambda: producer.acknowledged > 0, "a record is acknowledged")
             fill_up(small_disk / "ballast")
-            wait_for(
+            wait_until(
                 lambda: all(1 not in cluster.partition(TOPIC, index).isr_nodes for index in range(NODES)),
-                "the node stays in sync",
+                "the node leaves the ISR",
             )
         finally:
             producer.stop()  # all that it has sent is acknowledged, while the disk is full
@@ -185,11 +184,4 @@ def test_a_cluster_goes_on_without_the_node_whose_disk_is_full(small_disk: Path,
 def wait_for_reserve(data_dir: Path) -> None:
     """The file has its size once all of its room is taken."""
     reserve = data_dir / "moldau-reserve"
-    wait_for(lambda: reserve.exists() and reserve.stat().st_size > 0, "no room was reserved")
-
-
-def wait_for(done: Callable[[], bool], problem: str) -> None:
-    deadline = time.monotonic() + 60
-    while not done():
-        assert time.monotonic() < deadline, problem
-        time.sleep(0.05)
+    wait_until(lambda: reserve.exists() and reserve.stat().st_size > 0, "room is reserved")

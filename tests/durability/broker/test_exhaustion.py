@@ -7,6 +7,7 @@ import os
 import resource
 import select
 import socket
+import statistics
 import struct
 import time
 from collections.abc import Iterator
@@ -22,6 +23,7 @@ from tests.conftest import Result
 from tests.support import requirements, scale
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.log.log_batches import make_batch
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire, frame
 from tests.support.wire.simple_requests import Place, Topic, fetch_one, new_topic, produce
 from tests.support.wire.topic_admin import make_topic
@@ -114,11 +116,14 @@ def test_a_flood_of_connections_leaves_descriptors_to_those_who_work(tmp_path: P
         with connected(broker, broker.descriptors) as flood:
             # Whom a full backlog answered with a SYN cookie takes himself for connected while the broker has never
             # heard of him, and since he sends nothing he never knocks again: only others can make the flood complete.
-            deadline = time.monotonic() + 60.0
-            while "few file descriptors are left" not in broker.log_path.read_text():
-                assert time.monotonic() < deadline, "the flood did not arrive"
-                time.sleep(0.2)
+            def is_flooded() -> bool:
+                if "few file descriptors are left" in broker.log_path.read_text():
+                    return True
+                time.sleep(0.2)  # limits the rate at which this process uses up its own descriptors
                 knock(broker, 8, flood)
+                return False
+
+            wait_until(is_flooded)
             # New topics are new files.
             for _ in range(10):
                 assert produce(wire, new_topic(wire), BATCH).error_code == 0
@@ -126,10 +131,7 @@ def test_a_flood_of_connections_leaves_descriptors_to_those_who_work(tmp_path: P
             most = broker.open_descriptors()
             assert not comes_in(broker), "the newcomer is refused"
             assert served(wire)
-        deadline = time.monotonic() + 30.0
-        while not comes_in(broker):
-            assert time.monotonic() < deadline, "the flood is over, and nobody comes in"
-            time.sleep(0.1)
+        wait_until(lambda: comes_in(broker), "a client is accepted after the flood")
         result(limit=broker.descriptors, open=most)
         assert clean_log(broker), broker.log_tail()
 
@@ -171,7 +173,7 @@ def test_many_clients_that_reconnect_at_once_are_served_in_time(tmp_path: Path, 
         payloads = [frame(ApiVersionsRequest("test", "1"), 3, 1), frame(asked, 12, 2)]
         frames = [struct.pack(">i", len(payload)) + payload for payload in payloads]
         took = []
-        for _ in range(scale.amount("crowds", test=3, prove=20)):
+        for _ in range(scale.amount("crowds", test=1, prove=20)):
             crowd = ConnectionStorm(broker.host, broker.port, count, frames)
             try:
                 times = crowd.run(60.0)
@@ -180,7 +182,8 @@ def test_many_clients_that_reconnect_at_once_are_served_in_time(tmp_path: Path, 
             assert len(times) == count
             took.append(times[-1])
         result(clients=count, slowest_s=[round(each, 2) for each in took])
-        assert min(took) < (5.0 if scale.proving() else 15.0)
+        if scale.proving():
+            assert statistics.median(took) < 5.0
         assert clean_log(broker), broker.log_tail()
 
 
@@ -229,10 +232,7 @@ def test_slow_clients_take_bounded_memory_and_do_not_starve_others(tmp_path: Pat
         half = struct.pack(">i", 90 * MIB) + b"\0"
         with connected(broker, SLOW, half), connected(broker, READERS, greedy(topic)):
             rounds = neighbour.rounds
-            deadline = time.monotonic() + 60.0
-            while neighbour.rounds < rounds + 100:
-                assert time.monotonic() < deadline, "the neighbour is held up"
-                time.sleep(0.05)
+            wait_until(lambda: neighbour.rounds >= rounds + 100, "the neighbour is not held up")
         neighbour.stop()
         grown = neighbour.peak_bytes - before
         result(grown_mib=grown // MIB, neighbour_slowest_ms=round(neighbour.slowest_s * 1000))

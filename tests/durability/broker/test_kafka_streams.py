@@ -23,6 +23,7 @@ from tests.support.brokers.broker_under_test import chosen
 from tests.support.brokers.process import BrokerProcess, clean_environment
 from tests.support.clients.transformer_processes import stable_consumer
 from tests.support.scale import amount
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.producer_load import PATIENCE_S, IdempotentProducer
 
@@ -41,11 +42,12 @@ def application(broker: BrokerProcess) -> Iterator[subprocess.Popen[bytes]]:
     with said.open("wb") as out:
         process = subprocess.Popen(line, cwd=place, env=clean_environment(), stdout=out, stderr=out)
     try:
-        deadline = time.monotonic() + PATIENCE_S
-        while "RUNNING" not in said.read_text():
+
+        def is_running() -> bool:
             assert process.poll() is None, said.read_text()
-            assert time.monotonic() < deadline, said.read_text()
-            time.sleep(0.05)
+            return "RUNNING" in said.read_text()
+
+        wait_until(is_running, state=said.read_text)
         yield process
         assert process.poll() is None, said.read_text()
         process.terminate()
@@ -59,16 +61,15 @@ def read_sums(bootstrap: str, count: int) -> dict[str, list[int]]:
     """The first `count` sums and whatever stands behind them, by key."""
     consumer = stable_consumer(bootstrap, f"{NAME}-out", PARTITIONS)
     found: dict[str, list[int]] = defaultdict(list)
+
+    def read_available() -> int:
+        while messages := [message for message in consumer.consume(10_000, 1.0) if message.error() is None]:
+            for message in messages:
+                found[(message.key() or b"").decode()].append(int(message.value() or b""))
+        return sum(map(len, found.values()))
+
     # A member that was lost with the last restart is waited for, and then its transaction.
-    deadline = time.monotonic() + 2 * PATIENCE_S
-    more = True
-    while more:
-        messages = [message for message in consumer.consume(10_000, 1.0) if message.error() is None]
-        for message in messages:
-            found[(message.key() or b"").decode()].append(int(message.value() or b""))
-        read = sum(map(len, found.values()))
-        assert read >= count or time.monotonic() < deadline, f"{read} sums of {count}"
-        more = read < count or bool(messages)
+    wait_until(lambda: read_available() >= count, state=read_available, timeout_s=2 * PATIENCE_S)
     consumer.close()
     return found
 

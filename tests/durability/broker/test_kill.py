@@ -16,7 +16,6 @@ from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.log_history import group_problems, problems
 from tests.support.workloads.other_client_loads import AiokafkaProducer, KafkaPythonProducer, OtherProducer
 from tests.support.workloads.producer_load import (
-    PATIENCE_S,
     CommittingConsumer,
     IdempotentProducer,
     RawProducer,
@@ -71,7 +70,7 @@ def test_nothing_acknowledged_is_lost_reordered_or_doubled_by_kill_9(
         for worker in workers:
             worker.start()
         # Before anybody is killed: not every library can start while its broker is away.
-        wait_until(lambda: at_work(producers, members), "everybody is at work", timeout_s=PATIENCE_S)
+        wait_until(lambda: at_work(producers, members), "everybody is at work")
         slowest = 0.0
         for _ in range(rounds):
             time.sleep(moments.uniform(0.3, 2.0))
@@ -79,7 +78,7 @@ def test_nothing_acknowledged_is_lost_reordered_or_doubled_by_kill_9(
             begun = time.monotonic()
             broker.start()
             slowest = max(slowest, time.monotonic() - begun)
-        wait_until(lambda: acknowledged(producers) > rounds * 20, "enough is acknowledged", timeout_s=PATIENCE_S)
+        wait_until(lambda: acknowledged(producers) > rounds * 20, "enough is acknowledged")
         # The producers first: what they still hold must go through.
         for producer in producers:
             producer.stop()

@@ -16,7 +16,7 @@ from tests.support.scale import amount
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.log_history import problems
-from tests.support.workloads.producer_load import PATIENCE_S, IdempotentProducer, RawProducer, read_all
+from tests.support.workloads.producer_load import IdempotentProducer, RawProducer, read_all
 
 pytestmark = pytest.mark.slow
 
@@ -49,7 +49,7 @@ def test_nothing_acknowledged_is_lost_by_power_loss(tmp_path: Path, result: Resu
                 broker.kill()
                 disk.restore()
                 broker.start()
-            wait_until(lambda: acknowledged(producers) > rounds * 20, "enough is acknowledged", timeout_s=PATIENCE_S)
+            wait_until(lambda: acknowledged(producers) > rounds * 20, "enough is acknowledged")
             for producer in producers:
                 producer.stop()
             sends = [send for producer in producers for send in producer.sends()]
@@ -75,7 +75,7 @@ def test_the_simulated_power_cut_loses_unsynced_records(tmp_path: Path) -> None:
             make_topic(broker.bootstrap, TOPIC, 1, {"moldau.durability": "page-cache"})
             producer = RawProducer(broker, TOPIC, 0, "raw")
             producer.start()
-            wait_until(lambda: acknowledged([producer]) > 0, "something is acknowledged", timeout_s=PATIENCE_S)
+            wait_until(lambda: acknowledged([producer]) > 0, "something is acknowledged")
             disk.cut()
             broker.kill()
             producer.stop()

@@ -15,6 +15,7 @@ from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest
 from moldau.core.protocol.messages.produce import ProduceResponse
 from tests.conftest import Result
 from tests.support.faults.sync_faults import FAULTY, FaultyBroker, TracedBroker
+from tests.support.waiting import wait_until
 from tests.support.wire import batches
 from tests.support.wire.connection import Closed, Wire
 from tests.support.wire.topic_admin import make_topic
@@ -75,10 +76,7 @@ class Watcher:
                 self._offset = record.offset + 1
 
     def wait_for(self, value: bytes) -> float:
-        deadline = time.monotonic() + 30
-        while value not in self.seen:
-            assert time.monotonic() < deadline, f"{value!r} was never seen"
-            time.sleep(0.005)
+        wait_until(lambda: value in self.seen)
         return self.seen[value]
 
     def stop(self) -> None:

@@ -17,7 +17,7 @@ import random
 import signal
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -116,10 +116,7 @@ class Load:
     def wait_for_progress(self) -> None:
         """Until everybody gets on."""
         before = self.progress()
-        deadline = time.monotonic() + PATIENCE_S
-        while stuck := [name for name, count in self.progress().items() if count == before[name]]:
-            assert time.monotonic() < deadline, f"not in {PATIENCE_S} s: {stuck}"
-            time.sleep(0.05)
+        wait_until(lambda: all(count != before[name] for name, count in self.progress().items()), state=self.progress)
 
     def last_acknowledged(self) -> dict[int, int]:
         """The offset of the Java producer's last acknowledged record in each partition."""
@@ -200,11 +197,13 @@ def all_led(bootstrap: str) -> bool:
 def unequal_replicas(cluster: FaultCluster) -> list[str]:
     """The partitions whose replicas differ in any byte, after followers had time to catch up."""
     unequal = list(itertools.product((TOPIC, PAYMENTS), range(PARTITIONS)))
-    deadline = time.monotonic() + PATIENCE_S
-    while (
-        unequal := [each for each in unequal if len(set(cluster.stored(*each))) > 1]
-    ) and time.monotonic() < deadline:
-        time.sleep(0.5)
+
+    def are_equal() -> bool:
+        unequal[:] = [place for place in unequal if len(set(cluster.stored(*place))) > 1]
+        return not unequal
+
+    with suppress(AssertionError):  # the caller reports them together with its other findings
+        wait_until(are_equal)
     return [f"unequal replicas: {topic}-{index}" for topic, index in unequal]
 
 

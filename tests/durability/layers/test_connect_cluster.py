@@ -17,10 +17,11 @@ import pytest
 
 from moldau.client.config import Connection
 from tests.conftest import Result
-from tests.support.apps.connect_cluster import CLUSTER, WorkerProcess, committed_values, eventually
+from tests.support.apps.connect_cluster import CLUSTER, WorkerProcess, committed_values
 from tests.support.apps.connectors import written
 from tests.support.apps.divided_source import Files
 from tests.support.brokers.broker_under_test import chosen
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 BROKER = {"group.min.session.timeout.ms": "1000", "group.initial.rebalance.delay.ms": "0"}
@@ -62,18 +63,18 @@ class Pipeline:
             running = self.workers[0].running_on()
             return sorted(running.count(each.address) for each in self.workers) == [2, 3]
 
-        eventually("the workers share the tasks", is_shared)
+        wait_until(is_shared, "the workers share the tasks")
 
     def await_takeover(self, survivor: WorkerProcess) -> float:
         """The seconds until it runs all tasks, and the sink has a record of each file that was written meanwhile."""
         began_s = time.monotonic()
-        eventually("all tasks have moved", lambda: survivor.running_on() == [survivor.address] * TASKS)
+        wait_until(lambda: survivor.running_on() == [survivor.address] * TASKS, "all tasks have moved")
         self.await_delivery()
         return round(time.monotonic() - began_s, 1)
 
     def await_delivery(self) -> None:
         expected = {value.decode().strip('"') for value in self.files.expected()}
-        eventually("the sink has caught up", lambda: expected <= set(written(self.output)))
+        wait_until(lambda: expected <= set(written(self.output)), "the sink has caught up")
 
     def check(self) -> None:
         self.stop_writing()
@@ -136,7 +137,7 @@ def test_workers_without_a_broker_stop_their_tasks(tmp_path: Path) -> None:
     with chosen(tmp_path / "broker", BROKER) as broker, pipeline(tmp_path, broker.bootstrap, settings) as running:
         broker.kill()
         for worker in running.workers:
-            eventually("its tasks have stopped", lambda worker=worker: not has_tasks(worker))  # type: ignore[misc]
+            wait_until(lambda worker=worker: not has_tasks(worker), "its tasks have stopped")  # type: ignore[misc]
             assert (worker("GET", "/health")[0], worker("PUT", "/connectors/out/pause")[0]) == (500, 503)
         broker.start(180)
         running.await_shared()

@@ -11,7 +11,6 @@ import subprocess
 import sys
 import threading
 from collections import Counter
-from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
@@ -156,11 +155,7 @@ def test_the_replica_ends_equal_whatever_is_killed(tmp_path: Path, result: Resul
             stack.callback(writer.join)
         stack.callback(stopping.set)
 
-        def wait_for(what: str, condition: Callable[[], bool]) -> None:
-            try:
-                wait_until(condition, what, timeout_s=amount("replica_wait_s", test=180, prove=1800))
-            except AssertionError as error:
-                raise AssertionError(f"{error}; seed {seed}\n{worker.log.read_text()[-6000:]}") from None
+        timeout_s = amount("replica_wait_s", test=180, prove=1800)
 
         def events(condition: str = "true") -> int:
             count: int = query(replica, f"SELECT count(*) FROM events WHERE {condition}")[0][0]
@@ -169,7 +164,7 @@ def test_the_replica_ends_equal_whatever_is_killed(tmp_path: Path, result: Resul
         def kill_each(victims: list[Any]) -> None:
             for victim in victims:
                 before = events()
-                wait_for("events arrive", lambda before=before: events() > before)
+                wait_until(lambda before=before: events() > before, f"events arrive (seed {seed})", timeout_s=timeout_s)
                 in_snapshot.append(not events("op <> 'r'"))
                 victim.kill()
                 victim.start()
@@ -177,15 +172,21 @@ def test_the_replica_ends_equal_whatever_is_killed(tmp_path: Path, result: Resul
         in_snapshot: list[bool] = []
         everything, chance = [worker, broker, source, replica], random.Random(seed)
         kill_each(chance.sample(everything, 4 if rounds > 1 else 1))
-        wait_for("the stream follows the snapshot", lambda: events("op <> 'r'") > 0)
+        wait_until(
+            lambda: events("op <> 'r'") > 0, f"the stream follows the snapshot (seed {seed})", timeout_s=timeout_s
+        )
         for _ in range(rounds):
             kill_each(chance.sample(everything, 4))
         stopping.set()
         for writer in writers:
             writer.join()
         expected = set(query(source, ROWS))
-        wait_for("the replica equals its source", lambda: set(query(replica, ROWS)) == expected)
-        wait_for("all events are stored", lambda: not query(replica, LAGGING))
+        wait_until(
+            lambda: set(query(replica, ROWS)) == expected,
+            f"the replica equals its source (seed {seed})",
+            timeout_s=timeout_s,
+        )
+        wait_until(lambda: not query(replica, LAGGING), f"all events are stored (seed {seed})", timeout_s=timeout_s)
         repeated = "SELECT op, source->'lsn' FROM events WHERE op <> 'r' GROUP BY 1, 2 HAVING count(*) > 1"
         assert query(replica, repeated) == [], f"seed {seed}"
         kills = Counter(in_snapshot)

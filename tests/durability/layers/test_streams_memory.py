@@ -12,7 +12,6 @@ import shutil
 import statistics
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
@@ -24,6 +23,7 @@ from moldau.streams.columnar.records import columns
 from tests.conftest import Result
 from tests.support.brokers.broker_under_test import chosen
 from tests.support.scale import amount
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = [pytest.mark.prove, pytest.mark.timeout(3600)]
@@ -107,9 +107,12 @@ def run(arguments: list[str], log: Path, keys: int, last: list[int]) -> dict[str
             return json.loads(line)
 
         try:
-            while "assigned" not in log.read_text() or any(lookup(number)[0] is None for number in last):
+
+            def has_all_rows() -> bool:
                 assert process.poll() is None, log.read_text()
-                time.sleep(1)
+                return "assigned" in log.read_text() and all(lookup(number)[0] is not None for number in last)
+
+            wait_until(has_all_rows, timeout_s=3600)
             ticks = Path(f"/proc/{process.pid}/stat").read_text().split()[13:15]
             wanted = random.Random(0).sample(range(keys), 500)
             totals, seconds, cpu_seconds = zip(*map(lookup, wanted), strict=True)

@@ -23,6 +23,7 @@ from moldau.streams.state import snapshot_file
 from tests.conftest import Result
 from tests.support.brokers.broker_under_test import chosen
 from tests.support.scale import amount
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.producer_load import PATIENCE_S
 
@@ -53,12 +54,16 @@ class Sums:
         self._reader.seek({("sums", partition): 0 for partition in range(PARTITIONS)})
 
     def until(self, done: Callable[[dict[str, int]], bool]) -> None:
-        deadline = time.monotonic() + PATIENCE_S
-        while not done(self.found):
-            assert time.monotonic() < deadline, f"{len(self.found)} sums"
-            for part in self._reader.read(0.1):
-                rows = (json.loads(record.value or b"") for record in part.records())
-                self.found.update((row["key"], row["total"]) for row in rows)
+        def read_until_done() -> bool:
+            while not done(self.found):
+                if not (parts := self._reader.read(0.1)):
+                    return False
+                for part in parts:
+                    rows = (json.loads(record.value or b"") for record in part.records())
+                    self.found.update((row["key"], row["total"]) for row in rows)
+            return True
+
+        wait_until(read_until_done, state=lambda: f"{len(self.found)} sums")
 
     def close(self) -> None:
         self._reader.close()

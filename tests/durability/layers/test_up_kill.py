@@ -40,7 +40,7 @@ def test_every_line_arrives_once_and_no_process_is_left(tmp_path):
     def flows():
         target = project.lines
         try:
-            project.wait_for("progress", lambda: len(project.stored()) > target)
+            project.wait_for(lambda: len(project.stored()) > target, "progress")
         except AssertionError:
             # A stalled part logs nothing. These show which one it is.
             for command in ("group describe errors", "group describe connect-database", "txn list"):
@@ -59,12 +59,12 @@ def test_every_line_arrives_once_and_no_process_is_left(tmp_path):
                 flows()
                 assert sum(words[0] == "sleep" for words in project.processes().values()) == 2
                 assert project.stop(signal.SIGKILL) == -signal.SIGKILL
-                project.wait_for("end of all parts", lambda: not project.processes(), while_running=False)
+                project.wait_for(lambda: not project.processes(), "end of all parts", while_running=False)
                 project.start()
                 flows()
             stopping.set()
             writer.join()
-            project.wait_for("last line", lambda: len(set(project.stored())) == project.lines)
+            project.wait_for(lambda: len(set(project.stored())) == project.lines, "last line")
             assert project.stop() == 0
     finally:
         stopping.set()

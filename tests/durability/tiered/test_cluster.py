@@ -7,7 +7,7 @@ from moldau.client.reassignment.reassignments import list_reassignments, reassig
 from tests.support.brokers.cluster import Cluster, segments
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
-from tests.support.workloads.tiered_topic import PATIENCE_S, TIERED, TieredTopic, tiered_settings
+from tests.support.workloads.tiered_topic import TIERED, TieredTopic, tiered_settings
 
 pytestmark = pytest.mark.slow
 
@@ -22,7 +22,7 @@ def test_a_new_replica_copies_only_the_local_part_and_then_leads(tmp_path):
         topic.wait_remote(400)
         wait_until(lambda: int(segments(cluster.nodes[2], "logs")[0].stem) >= 400, "the follower deletes its copies")
         reassign(connection, {("logs", 0): (3,)})
-        wait_until(lambda: not list_reassignments(connection), "it has moved", timeout_s=PATIENCE_S)
+        wait_until(lambda: not list_reassignments(connection), "it has moved")
         third = cluster.nodes[3]
         assert "after its remote records" in third.log_tail(200)
         assert list(third.data_dir.glob("logs-0/*.snapshot"))

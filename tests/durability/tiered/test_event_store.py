@@ -129,7 +129,7 @@ def wait_for_index_copy(folder):
         manifest = manifest_in(folder)
         return any(copy.end_offset >= manifest.end_offset for copy in manifest.stream_indexes)
 
-    wait_until(is_current, "the index is uploaded", timeout_s=PATIENCE_S)
+    wait_until(is_current, "the index is uploaded")
 
 
 def lose_index(broker):
@@ -260,7 +260,7 @@ def test_old_copies_of_the_index_are_deleted_and_keys_are_rotated(tmp_path, fold
         model.check()
         assert DOWNLOADED in broker.log_tail(200)
         Commands(broker.bootstrap, capsys)("topic trim events --before 93 --yes")
-        wait_until(lambda: not objects(folder, "0/*/*"), "only the manifest is left", timeout_s=PATIENCE_S)
+        wait_until(lambda: not objects(folder, "0/*/*"), "only the manifest is left")
 
 
 def test_a_new_replica_downloads_the_index_and_a_deleted_stream_stays_hidden(tmp_path, folder, caplog):
@@ -274,7 +274,7 @@ def test_a_new_replica_downloads_the_index_and_a_deleted_stream_stays_hidden(tmp
         model.topic.wait_remote(70)
         wait_for_index_copy(folder)
         reassign(connection, {("events", 0): (3,)})
-        wait_until(lambda: not list_reassignments(connection), "it has moved", timeout_s=PATIENCE_S)
+        wait_until(lambda: not list_reassignments(connection), "it has moved")
         model.write(3)
         model.check()
         assert DOWNLOADED in cluster.nodes[3].log_tail(200)
@@ -288,7 +288,7 @@ def test_segments_that_the_cleaner_rewrote_during_slow_uploads_are_replayed(brok
     model = Model(broker.bootstrap)
     model.write(200, ["gone", "gone", "a", "gone", "gone", "b", "gone", "gone", "c"])
     model.delete("gone")
-    wait_until(lambda: "removed deleted streams" in broker.log_tail(200), "the cleaner has run", timeout_s=PATIENCE_S)
+    wait_until(lambda: "removed deleted streams" in broker.log_tail(200), "the cleaner has run")
     moldau("cluster alter --default --set remote.log.manager.copy.max.bytes.per.second=100000000")
     moldau("topic alter events --set local.retention.bytes=0")
     model.topic.wait_remote(202)
@@ -327,7 +327,7 @@ def test_a_restored_topic_replays_its_chunks_and_ends_an_unfinished_transaction(
         producer.produce("events", b"x" * 100, b"long", headers={"moldau.version": str(version)})
     assert not producer.flush(PATIENCE_S)
     (producer.commit_transaction if commits else producer.abort_transaction)(PATIENCE_S)
-    wait_until(lambda: (model.topic.offset(LATEST_TIERED) or 0) > 30, "a segment is uploaded", timeout_s=PATIENCE_S)
+    wait_until(lambda: (model.topic.offset(LATEST_TIERED) or 0) > 30, "a segment is uploaded")
     broker.stop()
     uploaded = manifest_in(folder).end_offset - 30
     assert uploaded <= 100
@@ -352,7 +352,7 @@ def test_a_restored_topic_remembers_a_deleted_stream_whose_records_are_gone(tmp_
         manifest = manifest_in(folder)
         return manifest.start_offset == start and end in [copy.end_offset for copy in manifest.stream_indexes]
 
-    wait_until(is_complete, "the bucket has the trim and the index", timeout_s=PATIENCE_S)
+    wait_until(is_complete, "the bucket has the trim and the index")
     broker.stop()
     (original,) = folder.glob("topics/events/*")
     with MoldauBroker(tmp_path / "other", tiered_settings(folder)) as other:
@@ -368,9 +368,7 @@ def test_a_stream_that_was_deleted_before_tiering_is_not_uploaded(broker, folder
         store.append("first", [Noted(1, "EARLY")])
         store.delete("first")  # this uses the round that is due at once
         files = broker.data_dir / "events-0"
-        wait_until(
-            lambda: "EARLY" not in str([*map(_content, files.glob("*.log"))]), "it is removed", timeout_s=PATIENCE_S
-        )
+        wait_until(lambda: "EARLY" not in str([*map(_content, files.glob("*.log"))]), "it is removed")
         store.append("second", [Noted(2, "SECRET")])
         assert store.delete("second").removes_events
     Commands(broker.bootstrap, capsys)("topic alter events -X remote.storage.enable=true -X local.retention.bytes=0")
@@ -386,7 +384,7 @@ def _content(path):
 
 def test_a_restore_asks_before_it_tears_transactions_apart(tmp_path, broker, folder, capsys):
     make_topic(broker.bootstrap, "events", partitions=2, configs=CONFIGS)
-    wait_until(lambda: len(objects(folder, "manifest.json")) == 2, "both have a manifest", timeout_s=PATIENCE_S)
+    wait_until(lambda: len(objects(folder, "manifest.json")) == 2, "both have a manifest")
     broker.stop()
     restore = f"remote restore events -X moldau.remote.storage.url=file://{folder}"
     with MoldauBroker(tmp_path / "other", tiered_settings(folder)) as other:

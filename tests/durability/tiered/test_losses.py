@@ -116,19 +116,19 @@ def test_a_partition_that_is_lost_before_its_first_upload_waits_for_acceptance_t
         # A local retention of 0 would close the segment at once, and its upload would race with the stop.
         make_topic(broker.bootstrap, "logs", configs={"remote.storage.enable": "true"})
         topic = TieredTopic(broker.bootstrap)
-        wait_until(lambda: objects(folder, "manifest.json"), "it has a manifest", timeout_s=PATIENCE_S)
+        wait_until(lambda: objects(folder, "manifest.json"), "it has a manifest")
         manifests = objects(folder, "manifest.json")
         lose_partition(broker)
         broker.start()
         topic.write(range(5))  # it was unused, so nothing was lost
-        wait_until(is_used, "the manifest knows", timeout_s=PATIENCE_S)
+        wait_until(is_used, "the manifest knows")
         lose_partition(broker)
         broker.configs |= tiered_settings(folder)
         broker.start()
         wait_for_problem(broker.bootstrap, "the store ends before offset 0")
         assert topic.offset(LATEST) is None
         accept_loss(Commands(broker.bootstrap, capsys), broker.bootstrap)
-        wait_until(lambda: not is_used(), "the loss is forgotten", timeout_s=PATIENCE_S)
+        wait_until(lambda: not is_used(), "the loss is forgotten")
         broker.restart()
         topic.write(range(1000, 1010))
         assert topic.read() == list(range(1000, 1010))
@@ -158,14 +158,12 @@ def test_a_transaction_whose_marker_is_lost_with_the_disk_ends_as_it_had(broker,
 def test_a_partition_that_was_empty_at_the_backup_stays_empty(tmp_path, broker, capsys):
     make_topic(broker.bootstrap, "logs", configs=TIERED)
     topic = TieredTopic(broker.bootstrap)
-    wait_until(
-        (broker.data_dir / "logs-0" / "moldau-remote-start").exists, "the log is noted as unused", timeout_s=PATIENCE_S
-    )
+    wait_until((broker.data_dir / "logs-0" / "moldau-remote-start").exists, "the log is noted as unused")
     back_up(broker, tmp_path / "backup")
     topic.write(range(200))
     topic.wait_remote(200)
     restore_and_take_over(broker, tmp_path / "backup", Commands(broker.bootstrap, capsys))
-    wait_until(lambda: "outside of the log" in broker.log_tail(200), "the others are kept aside", timeout_s=PATIENCE_S)
+    wait_until(lambda: "outside of the log" in broker.log_tail(200), "the others are kept aside")
     topic.write(range(1000, 1100))
     topic.wait_remote(100)
     assert topic.read() == list(range(1000, 1100))
@@ -188,7 +186,7 @@ def test_a_node_with_a_copy_of_the_store_uploads_nothing(tmp_path, folder, capsy
         assert objects(copy) == before
         make_topic(cluster.bootstrap, "other", configs=TIERED)
         Commands(cluster.bootstrap, capsys)("topic delete other --yes")
-        wait_until(lambda: "may stay in this node's store" in node.log_tail(50), "it warns", timeout_s=PATIENCE_S)
+        wait_until(lambda: "may stay in this node's store" in node.log_tail(50), "it warns")
         node.configs[URL] = f"file://{folder}"
         node.restart()
         topic.wait_remote(300)
@@ -274,11 +272,11 @@ def test_a_disk_snapshot_leaves_the_objects_of_the_running_original_alone(tmp_pa
         shutil.copytree(original.data_dir, tmp_path / "copy" / original.data_dir.name)
         original.start()
         for _ in range(2):
-            wait_until(lambda before=stamp(): stamp() > before, "the claim is stamped", timeout_s=PATIENCE_S)  # noqa: B008
+            wait_until(lambda before=stamp(): stamp() > before, "the claim is stamped")  # noqa: B008
         with MoldauBroker(tmp_path / "copy", settings) as copy:
             assert "remote.storage.takeover=" in wait_for_problem(copy.bootstrap, "backup or snapshot").reason
             Commands(copy.bootstrap, capsys)("topic delete logs --yes")
-            wait_until(lambda: "stay in the store" in copy.log_tail(50), "it leaves them", timeout_s=PATIENCE_S)
+            wait_until(lambda: "stay in the store" in copy.log_tail(50), "it leaves them")
         topic.write(range(200, 400))
         topic.wait_remote(400)
         assert len(topic.read()) == 400
@@ -301,14 +299,10 @@ def test_a_disk_snapshot_deletes_nothing_before_it_can_know_that_it_is_one(tmp_p
         moldau("topic alter expired -X retention.bytes=1")
         moldau("topic trim trimmed --before 100 --yes")
         moldau("topic delete deleted --yes")
-        wait_until(
-            lambda: copy.log_tail(100).count("does not run on a disk snapshot") >= 2, "both wait", timeout_s=PATIENCE_S
-        )
+        wait_until(lambda: copy.log_tail(100).count("does not run on a disk snapshot") >= 2, "both wait")
         expired.write(range(100, 200))
         expired.wait_remote(200)
         assert before < set(objects(folder, "*.log"))
         copy.configs |= QUICK_STAMPS
         copy.restart()
-        wait_until(
-            lambda: before.isdisjoint(objects(folder)), "it deletes them as the only cluster", timeout_s=PATIENCE_S
-        )
+        wait_until(lambda: before.isdisjoint(objects(folder)), "it deletes them as the only cluster")

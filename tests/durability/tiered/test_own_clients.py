@@ -146,7 +146,7 @@ def test_a_reader_reports_an_outage_and_continues_after_it(archive, caplog):
                 assert (reader.read(0.2), reader.drained(), reader.empty_at_ms) == ([], set(), {})
                 return "has not sent offset 0" in caplog.text
 
-            wait_until(has_warned, "the reader warns", timeout_s=PATIENCE_S)
+            wait_until(has_warned, "the reader warns")
             assert reader.stall.startswith("logs-0: its leader has not sent")
         assert [record.offset for _, record in reader.whole_topic("logs", PATIENCE_S)] == list(range(COUNT))
         assert (reader.problem, reader.stall) == ("", "")
@@ -161,7 +161,7 @@ def test_a_count_is_an_upper_bound_during_an_outage(archive):
 
         with archive.outage():
             assert counted() == RecordCount(COUNT, is_exact=False)
-        wait_until(lambda: counted() == RecordCount(COUNT), "the count is exact", timeout_s=PATIENCE_S)
+        wait_until(lambda: counted() == RecordCount(COUNT), "the count is exact")
 
 
 def test_an_empty_mount_point_is_an_outage_and_not_damage(archive, tmp_path):

@@ -8,7 +8,6 @@ from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import delete_topic, make_topic
 from tests.support.workloads.tiered_topic import (
     EARLIEST_LOCAL,
-    PATIENCE_S,
     QUICK_STAMPS,
     TIERED,
     TieredTopic,
@@ -35,7 +34,7 @@ def test_records_outlast_an_outage_of_s3_and_are_deleted_with_their_topic(tmp_pa
 
         server.kill()
         topic.write(range(300, 600))
-        wait_until(lambda: "Connection refused" in broker.log_tail(200), "the outage is logged", timeout_s=PATIENCE_S)
+        wait_until(lambda: "Connection refused" in broker.log_tail(200), "the outage is logged")
         assert topic.offset(EARLIEST_LOCAL) <= 300
         assert topic.read(300) == list(range(300, 600))
 
@@ -48,5 +47,5 @@ def test_records_outlast_an_outage_of_s3_and_are_deleted_with_their_topic(tmp_pa
         assert any(key.endswith(".log") for key in keys())
 
         delete_topic(broker.bootstrap, "logs")
-        wait_until(lambda: keys() == ["moldau/cluster.json"], "only the claim is left", timeout_s=PATIENCE_S)
+        wait_until(lambda: keys() == ["moldau/cluster.json"], "only the claim is left")
         assert SECRET_KEY not in broker.log_path.read_text()

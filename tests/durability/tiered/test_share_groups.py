@@ -79,7 +79,7 @@ def accept_until(member, last_number):
             assert member.acknowledge(first, last, ACCEPT) == 0
         return last_number in numbers
 
-    wait_until(has_last, "the last record is delivered", timeout_s=PATIENCE_S)
+    wait_until(has_last, "the last record is delivered")
     return numbers
 
 
@@ -129,7 +129,7 @@ def test_a_missing_object_is_an_error_and_its_records_are_not_skipped(queue, fol
         assert member.fetch(wait_ms=200) == []
         return member.result.error_code == ErrorCode.CORRUPT_MESSAGE
 
-    wait_until(fails, "the member gets the error", timeout_s=PATIENCE_S)
+    wait_until(fails, "the member gets the error")
     path.write_bytes(content)
     assert accept_until(member, 99) == list(range(100))
 
@@ -139,5 +139,5 @@ def test_lag_in_seconds_is_the_age_of_the_remote_record(queue):
     queue.log.write([900_000])
     Admin(Connection.build(queue.broker.bootstrap, "")).commit("readers", {("logs", 0): 10})
     least_s = time.time() - FIRST_MS / 1000 - 1
-    wait_until(lambda: queue.metric("moldau_consumergroup_lag_seconds"), "the age is known", timeout_s=PATIENCE_S)
+    wait_until(lambda: queue.metric("moldau_consumergroup_lag_seconds"), "the age is known")
     assert queue.metric("moldau_consumergroup_lag_seconds")[0] >= least_s

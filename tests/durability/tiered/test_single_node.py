@@ -53,7 +53,7 @@ def moldau(broker, capsys):
 
 
 def wait_for_log(broker, text):
-    wait_until(lambda: text in broker.log_tail(200), f"the log says {text}", timeout_s=PATIENCE_S)
+    wait_until(lambda: text in broker.log_tail(200), f"the log says {text}")
 
 
 def takeover_setting(broker):
@@ -198,10 +198,8 @@ def test_a_lost_partition_takes_no_records_during_an_outage(broker, topic, folde
 
 
 def test_an_unused_partition_takes_records_during_an_outage(broker, topic, folder):
-    wait_until(
-        (broker.data_dir / "logs-0" / "moldau-remote-start").exists, "the log is noted as unused", timeout_s=PATIENCE_S
-    )
-    wait_until(lambda: objects(folder), "the manifest is written", timeout_s=PATIENCE_S)
+    wait_until((broker.data_dir / "logs-0" / "moldau-remote-start").exists, "the log is noted as unused")
+    wait_until(lambda: objects(folder), "the manifest is written")
     broker.stop()
     away = folder.rename(folder.with_name("away"))
     folder.write_text("not a folder")
@@ -216,7 +214,7 @@ def test_an_unused_partition_takes_records_during_an_outage(broker, topic, folde
 
 def test_an_empty_mount_point_is_used_only_on_request(broker, topic, folder, moldau):
     topic.write(range(1))
-    wait_until(lambda: objects(folder) and has_seen_claim(broker), "the claim is confirmed", timeout_s=PATIENCE_S)
+    wait_until(lambda: objects(folder) and has_seen_claim(broker), "the claim is confirmed")
     broker.restart()
     folder.rename(folder.with_name("unmounted"))
     folder.mkdir()

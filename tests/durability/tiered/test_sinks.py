@@ -10,9 +10,10 @@ from moldau.client.config import Connection
 from moldau.connect.records import TopicPartition
 from moldau.connect.runtime.sink import remote_wait
 from moldau.connect.runtime.tasks import TaskState
-from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.apps.connect_rig import ConnectRig
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.cli.commands import Commands
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.tiered_topic import PATIENCE_S, TIERED, TieredTopic, tiered_settings
 
@@ -50,19 +51,19 @@ def test_a_sink_says_that_it_waits_for_remote_storage(broker, tmp_path, monkeypa
     folder.write_text("not a folder")
     with rig.worker() as worker:
         (task,) = worker.create(rig.sink()).tasks
-        until(lambda: "waiting for remote storage: the next records of lines-0" in task.trace)
+        wait_until(lambda: "waiting for remote storage: the next records of lines-0" in task.trace)
         assert "waiting for remote storage" in caplog.text
         folder.unlink()
         away.rename(folder)
-        until(lambda: task.records == COUNT)
+        wait_until(lambda: task.records == COUNT)
         checks.clear()
-        until(lambda: len(checks) >= 3)
+        wait_until(lambda: len(checks) >= 3)
         assert (checks[-1], task.trace) == ([], "")
 
 
 def test_a_silent_partition_whose_remote_records_arrive_is_not_reported(broker):
     wait = remote_wait.RemoteWait(Connection.build(broker.bootstrap, ""), None)
-    until(lambda: wait._unreadable({TopicPartition("lines", 0): 0}) == [])
+    wait_until(lambda: wait._unreadable({TopicPartition("lines", 0): 0}) == [])
 
 
 def test_a_sql_sink_stops_for_a_restored_topic_until_its_offsets_are_set(broker, tmp_path, capsys):

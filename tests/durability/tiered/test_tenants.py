@@ -64,13 +64,11 @@ def record_bytes(folder):
 def test_remote_bytes_count_once_for_all_replicas(tmp_path, folder, capsys):
     with tenant_cluster(tmp_path / "nodes", tiered_settings(folder), ["red"]) as site:
         tenants = Tenants(site, tmp_path, capsys, replicas=3)
-        wait_until(
-            lambda: tenants.remote_bytes() == record_bytes(folder) > 0, "the objects are counted", timeout_s=PATIENCE_S
-        )
+        wait_until(lambda: tenants.remote_bytes() == record_bytes(folder) > 0, "the objects are counted")
 
 
 def test_at_the_remote_limit_a_tenant_reads_but_writes_only_after_a_deletion(tenants, folder):
-    wait_until(lambda: tenants.remote_bytes() == record_bytes(folder), "the objects are counted", timeout_s=PATIENCE_S)
+    wait_until(lambda: tenants.remote_bytes() == record_bytes(folder), "the objects are counted")
     file = folder.with_name("tenants.toml")
     file.write_text('[tenants.red]\nadmins = ["admin"]\nremote-storage = "20KiB"\n')
     tenants.moldau(f"apply -f {file} --yes")
@@ -83,19 +81,19 @@ def test_at_the_remote_limit_a_tenant_reads_but_writes_only_after_a_deletion(ten
         assert "limited by max.remote.storage.bytes=20480" in write().error_message
         assert tenants.read("logs", "red/admin") == list(range(200))
         tenants.moldau("topic trim logs --before 150 --yes", "red/admin")
-        wait_until(lambda: write().error_code == 0, "it can write again", timeout_s=PATIENCE_S)
+        wait_until(lambda: write().error_code == 0, "it can write again")
 
 
 def test_after_a_start_during_an_outage_the_remote_bytes_are_unknown_and_commands_warn(tenants, folder):
     tenants.moldau("tenant alter red --remote-storage 20KiB")
     away = folder.rename(folder.with_name("away"))
     tenants.site.server.restart()
-    wait_until(lambda: "1" in tenants.moldau("tenant list").split(), "the partition is counted", timeout_s=PATIENCE_S)
+    wait_until(lambda: "1" in tenants.moldau("tenant list").split(), "the partition is counted")
     assert tenants.remote_bytes() == -1
     for line in ("tenant describe red", "tenant list"):
         assert "warning: tenant red can exceed max.remote.storage.bytes" in tenants.moldau(line)
     away.rename(folder)
-    wait_until(lambda: tenants.remote_bytes() == record_bytes(folder), "the objects are counted", timeout_s=PATIENCE_S)
+    wait_until(lambda: tenants.remote_bytes() == record_bytes(folder), "the objects are counted")
     assert "warning" not in tenants.moldau("tenant describe red")
 
 
@@ -111,9 +109,7 @@ def test_remote_records_are_read_only_through_a_share(tenants, folder):
     tenants.moldau("tenant share red logs --with blue --as red-logs")
     assert tenants.read("red-logs", "blue/admin") == list(range(200))
     tenants.moldau("tenant delete blue --yes")
-    wait_until(
-        lambda: not any("blue." in str(path) for path in objects(folder)), "its objects are gone", timeout_s=PATIENCE_S
-    )
+    wait_until(lambda: not any("blue." in str(path) for path in objects(folder)), "its objects are gone")
     tenants.site.server.restart()  # empties the cache
     assert tenants.log.read() == list(range(200))
 
@@ -125,7 +121,7 @@ def test_deleting_a_tenant_removes_its_objects_unless_its_data_is_kept(tenants, 
         tenants.site.server.restart()
         assert tenants.log.read() == list(range(200))
     else:
-        wait_until(lambda: not objects(folder), "nothing is left", timeout_s=PATIENCE_S)
+        wait_until(lambda: not objects(folder), "nothing is left")
 
 
 def test_a_restore_needs_the_tenant_and_an_operator(tenants, tmp_path, folder):

@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import msgspec
 
 from moldau.eventstore import Forgotten, MemoryLog, Personal, Process, ProcessManager, Recorded, Store, Subscription
-from tests.support.apps.subscription_shop import until
+from tests.support.waiting import async_wait_until
 
 MASK = "(forgotten)"
 
@@ -72,7 +72,7 @@ def test_forgotten_is_handled_after_the_handlers_that_have_the_values(tmp_path: 
                 "a"
             )  # queues behind the subscription's own call of the key database
             proceed.set()
-            await until(lambda: len(handled) == 2)
+            await async_wait_until(lambda: len(handled) == 2)
             running.cancel()
             await asyncio.wait([running])
         assert (handled, copies) == (["opened", "forgotten"], {})

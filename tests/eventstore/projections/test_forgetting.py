@@ -15,8 +15,8 @@ import pytest
 
 from moldau.cli.main import run
 from moldau.eventstore import Forgotten, KeysUnavailable, MemoryLog, Personal, Projection, Store
-from tests.support.apps.subscription_shop import until
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.waiting import async_wait_until
 
 
 class Registered(msgspec.Struct, frozen=True, tag="registered"):
@@ -53,7 +53,7 @@ def test_a_view_waits_for_the_key_database(tmp_path: Path, caplog: pytest.LogCap
             content = keys.read_bytes()
             keys.write_bytes(b"not a database" * 100)
             run = asyncio.create_task(view.run(store, f"sqlite:///{tmp_path}/view.db", once=True))
-            await until(lambda: "trying again" in caplog.text or run.done())
+            await async_wait_until(lambda: "trying again" in caplog.text or run.done())
             assert seen == []
             keys.write_bytes(content)
             await run

@@ -35,6 +35,7 @@ from tests.support.apps.account_views import BALANCES
 from tests.support.apps.accounts import Deposited, Opened
 from tests.support.apps.mariadb import MariaDB
 from tests.support.apps.postgresql import PostgreSQL
+from tests.support.waiting import async_wait_until
 
 TOTAL = "SELECT sum(balance) FROM balances"
 OWN_TABLES = {"moldau_projections", "moldau_projection_versions", "moldau_projection_lineage"}
@@ -312,9 +313,8 @@ def test_a_long_reader_delays_the_switch_but_not_other_readers(
         with server.begin() as reader:
             reader.execute(text(TOTAL))
             new = asyncio.create_task(ledger(2).run(store, server, once=True))
-            while "lock timeout" not in caplog.text:
-                assert not new.done()
-                await asyncio.sleep(0.02)
+            await async_wait_until(lambda: "lock timeout" in caplog.text or new.done())
+            assert not new.done()
             assert await asyncio.to_thread(sql, server, TOTAL) == 15
         await new
         assert sql(server, TOTAL) == 30

@@ -18,10 +18,11 @@ import pytest
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.eventstore import Store
-from tests.support.apps.subscription_shop import EVENTS, Approved, Changed, Deposit, Noted, Requested, accounts, until
+from tests.support.apps.subscription_shop import EVENTS, Approved, Changed, Deposit, Noted, Requested, accounts
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
 from tests.support.cli.projects import MOLDAU, running
+from tests.support.waiting import async_wait_until
 
 ROOT = str(Path(__file__).parents[3])
 SHOP = """
@@ -160,16 +161,16 @@ def test_each_transfer_ends_once_although_one_of_two_processes_is_killed(shop: S
                 return (await changes()).total() > 2 * count
 
             await store.handle(accounts, "a", Deposit(10_000))
-            await until(both_have_a_partition)
+            await async_wait_until(both_have_a_partition)
             for number in range(1, count + 1):
                 # The odd ones are approved. The even ones time out, some while their partition has no owner.
                 events = [Requested("a", "b", number, 3600 if number % 2 else 2), Approved(f"t{number}")]
                 await store.append(f"t{number}", events[: 1 + number % 2])
                 if number == count // 2:
-                    await until(victim_has_worked)
+                    await async_wait_until(victim_has_worked)
                 if number == count * 3 // 4:
                     processes[0].kill()
-            await until(all_have_ended)
+            await async_wait_until(all_have_ended)
             processes[1].terminate()
             assert await asyncio.to_thread(processes[1].wait, 90) == Exit.INTERRUPTED
             expected = [("a", 10_000)]
@@ -192,7 +193,7 @@ def test_up_runs_a_subscription_and_waits_for_it_at_the_end(shop: Shop, tmp_path
     Path("platform.toml").write_text(f'bootstrap = "{shop.server}"\nstate = "state"\n{section}')
     with running([*MOLDAU, "up"], tmp_path, tmp_path / "state", {"PYTHONPATH": ROOT}) as addresses:
         port = int(addresses["subscriptions.notes"].rpartition(":")[2])
-        asyncio.run(until(lambda: len(status_at(port)["partitions"]) == 2))
+        asyncio.run(async_wait_until(lambda: len(status_at(port)["partitions"]) == 2))
         shop.note("a", *[""] * 200)
     assert Path("notes.txt").read_text().split() == [f"a@{version}" for version in range(1, 201)]
 

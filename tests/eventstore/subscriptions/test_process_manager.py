@@ -43,8 +43,8 @@ from tests.support.apps.subscription_shop import (
     accounts,
     running,
     transfers,
-    until,
 )
+from tests.support.waiting import async_wait_until
 
 NOON = datetime(2030, 1, 1, 12, tzinfo=UTC)
 
@@ -197,9 +197,9 @@ def test_repeated_deliveries_have_no_effect_and_leave_no_reminders() -> None:
                 async def has_balances(a: int, b: int) -> bool:
                     return (sum(await changes(store, "a")), sum(await changes(store, "b"))) == (a, b)
 
-                await until(lambda: has_balances(60, 20))
+                await async_wait_until(lambda: has_balances(60, 20))
                 hours = 5
-                await until(lambda: has_balances(80, 20))
+                await async_wait_until(lambda: has_balances(80, 20))
             local_state(log, "transfers").offsets[0] = 0
             await transfers().run(store, once=True, clock=at(9))
             assert await has_balances(80, 20)

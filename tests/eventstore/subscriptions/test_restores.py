@@ -13,16 +13,7 @@ import pytest
 from moldau.eventstore import MemoryLog, ProcessManager, Store
 from moldau.eventstore.errors import EventsLost
 from tests.support.apps.event_store_connections import connection_to
-from tests.support.apps.subscription_shop import (
-    EVENTS,
-    Approved,
-    Deposit,
-    Noted,
-    Requested,
-    accounts,
-    transfers,
-    until,
-)
+from tests.support.apps.subscription_shop import EVENTS, Approved, Deposit, Noted, Requested, accounts, transfers
 from tests.support.apps.subscription_trails import (
     PARTS,
     amounts,
@@ -35,6 +26,7 @@ from tests.support.apps.subscription_trails import (
     with_store,
 )
 from tests.support.brokers.process import BrokerProcess
+from tests.support.waiting import async_wait_until
 from tests.support.wire.topic_admin import delete_records
 
 SUBSETS = [subset for size in range(1, 5) for subset in combinations(PARTS, size)]
@@ -140,7 +132,7 @@ def test_a_running_subscription_stops_and_stores_the_stop() -> None:
         restore = back_up(store, "notes")
         task = asyncio.create_task(collector(seen).run(store))
         await note(store, "a", "a1")
-        await until(lambda: seen)
+        await async_wait_until(lambda: seen)
         restore(*PARTS)
         await note(store, "a", "a2 a3")
         for run in task, collector(seen).run(store, once=True):

@@ -22,9 +22,10 @@ from moldau.eventstore.subscriptions.overview import subscriptions_of
 from moldau.eventstore.subscriptions.parking import OWNER_KEY, Owner, ledger_of, parked_in
 from moldau.eventstore.subscriptions.status import SubscriptionStatus
 from tests.support.apps.event_store_connections import connection_to
-from tests.support.apps.subscription_shop import EVENTS, Changed, Noted, running, until
+from tests.support.apps.subscription_shop import EVENTS, Changed, Noted, running
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
+from tests.support.waiting import async_wait_until
 from tests.support.wire.topic_admin import delete_records
 
 BROKERS = [pytest.param("broker", marks=pytest.mark.slow), pytest.param("kafka", marks=pytest.mark.external)]
@@ -95,11 +96,11 @@ def test_a_parked_event_holds_its_stream_until_it_is_replayed(new_store: Any) ->
             notes.broken = set()
             await write(store, "a4", "b3")
             async with running(notes.it.run(store)):
-                await until(lambda: "b3" in notes.handled)
+                await async_wait_until(lambda: "b3" in notes.handled)
                 assert notes.of("a") == ["a1"]
                 assert await notes.it.replay(store) == 1
                 await write(store, "a5")
-                await until(lambda: "a5" in notes.handled)
+                await async_wait_until(lambda: "a5" in notes.handled)
             assert (notes.of("a"), notes.of("b")) == (["a1", "a2", "a3", "a4", "a5"], ["b1", "b2", "b3"])
 
     asyncio.run(main())
@@ -146,7 +147,7 @@ def test_the_offset_stays_at_the_oldest_unfinished_event(is_retrying: bool) -> N
         notes.broken, notes.gates = ({"a1"}, {}) if is_retrying else (set(), {"a1": asyncio.Event()})
         await write(store, "b1", "a1", "b2", "a2", "b3")
         async with running(notes.it.run(store)):
-            await until(lambda: "b3" in notes.handled)
+            await async_wait_until(lambda: "b3" in notes.handled)
         assert local_state(store.parts.log, "notes").offsets == {0: 1}
         assert await notes.it.parked(store) == []
         again = Notes()
@@ -162,7 +163,7 @@ async def test_cancelling_lets_running_handlers_finish_and_starts_no_more(store:
     notes.gates["a1"] = asyncio.Event()
     await write(store, "a1", "a2")
     async with running(notes.it.run(store)) as task:
-        await until(lambda: notes.calls)
+        await async_wait_until(lambda: notes.calls)
         task.cancel()
         for _ in range(20):
             await asyncio.sleep(0)
@@ -265,9 +266,9 @@ async def test_at_max_parked_the_event_is_retried_and_the_status_says_so(store: 
     with pytest.raises(StoreError, match=r"max_parked \(1\) is reached"):
         await notes.it.run(store, once=True)
     async with running(notes.it.run(store, status=status)):
-        await until(lambda: status.report().state == "failed")
+        await async_wait_until(lambda: status.report().state == "failed")
         notes.broken = set()
-        await until(lambda: status.report().state == "running" and notes.handled)
+        await async_wait_until(lambda: status.report().state == "running" and notes.handled)
     assert len(await notes.it.parked(store)) == len(notes.handled) == 1
 
 
@@ -285,7 +286,7 @@ def test_failed_commits_are_repeated_and_stall_nothing(monkeypatch: pytest.Monke
         async with running(notes.it.run(store)):
             for number in 1, 2:
                 await write(store, f"a{number}")
-                await until(lambda: local_state(store.parts.log, "notes").offsets == {0: number})  # noqa: B023
+                await async_wait_until(lambda: local_state(store.parts.log, "notes").offsets == {0: number})  # noqa: B023
         assert notes.handled == ["a1", "a2"]
 
     monkeypatch.setattr(LocalGroup, "commit", flaky)
@@ -305,11 +306,11 @@ def test_a_former_owner_cannot_release_a_stream(monkeypatch: pytest.MonkeyPatch)
         await notes.it.replay(store)
         ledger = ledger_of(log.sibling("parked"), "notes", log.identity, 0)
         async with running(notes.it.run(store, status=status)):
-            await until(lambda: len(notes.calls) == 3)
+            await async_wait_until(lambda: len(notes.calls) == 3)
             monkeypatch.setattr(LocalGroup, "committed", expelled)
             await ledger.update(lambda: {OWNER_KEY: Owner("another", 1)})
             notes.gates["a1"].set()
-            await until(lambda: status.report().state == "failed")
+            await async_wait_until(lambda: status.report().state == "failed")
         await ledger.refresh()
         assert [each.requested for each in parked_in(ledger)] == ["replay"]
 
@@ -405,12 +406,12 @@ def test_members_share_partitions_although_a_handler_hangs(new_store: Any) -> No
         async with new_store(2, settings={"heartbeat.interval.ms": "100"}) as store:
             await write(store, "a1", "a2")
             async with running(members[0].it.run(store, status=statuses[0])):
-                await until(lambda: members[0].calls)
+                await async_wait_until(lambda: members[0].calls)
                 async with running(members[1].it.run(store, status=statuses[1])):
-                    await until(lambda: [len(each.partitions) for each in statuses] == [1, 1])
+                    await async_wait_until(lambda: [len(each.partitions) for each in statuses] == [1, 1])
                     gate.set()
                     await write(store, *(f"{stream}9" for stream in "bcdefg"))
-                    await until(lambda: sum(len(each.handled) for each in members) == 8)
+                    await async_wait_until(lambda: sum(len(each.handled) for each in members) == 8)
                     assert all(each.handled for each in members)
                     assert members[0].of("a") + members[1].of("a") == ["a1", "a2"]
                     log = store.parts.log
@@ -430,12 +431,16 @@ def test_it_outlasts_a_broker_outage_and_stops_when_its_topic_is_deleted(tmp_pat
         async with Store("shop", EVENTS, bootstrap_servers=f"127.0.0.1:{port}") as store:
             task = asyncio.create_task(notes.it.run(store, status=status))
             await write(store, "a1")
-            await until(lambda: notes.handled and status.partitions)
+            await async_wait_until(lambda: notes.handled and status.partitions)
             await asyncio.to_thread(brokers[0].stop)
-            await until(lambda: not status.partitions and status.report().state == "starting")  # its session has ended
+            await async_wait_until(
+                lambda: not status.partitions and status.report().state == "starting"
+            )  # its session has ended
             await asyncio.to_thread(brokers[1].start)
             await write(store, "a2")
-            await until(lambda: task.done() or ("a2" in notes.handled and status.report().state == "running"))
+            await async_wait_until(
+                lambda: task.done() or ("a2" in notes.handled and status.report().state == "running")
+            )
             assert not task.done()
             await asyncio.to_thread(Admin(connection_to(port)).delete_topic, "shop")
             with pytest.raises(MoldauError, match="shop"):

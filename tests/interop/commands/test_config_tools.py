@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Callable
 
 import confluent_kafka
@@ -13,6 +12,7 @@ from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 
 from tests.support import peer, requirements
 from tests.support.brokers.process import BrokerProcess
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import admin_client
 
 TOOL = "kafka.admin.ConfigCommand"
@@ -42,12 +42,9 @@ def confluent_value(broker: BrokerProcess, kind: ResourceType, name: str, key: s
     return row.value, row.source
 
 
-def wait_for(broker: BrokerProcess, topic: str, key: str, value: str) -> None:
+def wait_for_setting(broker: BrokerProcess, topic: str, key: str, value: str) -> None:
     """The oracle takes settings over a moment after it has answered."""
-    deadline = time.monotonic() + PATIENCE_S
-    while confluent_value(broker, ResourceType.TOPIC, topic, key)[0] != value:
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
+    wait_until(lambda: confluent_value(broker, ResourceType.TOPIC, topic, key)[0] == value)
 
 
 def test_confluent_kafka_alters_and_describes_configs(broker: BrokerProcess, new_topic: NewTopic) -> None:
@@ -63,7 +60,7 @@ def test_confluent_kafka_alters_and_describes_configs(broker: BrokerProcess, new
         ],
     )
     assert admin.incremental_alter_configs([changed])[changed].result(PATIENCE_S) is None
-    wait_for(broker, topic, "cleanup.policy", "delete,compact")
+    wait_for_setting(broker, topic, "cleanup.policy", "delete,compact")
     assert confluent_value(broker, ResourceType.TOPIC, topic, "segment.ms") == ("8", 1)
     assert confluent_value(broker, ResourceType.TOPIC, topic, "retention.ms") == ("604800000", 5)
     broken = ConfigResource(
@@ -77,7 +74,7 @@ def test_confluent_kafka_alters_and_describes_configs(broker: BrokerProcess, new
     with pytest.warns(DeprecationWarning, match="alter_configs"):
         future = admin.alter_configs([whole])[whole]
     assert future.result(PATIENCE_S) is None
-    wait_for(broker, topic, "retention.ms", "9")
+    wait_for_setting(broker, topic, "retention.ms", "9")
     assert confluent_value(broker, ResourceType.TOPIC, topic, "segment.ms")[1] == 5
     assert confluent_value(broker, ResourceType.BROKER, "1", "log.retention.hours") == ("168", 5)
 
@@ -88,7 +85,7 @@ def test_kafka_python_alters_and_describes_configs(broker: BrokerProcess, new_to
     try:
         resource = kafka.admin.ConfigResource(kafka.admin.ConfigResourceType.TOPIC, topic, {"retention.ms": "11"})
         admin.alter_configs([resource])
-        wait_for(broker, topic, "retention.ms", "11")
+        wait_for_setting(broker, topic, "retention.ms", "11")
         described = admin.describe_configs([kafka.admin.ConfigResource(kafka.admin.ConfigResourceType.TOPIC, topic)])
         assert "11" in str(described)
         node = kafka.admin.ConfigResource(kafka.admin.ConfigResourceType.BROKER, "1")
@@ -113,10 +110,10 @@ def test_kafka_configs_alters_a_topic(broker: BrokerProcess, new_topic: NewTopic
     entity = ("--entity-type", "topics", "--entity-name", topic)
     added = tool(broker, *entity, "--alter", "--add-config", "retention.ms=12,cleanup.policy=[delete,compact]")
     assert "Completed updating config for topic" in added
-    wait_for(broker, topic, "retention.ms", "12")
+    wait_for_setting(broker, topic, "retention.ms", "12")
     assert settings(tool(broker, *entity, "--describe")) == {"retention.ms": "12", "cleanup.policy": "delete,compact"}
     tool(broker, *entity, "--alter", "--delete-config", "retention.ms")
-    wait_for(broker, topic, "retention.ms", "604800000")
+    wait_for_setting(broker, topic, "retention.ms", "604800000")
 
 
 @pytest.mark.external

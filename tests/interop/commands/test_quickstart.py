@@ -24,6 +24,7 @@ import pytest
 
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.scale import amount
+from tests.support.waiting import wait_until
 
 
 def environment() -> dict[str, str]:
@@ -100,9 +101,7 @@ def test_kills_lose_and_double_no_line(tmp_path: Path) -> None:
         line = command(data_dir, "--once", str(log))
         running = subprocess.Popen(line, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, env=environment())
         # Killed somewhere between its first line and its last.
-        deadline = time.monotonic() + 30
-        while not any(data_dir.glob("logs-*")) and running.poll() is None and time.monotonic() < deadline:
-            time.sleep(0.01)
+        wait_until(lambda running=running: any(data_dir.glob("logs-*")) or running.poll() is not None)
         time.sleep(generator.uniform(0.0, 0.8))
         running.kill()
         running.wait()

@@ -155,7 +155,7 @@ def test_once_runs_a_sink_again_that_a_signal_has_stopped(tmp_path):
             database.execute("begin exclusive")  # so that the sink cannot finish
             process = project.launch("--once")
             log = tmp_path / ".moldau" / "logs" / "connect.log"
-            project.wait_for("start of the sink", lambda: log.exists() and "connectors: database" in log.read_text())
+            project.wait_for(lambda: log.exists() and "connectors: database" in log.read_text(), "start of the sink")
             os.kill(project.pid_of("connect"), signal.SIGTERM)
         assert process.wait(PATIENCE_S) == 0, project.output
     assert "connect (database) has ended: stopped by a signal" in project.output
@@ -178,7 +178,7 @@ def test_ctrl_c_stops_the_sources_and_drains_the_rest(tmp_path):
         project.start()
         assert project.output.count("ready") == 1, "scripts wait for this word"
         second = subprocess.Popen([sys.executable, "-m", "moldau", "up"], cwd=tmp_path, stderr=subprocess.PIPE)
-        project.wait_for("first row", project.stored)
+        project.wait_for(project.stored, "first row")
         os.kill(project.pid_of("streams.errors"), signal.SIGSTOP)
         assert f"as process {project.process.pid}" in second.communicate()[1].decode()
         assert len(project.stored()) < 1500
@@ -202,7 +202,7 @@ pathlib.Path("flushed").touch()
     project = Project(tmp_path, BROKER + service, child=child)
     with project.cleaned_up():
         project.start()
-        project.wait_for("child", lambda: "child is waiting" in project.output)
+        project.wait_for(lambda: "child is waiting" in project.output, "child")
         (tmp_path / "data").rename(tmp_path / "trash")
         assert project.process.wait(PATIENCE_S) == 1
     assert "was deleted or moved while it was running" in project.output
@@ -225,19 +225,19 @@ def test_watch_restarts_what_has_changed_and_survives_mistakes(tmp_path):
         pids = {name: project.pid_of(name) for name in ("broker", "connect", "streams.errors")}
 
         (tmp_path / "rules.py").write_text("WANTED = (")
-        project.wait_for("error", lambda: "rules.py, line 1: SyntaxError" in project.output)
+        project.wait_for(lambda: "rules.py, line 1: SyntaxError" in project.output, "error")
         (tmp_path / "platform.toml").write_text(BROKER + PIPELINE + "[topics")
-        project.wait_for("error", lambda: project.output.count("the platform keeps running") == 2)
+        project.wait_for(lambda: project.output.count("the platform keeps running") == 2, "error")
         assert {name: project.pid_of(name) for name in pids} == pids
 
         (tmp_path / "rules.py").write_text('WANTED = "error"')
         added = '[topics.more]\n[services.hello]\ncommand = ["echo", "hello there"]'
         (tmp_path / "platform.toml").write_text(BROKER + PIPELINE + added)
-        project.wait_for("new service", lambda: "| hello there" in project.output)
+        project.wait_for(lambda: "| hello there" in project.output, "new service")
         assert "+ topic more" in project.output
         assert [name for name in pids if project.pid_of(name) != pids[name]] == ["streams.errors"]
         project.append(10)
-        project.wait_for("rows", lambda: project.stored() == list(range(10)))
+        project.wait_for(lambda: project.stored() == list(range(10)), "rows")
         assert project.stop(signal.SIGTERM) == 0
 
 
@@ -261,12 +261,12 @@ def test_a_terminal_shows_states_and_the_error_of_a_program_that_keeps_failing(t
     try:
         with project.cleaned_up():
             project.launch(stdout=terminal, TERM="xterm", COLUMNS="160", LINES="40")
-            project.wait_for("headline", lambda: shows(r"console\s+http://127.0.0.1:\d+,\s+broker\s+127"))
-            project.wait_for("source", lambda: shows(r"\n  files +running .*FileStreamSource"))
-            project.wait_for("lag", lambda: shows(r"\nstreams.errors +restarting +[\d.]* +[23] "))  # with the marker
-            project.wait_for("error", lambda: shows(r"\nstreams.errors: .*offset 0"))
+            project.wait_for(lambda: shows(r"console\s+http://127.0.0.1:\d+,\s+broker\s+127"), "headline")
+            project.wait_for(lambda: shows(r"\n  files +running .*FileStreamSource"), "source")
+            project.wait_for(lambda: shows(r"\nstreams.errors +restarting +[\d.]* +[23] "), "lag")  # with the marker
+            project.wait_for(lambda: shows(r"\nstreams.errors: .*offset 0"), "error")
             project.process.send_signal(signal.SIGINT)
-            project.wait_for("end", lambda: shows(r"\nstopped"), while_running=False)
+            project.wait_for(lambda: shows(r"\nstopped"), "end", while_running=False)
     finally:
         os.close(screen)
         os.close(terminal)
@@ -321,7 +321,7 @@ def test_a_secured_platform_requires_logins_everywhere_and_shows_no_secret(tmp_p
     project.append(10)
     with project.cleaned_up():
         project.start(ADMIN="top-s3cret")
-        project.wait_for("rows", lambda: project.stored() == list(range(10)))
+        project.wait_for(lambda: project.stored() == list(range(10)), "rows")
         addresses, tls = project.addresses, ssl.create_default_context(cafile=site.ca)
         for url in (f"{addresses['connect']}/connectors", f"{addresses['streams.errors']}/tables/none"):
             with pytest.raises(urllib.error.HTTPError, match="401") as raised:

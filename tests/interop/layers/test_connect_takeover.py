@@ -11,9 +11,10 @@ import pytest
 
 from moldau.client.config import Connection
 from tests.support import foreign
-from tests.support.apps.connect_cluster import CLUSTER, ConnectApi, WorkerProcess, committed_values, eventually
+from tests.support.apps.connect_cluster import CLUSTER, ConnectApi, WorkerProcess, committed_values
 from tests.support.brokers.broker_under_test import chosen
 from tests.support.brokers.ports import free_port
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = [pytest.mark.prove, pytest.mark.timeout(900)]
@@ -42,7 +43,7 @@ def kafka_connect(directory: Path, bootstrap: str, settings: Mapping[str, str]) 
     with (directory / "kafka-connect.log").open("ab") as log:
         process = subprocess.Popen(command, cwd=home, stdout=log, stderr=log)
     try:
-        eventually("Kafka Connect is ready", lambda: api("GET", "/health")[0] == 200)
+        wait_until(lambda: api("GET", "/health")[0] == 200, "Kafka Connect is ready")
         yield api
         process.terminate()
         process.wait(90)
@@ -53,7 +54,7 @@ def kafka_connect(directory: Path, bootstrap: str, settings: Mapping[str, str]) 
 
 def put(kafka: ConnectApi, config: dict[str, str]) -> None:
     """Kafka Connect rejects requests during a rebalance."""
-    eventually("it is stored", lambda: kafka("PUT", f"/connectors/{config['name']}/config", config)[0] in (200, 201))
+    wait_until(lambda: kafka("PUT", f"/connectors/{config['name']}/config", config)[0] in (200, 201), "it is stored")
 
 
 def test_connectors_move_from_kafka_connect_and_back_without_loss(tmp_path: Path) -> None:
@@ -78,9 +79,9 @@ def test_connectors_move_from_kafka_connect_and_back_without_loss(tmp_path: Path
         with kafka_connect(tmp_path, broker.bootstrap, SETTINGS) as kafka:
             for config in (source("in", "lines"), sink, source("paused"), source("stopped")):
                 put(kafka, config)
-            eventually("the lines are copied", lambda: copied() == lines[:10])
+            wait_until(lambda: copied() == lines[:10], "the lines are copied")
             kafka("PUT", "/connectors/paused/pause")
-            eventually("it is stopped", lambda: kafka("PUT", "/connectors/stopped/stop")[0] == 204)
+            wait_until(lambda: kafka("PUT", "/connectors/stopped/stop")[0] == 204, "it is stopped")
             kafka.await_states("paused", "PAUSED", "PAUSED")
             with WorkerProcess(tmp_path, broker.bootstrap, SETTINGS) as too_early:
                 assert too_early.process.wait(90) != 0
@@ -93,7 +94,7 @@ def test_connectors_move_from_kafka_connect_and_back_without_loss(tmp_path: Path
             moldau.await_states("stopped", "STOPPED")
             moldau.await_states("out", "RUNNING", "RUNNING")
             assert moldau("GET", "/connectors/out/topics")[1] == {"out": {"topics": ["lines"]}}
-            eventually("the sink continues", lambda: copied() == lines[:20])
+            wait_until(lambda: copied() == lines[:20], "the sink continues")
 
             moldau("PUT", "/connectors/out/stop")
             # Moldau's file source keeps its offsets under partitions of its own, which Kafka's does not read.
@@ -111,10 +112,10 @@ def test_connectors_move_from_kafka_connect_and_back_without_loss(tmp_path: Path
             kafka.await_states("in", "STOPPED")
             kafka("PUT", "/connectors/in/resume")
             kafka.await_states("in", "RUNNING", "RUNNING")
-            eventually("it is paused", lambda: kafka.states("new")[:1] == ["PAUSED"])
+            wait_until(lambda: kafka.states("new")[:1] == ["PAUSED"], "it is paused")
             kafka("PUT", "/connectors/new/resume")  # only a running connector configures its tasks
             kafka.await_states("new", "RUNNING", "RUNNING")
             kafka.await_states("stopped", "STOPPED")
             kafka("PUT", "/connectors/out/resume")
-            eventually("the sink continues", lambda: copied() == lines)
+            wait_until(lambda: copied() == lines, "the sink continues")
         assert committed_values(Connection.build(broker.bootstrap, ""), "lines") == [line.encode() for line in lines]

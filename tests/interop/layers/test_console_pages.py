@@ -21,7 +21,6 @@ from moldau.client.net.broker_pool import BrokerPool
 from moldau.console.forms.produce_form import send
 from moldau.console.navigation import PAGES
 from moldau.console.site import ConsoleOptions
-from tests.support.apps.connect_rig import until
 from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
@@ -30,6 +29,7 @@ from tests.support.console.asgi_client import Web
 from tests.support.console.browser import DESKTOP, LOOKS, PHONE, Chromium, Console, Look, Tab
 from tests.support.console.browser_user import Visitor
 from tests.support.console.full_stack import BROKER, ORDER, fill, skipping_sink, surroundings
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
@@ -358,10 +358,10 @@ def test_partitions_move_and_a_broker_that_is_away_is_seen(tmp_path: Path) -> No
             assert "moved-0 1, 2" in plan.text
             text = plan.source.partition('<textarea name="plan" hidden>')[2].partition("<")[0].replace("&#34;", '"')
             assert "reassignment of 1 partition has started" in web.post("/brokers/moves", {"plan": text}).text
-            until(lambda: "No reassignment is in progress." in web.get("/brokers/moves").text)
+            wait_until(lambda: "No reassignment is in progress." in web.get("/brokers/moves").text)
             cluster.wait_in_sync("moved", replicas=2)
             assert 1 not in cluster.partition("moved").replica_nodes
             cluster.nodes[3].kill()
-            until(lambda: "Broker 3 is down Start broker 3 again" in web.get("/overview").text)
+            wait_until(lambda: "Broker 3 is down Start broker 3 again" in web.get("/overview").text)
             assert "Broker 3 is down" in web.get("/map").text
             assert "Broker 3 down" in web.get("/brokers").text

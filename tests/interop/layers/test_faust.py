@@ -80,7 +80,7 @@ def test_a_faust_app_runs_with_our_settings_and_its_tables_are_ours_too(tmp_path
             return rows == expected
 
         try:
-            project.wait_for("copied rows", is_complete)
+            project.wait_for(is_complete, "copied rows")
         finally:
             consumer.close()
         with urllib.request.urlopen(f"{project.addresses['streams.shop']}/status", timeout=30) as response:

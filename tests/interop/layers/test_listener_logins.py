@@ -30,12 +30,12 @@ from moldau.streams.runtime.queries.query_key import QueryKey
 from moldau.worker.rest import RestError, RestRequest, route
 from moldau.worker.rest_server import RestServer
 from tests.support import requirements
-from tests.support.apps.connect_rig import until
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
 from tests.support.peer import ApacheKafka
 from tests.support.security.certificates import Site
 from tests.support.security.sasl_listener import SaslListener, add_sasl
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 ROOT = Path(__file__).parents[3]
@@ -98,7 +98,7 @@ class Cluster(NamedTuple):
             env={**os.environ, "PYTHONPATH": str(ROOT), "XDG_STATE_HOME": str(self.directory)},
         ) as process:
             try:
-                until(lambda: process.poll() is not None or self.ask(port, "", "/health")[0] == 200)
+                wait_until(lambda: process.poll() is not None or self.ask(port, "", "/health")[0] == 200)
                 assert process.poll() is None
                 yield
             finally:
@@ -126,7 +126,7 @@ def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
         root = Connection.build(broker.bootstrap, "")
         entries = [entry for line in RIGHTS for entry in acl_text.entries(["allow", *line.split()])]
         create_acls(root, entries)
-        until(lambda: len(acls(root)) == len(entries))
+        wait_until(lambda: len(acls(root)) == len(entries))
         for topic, partitions in (("team.lines", 1), ("shared", 1), ("lines", 4)):
             make_topic(broker.bootstrap, topic, partitions)
         yield Cluster(sasl, root, Site(directory / "site"), directory)
@@ -148,7 +148,7 @@ def test_a_connect_worker_checks_logins_and_acls(cluster: Cluster, capsys: pytes
         "moldau.rest.login=true\noffset.storage.partitions=1\n"
     )
     with cluster.process(port, "connect", "run", "worker.properties", "connectors.json", *cluster.login("worker")):
-        until(lambda: len(ask(port, "admin", "/connectors")[1]) == 4)
+        wait_until(lambda: len(ask(port, "admin", "/connectors")[1]) == 4)
         assert [ask(port, user, "/connectors")[0] for user in ("", "nobody")] == [401, 401]
         assert ask(port, "stranger", "/connectors") == (200, [])
         assert list(ask(port, "team", "/connectors?expand=status")[1]) == ["team.source", "team.sink"]
@@ -156,7 +156,7 @@ def test_a_connect_worker_checks_logins_and_acls(cluster: Cluster, capsys: pytes
             assert ask(port, "team", f"/connectors/other.sink{part}")[1]["message"] == "Connector other.sink not found"
 
         task = "/connectors/team.sink/tasks/0/status"
-        until(lambda: "/absent/a.db" in ask(port, "admin", task)[1].get("trace", ""))
+        wait_until(lambda: "/absent/a.db" in ask(port, "admin", task)[1].get("trace", ""))
         assert "the message needs DESCRIBE_CONFIGS" in ask(port, "team", task)[1]["trace"]
         assert ask(port, "team", "/connectors/team.sink/config")[1] == {**connectors[2], "connection.url": "[hidden]"}
         assert list(ask(port, "team", "/activity")[1]) == ["team.source", "team.sink"]
@@ -207,8 +207,8 @@ def test_the_processes_of_a_stream_program_check_logins_and_acls(cluster: Cluste
         return status == 200 and sorted(row["value"] for row in said["rows"]) == sorted(words)
 
     with one, two:
-        until(is_shared)
-        until(lambda: all(map(has_all, ports)))
+        wait_until(is_shared)
+        wait_until(lambda: all(map(has_all, ports)))
         port = ports[0]
         assert ask(port, "team", "/tables/counts/w3") == (200, {"value": "w3", "n": 1})
         assert [ask(port, user, "/tables/private")[0] for user in ("", "team", "admin")] == [401, 403, 200]

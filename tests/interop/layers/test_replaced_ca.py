@@ -8,9 +8,8 @@ import re
 import sqlite3
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
 from http.client import HTTPConnection
 from pathlib import Path
@@ -29,11 +28,12 @@ from moldau.streams import App
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
 from tests.support.apps.accounts import EVENTS, Opened
-from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.apps.connect_rig import ConnectRig
 from tests.support.brokers.cluster import CLUSTER_ID
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
 from tests.support.security.certificates import Site, authority, issued
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 
@@ -135,17 +135,16 @@ def program(directory: Path, port: int, *words: str) -> Iterator[subprocess.Pope
             assert code is None, f"{' '.join(words[:2])} ended with code {code}: {text[-300:]}"
 
 
-def eventually(processes: list[subprocess.Popen[bytes]], condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 150  # groups form again after the broker's restart
-    while True:
+def wait_while_running(processes: list[subprocess.Popen[bytes]], condition: Callable[[], object]) -> None:
+    """Wait for `condition`, which may fail while the broker restarts. Fail at once if a process ends."""
+
+    def holds() -> object:
         assert [process.args for process in processes if process.poll() is not None] == []
-        try:
-            if condition():
-                return
-        except (MoldauError, KafkaException, OSError, sqlite3.OperationalError):
-            pass
-        assert time.monotonic() < deadline
-        time.sleep(0.2)
+        with suppress(MoldauError, KafkaException, OSError, sqlite3.OperationalError):
+            return condition()
+        return False
+
+    wait_until(holds, timeout_s=150)  # groups form again after the broker's restart
 
 
 def test_programs_outlive_a_new_ca_and_new_client_certificates(tmp_path: Path) -> None:
@@ -180,13 +179,13 @@ def test_programs_outlive_a_new_ca_and_new_client_certificates(tmp_path: Path) -
         assert processes[0].stdin is not None
         os.write(processes[0].stdin.fileno(), f"{word}\n".encode())
         admin.create_topic(f"topic-{word}", 1, 1, {})
-        eventually(processes, lambda: f"topic-{word}" in topics_page())
-        eventually(processes, lambda: word in view())
-        eventually(processes, lambda: word in (tmp_path / "consume.out").read_text())
+        wait_while_running(processes, lambda: f"topic-{word}" in topics_page())
+        wait_while_running(processes, lambda: word in view())
+        wait_while_running(processes, lambda: word in (tmp_path / "consume.out").read_text())
         with RegistryClient(f"127.0.0.1:{registry_port}", timeout_s=30) as registry:
-            eventually(processes, lambda: registry.register(word, '"int"'))
-        eventually(processes, lambda: word in (tmp_path / "owners.txt").read_text())
-        eventually(processes, lambda: word in (tmp_path / "out.txt").read_text())
+            wait_while_running(processes, lambda: registry.register(word, '"int"'))
+        wait_while_running(processes, lambda: word in (tmp_path / "owners.txt").read_text())
+        wait_while_running(processes, lambda: word in (tmp_path / "out.txt").read_text())
 
     with ExitStack() as stack:
         running = stack.enter_context(InProcessBroker(tmp_path / "data", broker))
@@ -253,14 +252,14 @@ def test_nodes_outlive_a_new_ca_and_new_certificates_of_each_other(tmp_path: Pat
 
     with ExitStack() as stack, node(1) as first:
         second = stack.enter_context(node(2))
-        eventually([], lambda: both_have_replicas("before"))
+        wait_while_running([], lambda: both_have_replicas("before"))
         for by, trusted in (("old", ["old", "new"]), ("new", ["old", "new"]), ("new", ["new"])):
             issue(tmp_path, by=by, trusted=trusted)
             for running in (first, second):
                 running.on_loop(running.broker.listeners.tls.reload)
         first.stop()  # ends the connections from before
         with node(1):
-            eventually([], lambda: both_have_replicas("after"))
+            wait_while_running([], lambda: both_have_replicas("after"))
             second.stop()  # while its controller is there
 
 
@@ -273,14 +272,14 @@ def test_a_sink_whose_ca_is_late_says_so_and_recovers(tmp_path: Path) -> None:
     with InProcessBroker(tmp_path / "data", broker) as first, ExitStack() as stack, rig.worker() as worker:
         rig.produce(b"1")
         (task,) = worker.create(rig.sink()).tasks
-        until(lambda: task.records == 1)
+        wait_until(lambda: task.records == 1)
         first.stop()
         Site(tmp_path, authority("new"))
         stack.enter_context(InProcessBroker(tmp_path / "data", broker))
-        until(lambda: "TLS with" in task.trace)
+        wait_until(lambda: "TLS with" in task.trace)
         put(tmp_path / "trusted.pem", Path(site.ca).read_bytes())
         rig.produce(b"2")
-        until(lambda: task.records >= 2)
+        wait_until(lambda: task.records >= 2)
 
 
 LATE_CHILD = """
@@ -319,17 +318,19 @@ def test_a_stream_process_that_is_still_starting_waits_for_its_ca(tmp_path: Path
         if waiting == "child":
             Admin(connection).create_topic("lines", 2, 1, {})
         processes = [stack.enter_context(program(tmp_path, port, "streams", "run", "programs:app", "--processes=2"))]
-        eventually(processes, lambda: members() if waiting == "child" else "waiting for an input" in log.read_text())
+        wait_while_running(
+            processes, lambda: members() if waiting == "child" else "waiting for an input" in log.read_text()
+        )
         running.stop()
         other = issued("broker", "127.0.0.1", by="new")
         put(tmp_path / "broker.pem", other.key + other.certificate)
         stack.enter_context(running := InProcessBroker(tmp_path / "data", broker))
         (tmp_path / "go").touch()
-        eventually(processes, lambda: re.search("TLS with .* failed: .*trying again", log.read_text()))
+        wait_while_running(processes, lambda: re.search("TLS with .* failed: .*trying again", log.read_text()))
         issue(tmp_path, by="new", trusted=["old", "new"])
         running.on_loop(running.broker.listeners.tls.reload)
         Admin(connection).create_unless_exists("lines", 2, 1, {})
-        eventually(processes, lambda: members() == 2)
+        wait_while_running(processes, lambda: members() == 2)
 
 
 def test_a_stream_program_that_never_trusted_its_broker_stops(tmp_path: Path) -> None:

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -28,6 +27,7 @@ from moldau.core.protocol.messages.list_config_resources import (
 from moldau.core.server.config.node_config import options
 from tests.support.brokers.broker_under_test import chosen, chosen_name
 from tests.support.brokers.process import BrokerProcess
+from tests.support.waiting import wait_until
 from tests.support.wire import simple_requests
 from tests.support.wire.batches import build
 from tests.support.wire.connection import Wire
@@ -36,7 +36,6 @@ from tests.support.wire.simple_requests import Topic
 TOPIC, BROKER, LOGGER, METRICS, GROUP = 2, 4, 8, 16, 32
 SET, DELETE, APPEND, SUBTRACT = range(4)
 MESSAGE_TOO_LARGE = 10
-PATIENCE_S = 30
 
 
 class Asked(NamedTuple):
@@ -87,19 +86,11 @@ def shown(row: DescribeConfigsResourceResult) -> tuple[Any, ...]:
     return (row.value, row.config_source, row.read_only, synonyms)
 
 
-def eventually(holds: Callable[[], bool]) -> None:
-    """The oracle takes settings over a moment after it has answered."""
-    deadline = time.monotonic() + PATIENCE_S
-    while not holds():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
-
-
 def test_a_topics_setting_is_in_force_at_once(wire: Wire, topic: Topic) -> None:
     big = build([b"x" * 1000])
     assert simple_requests.produce(wire, topic, big).error_code == 0
     assert set_one(wire, TOPIC, topic.name, "max.message.bytes", "500") == (0, None)
-    eventually(lambda: simple_requests.produce(wire, topic, big).error_code == MESSAGE_TOO_LARGE)
+    wait_until(lambda: simple_requests.produce(wire, topic, big).error_code == MESSAGE_TOO_LARGE)
     assert shown(described(wire, TOPIC, topic.name, "max.message.bytes")) == (
         "500",
         1,
@@ -107,16 +98,16 @@ def test_a_topics_setting_is_in_force_at_once(wire: Wire, topic: Topic) -> None:
         [("max.message.bytes", "500", 1), ("message.max.bytes", "1048588", 5)],
     )
     assert set_one(wire, TOPIC, topic.name, "max.message.bytes", None, DELETE) == (0, None)
-    eventually(lambda: simple_requests.produce(wire, topic, big).error_code == 0)
+    wait_until(lambda: simple_requests.produce(wire, topic, big).error_code == 0)
 
 
 def test_a_brokers_setting_reaches_topics_that_are_open(wire: Wire, topic: Topic) -> None:
     big = build([b"x" * 1000])
     try:
         assert set_one(wire, BROKER, "", "message.max.bytes", "600") == (0, None)
-        eventually(lambda: simple_requests.produce(wire, topic, big).error_code == MESSAGE_TOO_LARGE)
+        wait_until(lambda: simple_requests.produce(wire, topic, big).error_code == MESSAGE_TOO_LARGE)
         assert set_one(wire, BROKER, "1", "message.max.bytes", "70000") == (0, None)
-        eventually(lambda: simple_requests.produce(wire, topic, big).error_code == 0)
+        wait_until(lambda: simple_requests.produce(wire, topic, big).error_code == 0)
         assert shown(described(wire, BROKER, "1", "message.max.bytes")) == (
             "70000",
             2,
@@ -128,7 +119,7 @@ def test_a_brokers_setting_reaches_topics_that_are_open(wire: Wire, topic: Topic
     finally:
         for name in ("", "1"):
             set_one(wire, BROKER, name, "message.max.bytes", None, DELETE)
-    eventually(lambda: described(wire, BROKER, "1", "message.max.bytes").config_source == 5)
+    wait_until(lambda: described(wire, BROKER, "1", "message.max.bytes").config_source == 5)
 
 
 def test_list_configs_support_append_and_subtract(wire: Wire, topic: Topic) -> None:
@@ -143,7 +134,7 @@ def test_list_configs_support_append_and_subtract(wire: Wire, topic: Topic) -> N
 
 
 def eventually_value(wire: Wire, topic: Topic, key: str, value: str) -> bool:
-    eventually(lambda: described(wire, TOPIC, topic.name, key).value == value)
+    wait_until(lambda: described(wire, TOPIC, topic.name, key).value == value)
     return True
 
 
@@ -267,7 +258,7 @@ def test_config_resources_are_listed_by_type(wire: Wire, topic: Topic) -> None:
         return answer.error_code, {(each.resource_type, each.resource_name) for each in answer.config_resources}
 
     wanted = {(TOPIC, topic.name), (BROKER, "1"), (LOGGER, "1"), *named.items()}
-    eventually(lambda: wanted <= listed()[1])
+    wait_until(lambda: wanted <= listed()[1])
     assert listed(BROKER, LOGGER) == (0, {(BROKER, "1"), (LOGGER, "1")})
     assert {kind for kind, _ in listed(version=0)[1]} == {METRICS}
     assert listed(METRICS, 99) == (35, set())

@@ -77,9 +77,9 @@ class Story:
 
     def shared_by(self, *names: str, partitions: int = PARTITIONS) -> None:
         """Wait until these members have all partitions, and have read all there is."""
-        wait_until(lambda: self.watch.shared_by(set(names), partitions), f"{names} share", timeout_s=PATIENCE_S)
+        wait_until(lambda: self.watch.shared_by(set(names), partitions), f"{names} share")
         self.send()
-        wait_until(lambda: self.sent <= set(self.watch.seen), "all is read", timeout_s=PATIENCE_S)
+        wait_until(lambda: self.sent <= set(self.watch.seen), "all is read")
         assert self.watch.overlaps() == []
 
 

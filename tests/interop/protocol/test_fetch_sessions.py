@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-import time
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +12,7 @@ import pytest
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.process import BrokerProcess
 from tests.support.clients.libraries import Java
+from tests.support.waiting import wait_until
 
 kafka = pytest.importorskip("kafka")
 
@@ -35,12 +35,17 @@ class Readers:
 
     def read(self, count: int) -> None:
         """Until `count` more records are there."""
-        deadline = time.monotonic() + PATIENCE_S
-        while count > 0 and time.monotonic() < deadline:
-            for place, records in self.consumer.poll(timeout_ms=200).items():
-                self.got[place.partition] += [record.value for record in records]
-                count -= len(records)
-        assert count == 0, f"{count} records did not come"
+
+        def has_read_all() -> bool:
+            nonlocal count
+            while count > 0 and (batches := self.consumer.poll(timeout_ms=200)):
+                for place, records in batches.items():
+                    self.got[place.partition] += [record.value for record in records]
+                    count -= len(records)
+            return count <= 0
+
+        wait_until(has_read_all)
+        assert count == 0, f"{-count} records too many"
 
 
 def write(producer: confluent_kafka.Producer, topic: str, sent: dict[int, list[bytes]], index: int) -> None:

@@ -6,8 +6,8 @@ TEST_BROKER=apache-kafka runs them on the oracle.
 from __future__ import annotations
 
 import json
-import time
 import uuid
+from contextlib import suppress
 from typing import Any
 
 import confluent_kafka
@@ -20,6 +20,7 @@ from tests.support.brokers.process import BrokerProcess
 from tests.support.clients.libraries import Confluent
 from tests.support.clients.transactional_clients import PATIENCE_S, TRANSACTORS, tell
 from tests.support.clients.transactional_clients import Confluent as Committed
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import fetch_one, new_topic
 from tests.support.wire.topic_admin import make_topic
@@ -52,16 +53,17 @@ def committed(broker: BrokerProcess, prefix: str) -> int:
     settings = {"bootstrap.servers": broker.bootstrap, "group.id": f"{prefix}-group"}
     member = confluent_kafka.Consumer({**settings, "isolation.level": "read_committed"})
     place = confluent_kafka.TopicPartition(f"{prefix}-in", 0)
-    deadline = time.monotonic() + PATIENCE_S
-    while True:
-        try:
-            (found,) = member.committed([place], PATIENCE_S)
-        except confluent_kafka.KafkaException:
-            assert time.monotonic() < deadline  # the oracle answers 16 until the group's partition has its leader
-            time.sleep(0.05)
-            continue
-        member.close()
-        return max(found.offset, -1)
+
+    def fetch_committed() -> list[confluent_kafka.TopicPartition]:
+        with suppress(
+            confluent_kafka.KafkaException
+        ):  # Kafka responds with 16 until the group's partition has a leader
+            return member.committed([place], PATIENCE_S)
+        return []
+
+    (found,) = wait_until(fetch_committed)
+    member.close()
+    return max(found.offset, -1)
 
 
 def check(told: dict[str, Any]) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Callable
 from typing import Any
 
@@ -14,6 +13,7 @@ from moldau.client.admin.quotas import alter_quotas, quotas
 from moldau.client.config import Connection
 from tests.support import peer, requirements
 from tests.support.brokers.process import BrokerProcess
+from tests.support.waiting import wait_until
 
 TOOL = "kafka.admin.ConfigCommand"
 PATIENCE_S = 60
@@ -49,12 +49,16 @@ def test_a_producer_beyond_its_rate_is_held_back(broker: BrokerProcess, new_topi
     producer = Producer(
         {"bootstrap.servers": broker.bootstrap, "client.id": "hasty", "throttle_cb": throttled, "linger.ms": 0}
     )
-    deadline = time.monotonic() + PATIENCE_S
-    while not any(throttles) and time.monotonic() < deadline:
+
+    def is_throttled() -> bool:
         producer.produce(topic, bytes(30_000))
         producer.poll(0.1)
-    alter_quotas(connection(broker), entity, {"producer_byte_rate": None})
-    assert any(throttles)
+        return any(throttles)
+
+    try:
+        wait_until(is_throttled)
+    finally:
+        alter_quotas(connection(broker), entity, {"producer_byte_rate": None})
     assert producer.flush(PATIENCE_S) == 0
 
 

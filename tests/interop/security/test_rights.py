@@ -21,10 +21,11 @@ from moldau.streams import App, count
 from moldau.streams.runtime import worker as streams
 from moldau.worker.shutdown import ShutdownFlag
 from tests.support.apps.accounts import EVENTS, Opened
-from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.connectors import written
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.security.sasl_logins import SETTINGS
+from tests.support.waiting import wait_until
 
 PAGE = Path(__file__).parents[3] / "docs" / "reference" / "security.md"
 RIGHT = re.compile(r"`([a-z,-]+ on [^`]+)`")
@@ -78,7 +79,7 @@ def test_connectors_run_with_the_documented_acls(
         with source.worker() as worker, sink.worker() as other:
             worker.create(source.source())
             other.create(sink.sink())
-            until(lambda count=5 * start: len(written(sink.output)) == count)
+            wait_until(lambda count=5 * start: len(written(sink.output)) == count)
 
 
 def test_two_teams_can_run_sources_with_the_same_name(
@@ -91,7 +92,7 @@ def test_two_teams_can_run_sources_with_the_same_name(
             rig.grow(3)  # both read this file from its beginning
         with rig.worker(group_id=team) as worker:
             worker.create(rig.source(topic=team))
-            until(lambda team=team: len(ConnectRig(tmp_path, admin).values(team)) == 3)
+            wait_until(lambda team=team: len(ConnectRig(tmp_path, admin).values(team)) == 3)
         assert {topic.name for topic in Admin(rig.connection).topics()} == {team, f"{team}-offsets"}
 
 
@@ -100,7 +101,7 @@ def test_a_source_names_its_denied_transactional_id(tenant: Callable[..., Connec
     rig = ConnectRig(tmp_path, tenant("idless", "source", GROUP="connect", TOPIC="lines", NAME="other"))
     with rig.worker() as worker:
         (task,) = worker.create(rig.source()).tasks
-        until(lambda: task.failure is not None)
+        wait_until(lambda: task.failure is not None)
         assert "requires write on transactional-id connect-lines-0" in str(task.failure)
 
 

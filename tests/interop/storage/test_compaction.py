@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import random
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import confluent_kafka
@@ -13,6 +12,7 @@ import pytest
 from tests.support.brokers.broker_under_test import chosen
 from tests.support.brokers.process import BrokerProcess
 from tests.support.clients.libraries import CODECS
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.wire.share_member import configure_group, progress
 from tests.support.wire.topic_admin import end_offsets, make_topic
@@ -41,13 +41,6 @@ Model = dict[bytes, bytes | None]
 def compacting(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
     with chosen(tmp_path_factory.mktemp("compacting"), SETTINGS) as running:
         yield running
-
-
-def until(condition: Callable[[], bool], what: str) -> None:
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline, what
-        time.sleep(0.1)
 
 
 def write(bootstrap: str, topic: str, model: Model, seed: int, count: int) -> None:
@@ -110,7 +103,7 @@ def test_a_reader_sees_what_was_written_last(compacting: BrokerProcess) -> None:
         seen = read(compacting.bootstrap, "last")
         assert [message.offset() for message in seen] == sorted({message.offset() for message in seen})
         assert {message.key(): message.value() for message in seen} == model
-    until(lambda: size(directory) < 3 << 20, "it was never compacted")
+    wait_until(lambda: size(directory) < 3 << 20, "the log is compacted")
     seen = read(compacting.bootstrap, "last")
     assert {message.key(): message.value() for message in seen} == model
     assert len(seen) < 36_000 / 2
@@ -126,12 +119,12 @@ def test_committed_offsets_survive_the_compaction_of_their_topic(compacting: Bro
             places = [confluent_kafka.TopicPartition("read", index, number, note) for index in (0, 1)]
             consumer.commit(offsets=places, asynchronous=False)
         directory = compacting.data_dir / "__consumer_offsets-0"
-        until(lambda: size(directory) < 3 << 20, "it was never compacted")
+        wait_until(lambda: size(directory) < 3 << 20, "the log is compacted")
     finally:
         consumer.close()
     compacting.stop()
     compacting.start()
-    until(lambda: committed(settings) == [(699, note), (699, note)], "the commits are gone")
+    wait_until(lambda: committed(settings) == [(699, note), (699, note)], "the commits are gone")
 
 
 def committed(settings: dict[str, object]) -> list[tuple[int, str]]:
@@ -160,7 +153,7 @@ def test_an_open_share_group_skips_compacted_records(compacting: BrokerProcess) 
         held = consumer.poll(60)
         assert held
         write(bootstrap, name, model, seed=1, count=12_000)
-        until(lambda: read(bootstrap, name)[0].offset() > 1000, "the first segment is compacted")
+        wait_until(lambda: read(bootstrap, name)[0].offset() > 1000, "the first segment is compacted")
         for message in held:
             consumer.acknowledge(message, confluent_kafka.AcknowledgeType.RELEASE)
 
@@ -171,6 +164,6 @@ def test_an_open_share_group_skips_compacted_records(compacting: BrokerProcess) 
             consumer.commit_sync()
             return progress(wire, name)[name, 0][1] == 0
 
-        until(has_no_lag, "the group reaches the end")
+        wait_until(has_no_lag, "the group reaches the end")
     assert held[0].offset() not in accepted
     assert {message.key(): message.value() for _, message in sorted(accepted.items())} == model

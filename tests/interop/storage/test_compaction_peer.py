@@ -10,7 +10,7 @@ import random
 import re
 import shutil
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -28,6 +28,7 @@ from tests.support import peer, requirements
 from tests.support.clients.libraries import CODECS
 from tests.support.log.cleaning_rig import CleaningRig
 from tests.support.scale import amount
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import admin_client, end_offsets, make_topic
 
 pytestmark = pytest.mark.external
@@ -83,7 +84,7 @@ def write(bootstrap: str, topic: str, seed: int) -> None:
     other.begin_transaction()
     some(other, 5)
     other.abort_transaction(30)
-    until(lambda: is_stable(bootstrap, topic))
+    wait_until(lambda: is_stable(bootstrap, topic))
     some(client(bootstrap, {}), 400, size=6000)
 
 
@@ -117,13 +118,6 @@ def cleaned_to(kafka: peer.ApacheKafka, topic: str) -> int:
     path = kafka.data_dir / "cleaner-offset-checkpoint"
     content = path.read_bytes() if path.exists() else b""
     return decode_offsets(content).get((topic, 0), 0) if content else 0
-
-
-def until(condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline, "it never came to that"
-        time.sleep(0.05)
 
 
 def batches(paths: list[Path]) -> Iterator[RecordBatch]:
@@ -186,7 +180,7 @@ def test_round_after_round_the_logs_are_the_same(kafka: peer.ApacheKafka, topic:
             for base, path in sizes.items()
         ]
         set_ratio(kafka.bootstrap, topic, "0.0")
-        until(lambda upto=upto: cleaned_to(kafka, topic) >= upto)  # type: ignore[misc]
+        wait_until(lambda upto=upto: cleaned_to(kafka, topic) >= upto)  # type: ignore[misc]
         set_ratio(kafka.bootstrap, topic, "1.0")
         done = rig.clean(segments=segments)
 

@@ -5,7 +5,6 @@ Metadata, topics, groups, users with their rights, and transactions that begin o
 
 from __future__ import annotations
 
-import time
 from pathlib import Path
 
 import confluent_kafka
@@ -31,6 +30,7 @@ from tests.support.brokers.process import BrokerProcess
 from tests.support.peer import ApacheKafka
 from tests.support.security.sasl_listener import add_sasl
 from tests.support.security.sasl_logins import SHA256, by_scram, by_token
+from tests.support.waiting import wait_until
 from tests.support.wire import batches
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import Topic, fetch_one, new_topic
@@ -77,18 +77,18 @@ def records(broker: BrokerProcess, topic: str) -> Records:
     consumer.assign([confluent_kafka.TopicPartition(topic, index, earliest) for index in range(PARTITIONS)])
     found: Records = []
     ended: set[int] = set()
-    deadline = time.monotonic() + PATIENCE_S
-    while len(ended) < PARTITIONS:
-        assert time.monotonic() < deadline
-        message = consumer.poll(1.0)
-        if message is None:
-            continue
-        error = message.error()
-        if error is None:
-            found.append((message.partition(), message.offset(), message.key(), message.value()))
-        else:
-            assert error.code() == confluent_kafka.KafkaError._PARTITION_EOF, error
-            ended.add(message.partition())
+
+    def has_read_all() -> bool:
+        while len(ended) < PARTITIONS and (message := consumer.poll(1.0)) is not None:
+            error = message.error()
+            if error is None:
+                found.append((message.partition(), message.offset(), message.key(), message.value()))
+            else:
+                assert error.code() == confluent_kafka.KafkaError._PARTITION_EOF, error
+                ended.add(message.partition())
+        return len(ended) == PARTITIONS
+
+    wait_until(has_read_all)
     consumer.close()
     return sorted(found)
 
@@ -107,12 +107,14 @@ def consume(broker: BrokerProcess, topic: str, group: str, count: int, **more: s
     )
     consumer.subscribe([topic])
     taken = 0
-    deadline = time.monotonic() + PATIENCE_S
-    while taken < count:
-        assert time.monotonic() < deadline
-        message = consumer.poll(1.0)
-        if message is not None and message.error() is None:
-            taken += 1
+
+    def has_taken_all() -> bool:
+        nonlocal taken
+        while taken < count and (message := consumer.poll(1.0)) is not None:
+            taken += message.error() is None
+        return taken == count
+
+    wait_until(has_taken_all)
     consumer.commit(asynchronous=False)
     consumer.close()
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 import shutil
-import time
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -39,11 +37,11 @@ from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequ
 from tests.support import peer, requirements
 from tests.support.brokers.broker_under_test import chosen
 from tests.support.log.log_batches import make_batch
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import Place, Topic, fetch, fetch_partition, new_name, new_topic, produce
 
 PARTITIONS = 4
-PATIENCE_S = 60
 
 
 def answers(wire: Wire, topic: Topic) -> list[tuple[object, ...]]:
@@ -117,10 +115,8 @@ def test_a_directory_that_goes_away_takes_its_partitions_offline_and_no_others(t
         codes = [produce(wire, Place(topic, in_b[0]), large).error_code for _ in range(3)]
         assert codes[-1] == storage
         expected = [offline if index in in_b else online for index in range(PARTITIONS)]
-        deadline = time.monotonic() + 30
-        while answers(wire, topic) != expected:  # the metadata hears of it a little later
-            assert time.monotonic() < deadline, answers(wire, topic)
-            time.sleep(0.1)
+        # The metadata is updated a little later.
+        wait_until(lambda: answers(wire, topic) == expected, state=lambda: answers(wire, topic))
         for index in range(PARTITIONS):
             assert produce(wire, Place(topic, index), large).error_code == (storage if index in in_b else 0)
         broker.kill()  # Apache Kafka takes its time to stop without a directory
@@ -151,13 +147,6 @@ def cordon(wire: Wire, paths: str) -> int:
     return code
 
 
-def wait_until(what: str, holds: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + PATIENCE_S
-    while not holds():
-        assert time.monotonic() < deadline, what
-        time.sleep(0.02)
-
-
 def test_partitions_move_between_directories_while_they_are_written_and_read(tmp_path: Path) -> None:
     broker = chosen(tmp_path, {"log.dirs": f"{tmp_path}/a,{tmp_path}/b", "metadata.log.dir": f"{tmp_path}/data"})
     everywhere = [(index, False) for index in range(PARTITIONS)]
@@ -186,21 +175,21 @@ def test_partitions_move_between_directories_while_they_are_written_and_read(tmp
                     write_and_read()
                     return directories(wire, topic)[to] == everywhere
 
-                wait_until(f"all are in {to}", arrived)
+                wait_until(arrived, f"all are in {to}")
 
             assert cordon(wire, str(tmp_path / "b")) == 0
             assert cordon(wire, "/nowhere") == 42
-            wait_until("b is cordoned", lambda: move(wire, topic, tmp_path / "b", 0) == [39])
+            wait_until(lambda: move(wire, topic, tmp_path / "b", 0) == [39], "b is cordoned")
             new = new_topic(wire, PARTITIONS)
-            wait_until("the new topic is there", lambda: directories(wire, new)["a"] == everywhere)
+            wait_until(lambda: directories(wire, new)["a"] == everywhere, "the new topic is there")
         broker.stop()
         broker.start()
         with Wire(broker.host, broker.port) as wire:
-            wait_until("they stay where they are", lambda: directories(wire, topic)["b"] == everywhere)
+            wait_until(lambda: directories(wire, topic)["b"] == everywhere, "they stay where they are")
             for index in range(PARTITIONS):
                 assert produce(wire, Place(topic, index), make_batch([b"after"])).base_offset == sent
             assert cordon(wire, "*") == 0
-            wait_until("nothing new is taken", lambda: refused(wire) == ErrorCode.INVALID_REPLICATION_FACTOR)
+            wait_until(lambda: refused(wire) == ErrorCode.INVALID_REPLICATION_FACTOR, "nothing new is taken")
         broker.stop()
     finally:
         if broker.running:
@@ -237,7 +226,7 @@ def test_kafkas_tool_moves_a_partition(tmp_path: Path) -> None:
             assert f"Successfully started moving log directory to {tmp_path / to} for replica {topic.name}-0" in said, (
                 said
             )
-            wait_until("it is there", lambda: directories(wire, topic)[to] == [(0, False)])
+            wait_until(lambda: directories(wire, topic)[to] == [(0, False)], "it is there")
             said = tool("--verify")
             assert f"Reassignment of replica {topic.name}-0-1 completed successfully." in said, said
         broker.stop()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -19,6 +19,7 @@ from moldau.core.protocol.messages.list_offsets import (
 from tests.support.brokers.broker_under_test import chosen
 from tests.support.brokers.process import BrokerProcess
 from tests.support.log.log_batches import make_batch
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import Topic, fetch, fetch_partition, new_topic, produce
 from tests.support.wire.topic_admin import admin_client
@@ -50,13 +51,6 @@ def fill(wire: Wire, topic: Topic, count: int = 60, timestamp: int = NOW) -> Non
         assert produce(wire, topic, make_batch([b"x" * 100_000], timestamp=timestamp + n)).error_code == 0
 
 
-def wait(done: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 60
-    while not done():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
-
-
 def earliest(wire: Wire, topic: Topic) -> int:
     asked = ListOffsetsRequest(-1, 0, [ListOffsetsTopic(topic.name, [ListOffsetsPartition(0, -1, -2)])])
     (part,) = wire.call(asked, ListOffsetsResponse, 7).topics[0].partitions
@@ -71,10 +65,10 @@ def files_of(broker: BrokerProcess, topic: Topic) -> list[str]:
 def test_retention_by_size_deletes_segments_and_moves_the_start(broker: BrokerProcess, wire: Wire) -> None:
     topic = new_topic(wire, segment_bytes=str(SEGMENT), retention_bytes=str(2_500_000), retention_ms="-1")
     fill(wire, topic)
-    wait(lambda: earliest(wire, topic) == 30)
+    wait_until(lambda: earliest(wire, topic) == 30)
     assert "00000000000000000030.log" in files_of(broker, topic)
-    wait(lambda: "00000000000000000020.log" not in files_of(broker, topic))  # they go once the new start is saved
-    wait(lambda: len(files_of(broker, topic)) == 3)
+    wait_until(lambda: "00000000000000000020.log" not in files_of(broker, topic))  # they go once the new start is saved
+    wait_until(lambda: len(files_of(broker, topic)) == 3)
     assert earliest(wire, topic) == 30
     (part,) = fetch(wire, topic, fetch_partition(0, 29))
     assert part.error_code == ErrorCode.OFFSET_OUT_OF_RANGE
@@ -85,8 +79,8 @@ def test_retention_by_size_deletes_segments_and_moves_the_start(broker: BrokerPr
 def test_retention_by_time_also_deletes_the_active_segment(broker: BrokerProcess, wire: Wire) -> None:
     topic = new_topic(wire, segment_bytes=str(SEGMENT), retention_ms=str(3_600_000))
     fill(wire, topic, 15, NOW - 2 * 3_600_000)
-    wait(lambda: earliest(wire, topic) == 15)
-    wait(lambda: files_of(broker, topic) == ["00000000000000000015.log"])
+    wait_until(lambda: earliest(wire, topic) == 15)
+    wait_until(lambda: files_of(broker, topic) == ["00000000000000000015.log"])
     assert produce(wire, topic, make_batch([b"goes on"], timestamp=NOW)).base_offset == 15
 
 
@@ -100,4 +94,4 @@ def test_a_change_of_the_topic_takes_effect(broker: BrokerProcess, wire: Wire) -
     admin = admin_client(broker.bootstrap)
     for altered in admin.incremental_alter_configs([resource]).values():
         altered.result(30)
-    wait(lambda: earliest(wire, topic) == 10)
+    wait_until(lambda: earliest(wire, topic) == 10)

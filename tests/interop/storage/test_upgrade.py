@@ -20,7 +20,6 @@ from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.log_history import group_problems, problems
 from tests.support.workloads.producer_load import (
-    PATIENCE_S,
     CommittingConsumer,
     IdempotentProducer,
     commits_of,
@@ -54,7 +53,7 @@ def stable_orders(bootstrap: str, count: int) -> set[str]:
         found.update((each.value() or b"").decode() for each in consumer.consume(100, 0.2))
         return len(found) >= count
 
-    wait_until(complete, f"{count} records are there", timeout_s=PATIENCE_S)
+    wait_until(complete, f"{count} records are there")
     consumer.close()
     return found
 
@@ -96,11 +95,7 @@ def end_open_transaction(broker: MoldauBroker) -> None:
 def wait_for_more(producer: IdempotentProducer) -> None:
     """Until something that was sent from now on is acknowledged."""
     before = len(producer.sends())
-    wait_until(
-        lambda: any(each.offset is not None for each in producer.sends()[before:]),
-        "producing goes on",
-        timeout_s=PATIENCE_S,
-    )
+    wait_until(lambda: any(each.offset is not None for each in producer.sends()[before:]), "producing goes on")
 
 
 def test_a_cluster_changes_version_node_by_node_and_back(tmp_path: Path) -> None:

@@ -6,7 +6,6 @@ import json
 import re
 import subprocess
 import sys
-import time
 import urllib.error
 import urllib.request
 from contextlib import ExitStack
@@ -17,6 +16,7 @@ import pytest
 from confluent_kafka import Producer
 
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 PROGRAM = """
@@ -75,7 +75,6 @@ def test_any_process_answers_for_all(tmp_path: Path) -> None:
             while not (found := re.search(r"answers queries at (http://\S+)", process.stderr.readline())):
                 assert process.poll() is None
             addresses.append(found.group(1))
-        deadline = time.monotonic() + 100
         top = [{"value": f"w{number}", "n": number + 1} for number in (19, 18, 17)]
         expected = [top, [row["value"] for row in top], 2 * [number + 1 for number in range(20)]]
 
@@ -89,8 +88,11 @@ def test_any_process_answers_for_all(tmp_path: Path) -> None:
             numbers = [row if isinstance(row, int) else row["n"] for row in rows]
             return [first["rows"], [row["key"] for row in hourly["rows"]], numbers]
 
-        while any(answers(address) != expected for address in addresses) or not all(map(has_some, addresses)):
-            assert time.monotonic() < deadline, [answers(address) for address in addresses]
+        wait_until(
+            lambda: all(answers(address) == expected for address in addresses) and all(map(has_some, addresses)),
+            state=lambda: [answers(address) for address in addresses],
+            timeout_s=100,
+        )
         assert [ask(address, "tables/counts/none") for address in addresses] == [404, 404]
 
 

@@ -15,6 +15,7 @@ from moldau.client.config import Connection
 from moldau.client.groups.group_admin import CLASSIC, describe_group
 from moldau.streams.runtime.process_identity import ProcessIdentity
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 
@@ -68,9 +69,12 @@ def test_a_killed_process_is_fenced_and_removed_from_its_group(tmp_path: Path) -
         make_topic(connection.bootstrap, "in", 1)
         with closing(connection.consumer({"group.id": "app"})) as consumer:
             consumer.subscribe(["in"])
-            deadline = time.monotonic() + 60
-            while not consumer.assignment() and time.monotonic() < deadline:
+
+            def is_assigned() -> bool:
                 consumer.poll(0.05)
+                return bool(consumer.assignment())
+
+            wait_until(is_assigned)
             killed, member = ProcessIdentity("app", str(tmp_path)), consumer.memberid()
             killed.joined(member)
             assert killed._handle is not None

@@ -17,9 +17,9 @@ from confluent_kafka import Producer
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from tests.streams.runtime.test_process import ask
-from tests.streams.runtime.test_rebalances import until
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 PROGRAM = """
@@ -81,20 +81,20 @@ def test_two_processes_share_the_work_one_status_and_one_exit(tmp_path: Path) ->
         assert not is_alive(child())
         process = subprocess.Popen(command, cwd=tmp_path)
         try:
-            until(lambda: get("/status").get("state") == "running" and is_shared() and counts() == [4] * 8)
+            wait_until(lambda: get("/status").get("state") == "running" and is_shared() and counts() == [4] * 8)
             produce(words)
-            until(lambda: get("/status")["records_in"].get("lines") == 40 and counts() == [8] * 8)
+            wait_until(lambda: get("/status")["records_in"].get("lines") == 40 and counts() == [8] * 8)
             assert get("/status")["steps"][0]["watermark"] > 0
             os.kill(killed := child(), signal.SIGKILL)
             produce(words)
-            until(lambda: child() != killed and counts() == [12] * 8)
+            wait_until(lambda: child() != killed and counts() == [12] * 8)
         finally:
             process.kill()
             process.wait()
-        until(lambda: not is_alive(child()))
+        wait_until(lambda: not is_alive(child()))
         process = subprocess.Popen(command, cwd=tmp_path, stderr=subprocess.PIPE, text=True)
         try:
-            until(lambda: get("/status").get("state") == "running" and is_shared())
+            wait_until(lambda: get("/status").get("state") == "running" and is_shared())
             produce(["bad"] * 4)
             assert "a bad word" in process.communicate(timeout=60)[1]
             assert process.returncode == 1

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import threading
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
@@ -27,6 +26,7 @@ from moldau.worker.shutdown import ShutdownFlag
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.peer import ApacheKafka
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic, wait_until_served
 
 
@@ -72,13 +72,6 @@ def running(connection: Connection, **options: bool) -> Iterator[Running]:
         thread.join(60)
 
 
-def until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
-
-
 def produce(address: str) -> None:
     producer = Producer({"bootstrap.servers": address})
     for number in range(100):
@@ -98,12 +91,12 @@ def test_tasks_that_stay_continue_even_if_a_commit_meets_a_new_generation(
         make_topic(address, "words", 4)
         with running(connection) as first:
             produce(address)
-            until(lambda: first.total == 100)
+            wait_until(lambda: first.total == 100)
             session, before = first.worker.session, first.tasks
             assert session is not None
             stale = [] if strategy == "range" else [session.group.metadata()]
             with running(connection) as second:
-                until(lambda: len(first.tasks) == len(second.tasks) == 4)
+                wait_until(lambda: len(first.tasks) == len(second.tasks) == 4)
                 kept = first.tasks
 
                 def send_offsets(positions: Any, group: Any) -> None:
@@ -114,9 +107,9 @@ def test_tasks_that_stay_continue_even_if_a_commit_meets_a_new_generation(
 
                 monkeypatch.setattr(session.writer, "send_offsets", send_offsets)
                 produce(address)
-                until(lambda: first.total + second.total == 200 or first.failures)
+                wait_until(lambda: first.total + second.total == 200 or first.failures)
             produce(address)
-            until(lambda: len(first.tasks) == 8 and first.total == 300)
+            wait_until(lambda: len(first.tasks) == 8 and first.total == 300)
             assert (stale, first.failures, second.failures) == ([], [], [])
             assert first.worker.session is session
             assert all(first.tasks[place] is before[place] for place in kept)
@@ -142,12 +135,12 @@ def test_a_member_that_missed_something_during_a_rebalance_keeps_no_task(
         connection = Connection.build(address, "", overrides={STRATEGY: "range"})
         make_topic(address, "words", 2)
         with running(connection) as first:
-            until(lambda: len(first.tasks) == 4)
+            wait_until(lambda: len(first.tasks) == 4)
             before = first.tasks
             with running(connection) as second:
-                until(lambda: len(first.tasks) == len(second.tasks) == 2)
+                wait_until(lambda: len(first.tasks) == len(second.tasks) == 2)
                 # With a new session, the old engine is visible for a moment.
-                until(lambda: (tasks := first.tasks) and not any(task is before[at] for at, task in tasks.items()))
+                wait_until(lambda: (tasks := first.tasks) and not any(task is before[at] for at, task in tasks.items()))
 
 
 @pytest.mark.slow
@@ -166,7 +159,7 @@ def test_a_commit_has_the_offsets_of_paused_partitions(tmp_path: Path, monkeypat
         make_topic(address, "words", 1)
         produce(address)
         with running(Connection.build(address, "")):
-            until(lambda: sent)
+            wait_until(lambda: sent)
     assert sent[0] == {"words", "test-counts-repartition"}
 
 
@@ -179,11 +172,11 @@ def test_added_partitions_never_split_a_count(by_key: bool, tmp_path: Path) -> N
         make_topic(address, "words", 2)
         with running(connection, by_key=by_key) as program:
             produce(address)
-            until(lambda: program.total == 100)
+            wait_until(lambda: program.total == 100)
             Admin(connection).add_partitions("words", 3, validate_only=False)
             wait_until_served(address, "words", 3)
             produce(address)
-            until(lambda: program.failures or program.total == 200)
+            wait_until(lambda: program.failures or program.total == 200)
             if by_key:
                 assert isinstance(program.failures[0], KeysMoved)
                 assert "words had 2 partitions and now has 3" in str(program.failures[0])
@@ -226,8 +219,8 @@ def test_a_joining_process_takes_only_its_share_of_all_topics(
             before = [each.tasks for each in programs]
             programs.append(stack.enter_context(running(connection, joins=True)))
             produce(broker.bootstrap)
-            until(lambda: sum(len(each.tasks) for each in programs) == 4 * 6 + 2 and programs[-1].tasks)
-            until(lambda: sum(each.total for each in programs) == 100 * len(programs))
+            wait_until(lambda: sum(len(each.tasks) for each in programs) == 4 * 6 + 2 and programs[-1].tasks)
+            wait_until(lambda: sum(each.total for each in programs) == 100 * len(programs))
             for program in programs:
                 numbers = {partition for _, partition in program.tasks}
                 assert len(numbers) == 6 // size
@@ -267,14 +260,14 @@ def test_a_process_waits_for_those_that_divide_the_tasks_differently(
         thread.start()
         try:
             produce(address)
-            until(lambda: worker.session and worker.session.fed["words"] == 100)
+            wait_until(lambda: worker.session and worker.session.fed["words"] == 100)
             with running(Connection.build(address, "", overrides=quick), keep_state=is_stateless) as new:
-                until(lambda: (problem := new.worker.problem) and message in problem.message)
+                wait_until(lambda: (problem := new.worker.problem) and message in problem.message)
                 assert not new.tasks
                 stopping.request()
                 thread.join(60)
                 produce(address)
-                until(lambda: new.total == (100 if is_stateless else 200) and new.worker.problem is None)
+                wait_until(lambda: new.total == (100 if is_stateless else 200) and new.worker.problem is None)
         finally:
             stopping.request()
             thread.join(60)
@@ -295,5 +288,5 @@ def test_an_idle_program_renews_its_offsets(tmp_path: Path, monkeypatch: pytest.
         address = f"127.0.0.1:{broker.port}"
         make_topic(address, "words", 1)
         with running(Connection.build(address, "")):
-            until(lambda: len(renewed) >= 5)
+            wait_until(lambda: len(renewed) >= 5)
     assert renewed[-1] == {"words", "test-counts-repartition"}

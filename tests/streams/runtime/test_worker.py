@@ -38,6 +38,7 @@ from moldau.worker.shutdown import ShutdownFlag
 from moldau.worker.tracing import Tracer
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import refusing_port
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic, wait_until_served
 
 RECORDS = 2000
@@ -104,13 +105,16 @@ class Results:
         self.rows: list[dict[str, int]] = []
 
     def until(self, done: Callable[[int], bool]) -> None:
-        for _ in range(600):
-            if done(sum(row["n"] for row in self.rows)):
-                return
+        def total() -> int:
+            return sum(row["n"] for row in self.rows)
+
+        def read_and_check() -> bool:
             for part in self.reader.read(0.1):
                 rows = [json.loads(record.value or b"") for record in part.records()]
                 self.rows += [row for row in rows if row["value"] != "last"]
-        raise AssertionError(f"{len(self.rows)} results count {sum(row['n'] for row in self.rows)}")
+            return done(total())
+
+        wait_until(read_and_check, state=lambda: f"{len(self.rows)} results count {total()}")
 
 
 @pytest.mark.slow

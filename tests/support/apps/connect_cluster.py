@@ -7,7 +7,7 @@ import subprocess
 import sys
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Self
 
@@ -65,7 +65,7 @@ class ConnectApi:
         return sorted(task["worker_id"] for task in tasks if task["state"] == "RUNNING")
 
     def await_states(self, name: str, *states: str) -> None:
-        eventually(f"{name} is {states}", lambda: self.states(name) == list(states))
+        wait_until(lambda: self.states(name) == list(states), f"{name} is {states}")
 
 
 class WorkerProcess(ConnectApi):
@@ -97,7 +97,7 @@ class WorkerProcess(ConnectApi):
             assert self.process.poll() is None, self.log.read_text()
             return self("GET", "/health")[0] == 200
 
-        eventually("the worker is ready", is_ready)
+        wait_until(is_ready, "the worker is ready")
 
     def kill(self) -> None:
         self.process.kill()
@@ -106,10 +106,6 @@ class WorkerProcess(ConnectApi):
     def stop(self) -> None:
         self.process.terminate()
         assert self.process.wait(60) == 0, self.log.read_text()
-
-
-def eventually(what: str, condition: Callable[[], bool]) -> None:
-    wait_until(condition, what)
 
 
 def committed_records(connection: Connection, topic: str) -> list[tuple[bytes | None, bytes | None]]:

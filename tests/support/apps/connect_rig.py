@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -13,6 +12,7 @@ from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.connect.runtime.tasks import WorkerTask
 from moldau.connect.runtime.worker import ConnectWorker
 from moldau.connect.runtime.worker_settings import WorkerSettings
+from tests.support.waiting import wait_until
 
 QUICK = {"offset.storage.partitions": "1", "offset.flush.interval.ms": "50", "moldau.restart.delay.ms": "10"}
 
@@ -63,7 +63,7 @@ class ConnectRig:
         """Run a connector as --once does, and return its task."""
         with self.worker(once=True, **settings) as worker:
             (task,) = worker.create(config).tasks
-            until(lambda: not task.alive)
+            wait_until(lambda: not task.alive)
         return task
 
     def produce(self, value: bytes, headers: Any = None) -> None:
@@ -82,11 +82,3 @@ class ConnectRig:
 
     def expected(self) -> list[bytes]:
         return [b'"%d"' % line for line in range(self.lines)]
-
-
-def until(done: Callable[[], bool]) -> None:
-    for _ in range(1200):
-        if done():
-            return
-        time.sleep(0.05)
-    raise AssertionError("it did not come to that")

@@ -13,7 +13,6 @@ import json
 import shutil
 import subprocess
 import sys
-import time
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Mapping, Sequence
@@ -25,6 +24,7 @@ import confluent_kafka
 from tests.support import peer
 from tests.support.brokers.ports import free_port
 from tests.support.requirements import need_peer, unavailable
+from tests.support.waiting import wait_until
 
 VERSIONS = {"postgres": "3.7.0.Final", "mysql": "3.7.1.Final", "mariadb": "3.7.1.Final", "jdbc": "3.6.0.Final"}
 POM = Path(__file__).with_name("debezium.pom.xml")
@@ -149,15 +149,18 @@ class Debezium:
 
     def wait(self, condition: Callable[[], object], what: str) -> None:
         """Wait for `condition`. Fails at once, with the trace, if the worker or a task fails."""
-        deadline = time.monotonic() + _PATIENCE_S
-        while not condition():
+
+        def holds() -> bool:
+            if condition():
+                return True
             assert self.process.poll() is None, self.log.read_text()[-4000:]
-            assert time.monotonic() < deadline, f"gave up waiting for {what}:\n{self.log.read_text()[-4000:]}"
             if self._created:
-                for each in self.request("GET", "/connectors?expand=status").values():
-                    for task in (each["status"]["connector"], *each["status"]["tasks"]):
+                for connector in self.request("GET", "/connectors?expand=status").values():
+                    for task in (connector["status"]["connector"], *connector["status"]["tasks"]):
                         assert task["state"] != "FAILED", task.get("trace")
-            time.sleep(0.2)
+            return False
+
+        wait_until(holds, what, state=lambda: self.log.read_text()[-4000:], timeout_s=_PATIENCE_S)
 
     def read(self, topic: str, count: int) -> list[confluent_kafka.Message]:
         """The first `count` messages of partition 0 of `topic`, as soon as they are there."""

@@ -12,8 +12,8 @@ from typing import Any, NamedTuple
 
 from moldau.connect.listeners.source import ListenerSource
 from moldau.connect.records import Positions
-from tests.support.apps.connect_rig import until
 from tests.support.brokers.ports import free_port
+from tests.support.waiting import wait_until
 
 PATIENCE_S = 60.0
 
@@ -47,7 +47,7 @@ class Listening:
         self._thread.join()
 
     def awaited(self, count: int) -> list[dict[str, Any]]:
-        until(lambda: len(self.values) >= count)
+        wait_until(lambda: len(self.values) >= count)
         return self.values
 
     def messages(self, count: int) -> list[str]:

@@ -7,7 +7,7 @@ import os
 import shutil
 import subprocess
 import tempfile
-import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +15,7 @@ import pymysql
 
 from tests.support.brokers.ports import free_port
 from tests.support.requirements import unavailable
+from tests.support.waiting import wait_until
 
 # Commits are written but not synced: they survive kill -9 of the server, which is all that tests do to it.
 _SETTINGS = """
@@ -105,15 +106,15 @@ class MariaDB:
         log_path = self._directory / "log"
         with log_path.open("ab") as log:
             self._process = subprocess.Popen([self._server, self._defaults], cwd="/", stdout=log, stderr=log)
-        for _ in range(2400):
-            try:
+
+        def accepts_connections() -> bool:
+            assert self._process.poll() is None, log_path.read_text()
+            with suppress(pymysql.OperationalError):
                 self.connect(database=None).close()
-            except pymysql.OperationalError:
-                assert self._process.poll() is None, log_path.read_text()
-                time.sleep(0.05)
-            else:
-                return
-        raise AssertionError(log_path.read_text())
+                return True
+            return False
+
+        wait_until(accepts_connections, state=log_path.read_text, timeout_s=120)
 
     def kill(self) -> None:
         """kill -9. Its files stay."""

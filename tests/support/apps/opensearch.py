@@ -11,7 +11,6 @@ import shutil
 import subprocess
 import sys
 import tempfile
-import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Self
@@ -21,6 +20,7 @@ from tests.support import peer
 from tests.support.apps.fake_search import CONTENT_MAX, SearchApi
 from tests.support.brokers.ports import free_port
 from tests.support.requirements import unavailable
+from tests.support.waiting import wait_until
 
 PACKAGE = "opensearch>=3"
 _INSIDE = Path("libexec/opensearch")
@@ -89,13 +89,15 @@ class OpenSearch(SearchApi):
             self._process = subprocess.Popen(
                 [home / "bin" / "opensearch"], cwd=home, env=environment, stdout=out, stderr=out, **self._user
             )
-        deadline = time.monotonic() + timeout_s
-        while self._process.poll() is None and time.monotonic() < deadline:
+
+        def has_recovered() -> bool:
+            assert self._process.poll() is None, f"OpenSearch did not start:\n{log.read_text()[-4000:]}"
             with suppress(HttpFailure, AssertionError):
                 self.call("GET", "/_cluster/health?wait_for_status=yellow&timeout=5s")
-                return
-            time.sleep(0.25)
-        raise AssertionError(f"OpenSearch did not start:\n{log.read_text()[-4000:]}")
+                return True
+            return False
+
+        wait_until(has_recovered, state=lambda: log.read_text()[-4000:], timeout_s=timeout_s)
 
     def kill(self) -> None:
         if self._process is not None:

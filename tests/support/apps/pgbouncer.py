@@ -10,10 +10,10 @@ from pathlib import Path
 
 import psycopg
 
-from tests.support.apps.connect_rig import until
 from tests.support.apps.postgresql import PostgreSQL
 from tests.support.brokers.ports import free_port
 from tests.support.requirements import need
+from tests.support.waiting import wait_until
 
 
 @contextmanager
@@ -34,7 +34,7 @@ def pgbouncer(postgresql: PostgreSQL, directory: Path) -> Iterator[str]:
 
     with subprocess.Popen([need("pgbouncer"), "-q", str(settings)]) as pooler:
         try:
-            until(accepts)
+            wait_until(accepts)
             yield address
         finally:
             pooler.kill()

@@ -9,11 +9,11 @@ import signal
 import sqlite3
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from tests.support.brokers.process import clean_environment
+from tests.support.waiting import wait_until
 
 PATIENCE_S = 90.0
 MARK = "PLATFORM_UNDER_TEST"  # every process of a platform inherits this variable
@@ -98,7 +98,7 @@ class Project:
 
     def start(self, *arguments: str, **variables: str) -> None:
         self.launch(*arguments, **variables)
-        self.wait_for("ready", lambda: "\nready: " in self.output)
+        self.wait_for(lambda: "\nready: " in self.output, "ready")
 
     def stop(self, number: int = signal.SIGINT) -> int:
         self.process.send_signal(number)
@@ -113,13 +113,15 @@ class Project:
                 self.process.kill()
                 self.process.wait()
 
-    def wait_for(self, what: str, condition: Callable[[], object], *, while_running: bool = True) -> None:
-        deadline = time.monotonic() + PATIENCE_S
-        while not condition():
+    def wait_for(self, condition: Callable[[], object], what: str, *, while_running: bool = True) -> None:
+        def holds() -> bool:
+            if condition():
+                return True
             has_ended = while_running and self.process.poll() is not None
             assert not has_ended, f"`up` has ended before {what}:\n{self.output[-4000:]}"
-            assert time.monotonic() < deadline, f"no {what}:\n{self.output[-4000:]}"
-            time.sleep(0.05)
+            return False
+
+        wait_until(holds, what, state=lambda: self.output[-4000:])
 
     def processes(self) -> dict[int, list[str]]:
         """The command line of each live process that descends from `up`, also from an earlier one."""
@@ -137,7 +139,7 @@ class Project:
         """kill -9, and wait until it runs again."""
         runs = self.output.count(f"| {part} is running")
         os.kill(self.pid_of(part), signal.SIGKILL)
-        self.wait_for(f"restart of {part}", lambda: self.output.count(f"| {part} is running") > runs)
+        self.wait_for(lambda: self.output.count(f"| {part} is running") > runs, f"restart of {part}")
 
     def append(self, count: int) -> None:
         """Numbered errors, in three files, between lines that the program drops."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Self
 
@@ -14,6 +13,7 @@ from moldau.connect.converters import create_converter
 from moldau.connect.destinations import Destinations
 from moldau.connect.records import EncodedRecords, Positions, SourceRecord
 from tests.support.apps.postgresql import PostgreSQL
+from tests.support.waiting import wait_until
 
 SERVER_SETTINGS = "wal_level = logical\nmax_replication_slots = 20\nmax_wal_senders = 20\nautovacuum = off\n"
 CONNECTOR_CLASS = "io.debezium.connector.postgresql.PostgresConnector"
@@ -170,10 +170,11 @@ class Database:
         return cursor.fetchall() if cursor.description else []
 
     def drop_slots(self) -> None:
-        deadline = time.monotonic() + 60
-        while self.run("SELECT 1 FROM pg_replication_slots"):
-            assert time.monotonic() < deadline, "a slot stays in use"
+        def are_dropped() -> bool:
             self.run("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE NOT active")
+            return not self.run("SELECT 1 FROM pg_replication_slots")
+
+        wait_until(are_dropped, "no slot is in use")
 
 
 class _Topics(Destinations):
@@ -248,20 +249,23 @@ class Run:
 
     def catch_up(self, settings: Mapping[str, str] | None = None) -> list[SourceRecord]:
         """Run the connector as `connect run --once` does. Returns the new records."""
-        before, deadline = len(self.records), time.monotonic() + 60
+        before = len(self.records)
         try:
             self.restart(settings, once=True)
             while self.poll():
-                assert time.monotonic() < deadline, f"gave up after {len(self.records)} records at {self.position}"
+                pass
         finally:
             self.stop()
         return self.records[before:]
 
     def until(self, condition: Callable[[], object]) -> None:
-        deadline = time.monotonic() + 60
-        while not condition():
-            assert time.monotonic() < deadline, f"gave up after {len(self.records)} records at {self.position}"
-            self.poll()
+        def poll_while_busy() -> bool:
+            while not condition():
+                if not self.poll():
+                    return False
+            return True
+
+        wait_until(poll_while_busy, state=lambda: f"{len(self.records)} records at {self.position}")
 
     def drain(self) -> list[SourceRecord]:
         """Read to the end of the log and of all snapshots. Returns the new records."""

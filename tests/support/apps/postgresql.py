@@ -15,7 +15,7 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +25,7 @@ from tests.support import peer
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import children_of
 from tests.support.requirements import unavailable
+from tests.support.waiting import wait_until
 
 VERSIONS = (14, 17, 18)  # the oldest, the first with failover slots, and the newest
 
@@ -140,15 +141,16 @@ class PostgreSQL:
         subprocess.run(command, check=True, cwd="/", capture_output=True, **self._user)
 
     def _wait(self) -> None:
-        for _ in range(600):
-            try:
+        log = self._directory / "log"
+
+        def accepts_connections() -> bool:
+            assert self._process.poll() is None, log.read_text()
+            with suppress(psycopg.OperationalError):
                 psycopg.connect(self.address).close()
-            except psycopg.OperationalError:
-                assert self._process.poll() is None, (self._directory / "log").read_text()
-                time.sleep(0.05)
-            else:
-                return
-        raise AssertionError((self._directory / "log").read_text())
+                return True
+            return False
+
+        wait_until(accepts_connections, state=log.read_text)
 
     def emptied(self) -> str:
         """The address of its database, without anything in it. Databases of their own would be slow to delete."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 import base64
 import subprocess
 import sys
-import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Self
 
@@ -20,6 +20,7 @@ from tests.support import peer
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import cpu_seconds_of
 from tests.support.requirements import need, unavailable
+from tests.support.waiting import wait_until
 
 PACKAGE = "minio-server"
 BUCKET, ACCESS_KEY, SECRET_KEY, KMS_KEY = "lake", "moldau-tests", "moldau-tests-secret", "tests"
@@ -112,17 +113,19 @@ class S3Server:
         with log.open("ab") as output:
             environment = {**_ENVIRONMENT, "HOME": str(self._directory)}
             self._process = subprocess.Popen([*self._wrapper, *command], env=environment, stdout=output, stderr=output)
-        for _ in range(1200):
-            try:
+
+        def responds() -> bool:
+            assert self._process.poll() is None, f"MinIO did not start: {log.read_text()}"
+            with suppress(BaseError, OSError):
                 self.client.list_with_delimiter()
-            except (BaseError, OSError):
-                if self._process.poll() is not None:
-                    break
-                time.sleep(0.1)
-            else:
-                return
-        self.kill()
-        raise AssertionError(f"MinIO did not start: {log.read_text()}")
+                return True
+            return False
+
+        try:
+            wait_until(responds, state=log.read_text, timeout_s=120)
+        except AssertionError:
+            self.kill()
+            raise
 
     def kill(self) -> None:
         if self._process is not None:

@@ -7,7 +7,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from pathlib import Path
@@ -15,7 +14,7 @@ from typing import Any
 
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
-from tests.support.workloads.producer_load import PATIENCE_S
+from tests.support.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 PARTITIONS = 3
@@ -40,14 +39,17 @@ class Outputs:
             self.rows[part.topic] += [row for row in rows if "last" not in (row.get("user"), row.get("key"))]
 
     def until(self, done: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + PATIENCE_S
-        while not done():
-            if time.monotonic() > deadline:
-                shown = {topic: len(rows) for topic, rows in self.rows.items()}
-                raise AssertionError(f"{shown} and no more:\n{''.join(program.where() for program in self.programs)}")
+        def read_and_check() -> bool:
             for program in self.programs:
                 program.check()
             self.read()
+            return done()
+
+        def state() -> str:
+            counts = {topic: len(rows) for topic, rows in self.rows.items()}
+            return f"{counts} and no more:\n{''.join(program.where() for program in self.programs)}"
+
+        wait_until(read_and_check, state=state)
 
     def drain(self, ends: Iterable[tuple[str, int]]) -> None:
         """Read everything there is."""

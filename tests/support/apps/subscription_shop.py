@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable
 from contextlib import asynccontextmanager
 from datetime import timedelta
 from typing import Any
@@ -92,16 +92,6 @@ def transfers(**options: Any) -> ProcessManager[Transfer]:
         process.finish()
 
     return manager
-
-
-async def until(condition: Callable[[], object]) -> None:
-    """`condition` may be async."""
-    async with asyncio.timeout(90):
-        while True:
-            result = condition()
-            if await result if isinstance(result, Awaitable) else result:
-                return
-            await asyncio.sleep(0.005)
 
 
 @asynccontextmanager

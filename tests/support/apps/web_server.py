@@ -5,7 +5,6 @@ from __future__ import annotations
 import gzip
 import ssl
 import threading
-import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from email.message import Message
@@ -14,6 +13,7 @@ from typing import Any, NamedTuple, Self
 
 from moldau.connect import BatchingSink, SinkRecord, TargetUnavailable, TopicPartition
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
+from tests.support.waiting import wait_until
 
 
 class Request(NamedTuple):
@@ -106,21 +106,24 @@ class Delivery:
             self.rejected[records[index].offset] = why
 
         written = {record.origin: record.offset + 1 for record in records}
-        deadline = time.monotonic() + 120
+
+        def is_committed() -> bool:
+            try:
+                self.sink.tick()
+                self.committed = dict(self.sink.flush(written))
+            except TargetUnavailable as error:
+                self.waits.append(error)
+                self.while_waiting()
+            return self.committed == written
+
         try:
             self.sink.start()
             self.sink.open(list(written))
             self.sink.reject = reject
             self.sink.put(records)
-            while self.committed != written:
-                assert time.monotonic() < deadline, self.waits[-1:]
-                try:
-                    self.sink.tick()
-                    self.committed = dict(self.sink.flush(written))
-                except TargetUnavailable as error:
-                    self.waits.append(error)
-                    self.while_waiting()
-                    time.sleep(0.002)
+            wait_until(
+                lambda: self.committed == written or is_committed(), state=lambda: self.waits[-1:], timeout_s=120
+            )
             self.sink.finish()
         finally:
             self.sink.stop()

@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 import os
 import threading
-import time
 from collections.abc import Callable
 from typing import Any
 
 from moldau.eventstore import Projection, Recorded, Store, Subscription, SyncStore
 from tests.support.apps.account_views import balances
 from tests.support.apps.accounts import ACCOUNTS, EVENTS, Deposit, Opened
+from tests.support.waiting import async_wait_until, wait_until
 
 TOPIC, SERVERS = os.environ["TOPIC"], os.environ["SERVERS"]
 store = SyncStore(TOPIC, EVENTS, bootstrap_servers=SERVERS)
@@ -30,13 +30,11 @@ def cooperate() -> object:
 
     async def wait(_: Store) -> str:
         steps.append("called")
-        while "released" not in steps:
-            await asyncio.sleep(0.01)
+        await async_wait_until(lambda: "released" in steps)
         return "done"
 
     def release() -> None:
-        while not steps:
-            time.sleep(0.01)
+        wait_until(lambda: steps)
         steps.append("released")
 
     threading.Thread(target=release).start()

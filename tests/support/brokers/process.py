@@ -88,6 +88,7 @@ class BrokerProcess(ABC):
 
     def wait_ready(self, timeout_s: float = START_S) -> None:
         """Block until the broker serves. Raises StartFailed when it ends first or takes longer than `timeout_s`."""
+        # Start times are measured through this method, so it needs a shorter pause than `wait_until` has.
         deadline = time.monotonic() + timeout_s
         while not self.is_ready():
             if not self.running:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import struct
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -11,6 +10,7 @@ from typing import Any
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest
 from moldau.core.server.network.session import ClientSession
 from tests.support.brokers.in_process import HeldFiles, InProcessBroker
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 
 LOOPS = ["asyncio", "uvloop"]
@@ -52,9 +52,7 @@ class SessionServer:
 
     def until(self, state: Callable[[], Any]) -> None:
         """Let the loop go round until `state`, seen from the loop, holds."""
-        deadline = time.monotonic() + 60.0
-        while not self.broker.on_loop(state):
-            assert time.monotonic() < deadline, "it never came to that"
+        wait_until(lambda: self.broker.on_loop(state))
 
     def tick(self, after_ms: int) -> None:
         """As if so much time had gone by."""

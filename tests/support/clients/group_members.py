@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import Any
 
 import aiokafka
@@ -213,14 +212,6 @@ class _KafkaPythonListener(kafka.ConsumerRebalanceListener):  # type: ignore[mis
 
 
 MEMBERS: tuple[type[Member], ...] = (ConfluentMember, CooperativeMember, AiokafkaMember, KafkaPythonMember)
-
-
-def wait_until(what: str, condition: Callable[[], bool], patience_s: float = 60.0) -> None:
-    """Block until `condition` holds. Raises AssertionError naming `what` when it does not in time."""
-    deadline = time.monotonic() + patience_s
-    while not condition():
-        assert time.monotonic() < deadline, f"not in {patience_s} s: {what}"
-        time.sleep(0.02)
 
 
 def shared_out(members: Iterable[Member], partitions: int) -> bool:

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import subprocess
 import tempfile
-import time
 import uuid
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
@@ -18,6 +17,7 @@ import confluent_kafka
 import kafka
 
 from tests.support import peer, requirements
+from tests.support.waiting import wait_until
 
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 PATIENCE_S = 30.0
@@ -77,12 +77,14 @@ class Confluent(Client):
         )
         consumer.subscribe([topic])
         got: list[bytes] = []
-        deadline = time.monotonic() + PATIENCE_S
-        while len(got) < count and time.monotonic() < deadline:
-            message = consumer.poll(0.5)
-            if message is not None:
+
+        def has_read_all() -> bool:
+            while len(got) < count and (message := consumer.poll(0.5)) is not None:
                 assert message.error() is None, message.error()
                 got.append(message.value() or b"")
+            return len(got) == count
+
+        wait_until(has_read_all)
         consumer.close()
         return got
 

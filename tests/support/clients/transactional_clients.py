@@ -6,7 +6,6 @@ Each has the same verbs over its own API; the story itself stands here once. Nev
 from __future__ import annotations
 
 import asyncio
-import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, TypeVar
@@ -16,6 +15,8 @@ import aiokafka.errors
 import confluent_kafka
 import kafka
 import kafka.errors
+
+from tests.support.waiting import wait_until
 
 T = TypeVar("T")
 
@@ -98,10 +99,13 @@ class Confluent(Transactor):
         consumer = confluent_kafka.Consumer({**settings, "auto.offset.reset": "earliest", "enable.auto.commit": False})
         consumer.assign([confluent_kafka.TopicPartition(topic, index, 0) for index in range(partitions)])
         got: list[str] = []
-        deadline = time.monotonic() + PATIENCE_S
-        while sum(map(ends, got)) < partitions:
-            assert time.monotonic() < deadline, got
-            got += [(message.value() or b"").decode() for message in consumer.consume(100, 0.2) if not message.error()]
+
+        def has_read_all() -> bool:
+            messages = consumer.consume(100, 0.2)
+            got.extend((message.value() or b"").decode() for message in messages if not message.error())
+            return sum(map(ends, got)) >= partitions
+
+        wait_until(has_read_all, state=lambda: got)
         consumer.close()
         return got
 

@@ -11,7 +11,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import IO
@@ -22,6 +21,7 @@ from confluent_kafka import KafkaError, TopicPartition
 from tests.support import foreign, requirements
 from tests.support.brokers.process import BrokerProcess, clean_environment
 from tests.support.clients.transformer import FENCED, GROUP, INPUT, OUTPUT, OUTPUT_PARTITIONS, REFUSED, attempts
+from tests.support.waiting import wait_until
 from tests.support.workloads.producer_load import PATIENCE_S, Reachable, Worker, committed_offsets
 from tests.support.workloads.transaction_history import Attempt, Outcome
 
@@ -100,12 +100,16 @@ class Transformer:
 
     def wait_for_more(self, than: int) -> None:
         """Until it has committed more transactions: the process that has the id now, not one before it."""
-        deadline = time.monotonic() + PATIENCE_S
-        while self.committed() <= than:
+
+        def has_committed() -> bool:
+            nonlocal than
+            if self.committed() > than:
+                return True
             if self.look_after():
                 than = self.committed()
-            assert time.monotonic() < deadline, f"{self._command[-3]} committed nothing in {PATIENCE_S} s"
-            time.sleep(0.01)
+            return False
+
+        wait_until(has_committed, f"{self._command[-3]} commits a transaction")
 
     def look_after(self) -> bool:
         """Start the next one when it has given up, as any supervisor would; whether it had."""
@@ -179,27 +183,35 @@ def read_stable(bootstrap: str, topic: str, partitions: int) -> dict[int, list[t
     ends = {place.partition: consumer.get_watermark_offsets(place, 30)[1] for place in places}
     found: dict[int, list[tuple[int, bytes]]] = {partition: [] for partition in ends}
     reached = dict.fromkeys(ends, 0)
-    deadline = time.monotonic() + PATIENCE_S
-    while any(reached[partition] < end for partition, end in ends.items()):
-        assert time.monotonic() < deadline, f"read up to {reached} of {ends}"
-        for message in consumer.consume(5_000, 0.2):
-            error, partition, offset = message.error(), message.partition() or 0, message.offset() or 0
-            if error is not None and error.code() == KafkaError._PARTITION_EOF:
-                reached[partition] = offset
-            elif error is None:
-                found[partition].append((offset, message.value() or b""))
+
+    def has_read_all() -> bool:
+        while any(reached[partition] < end for partition, end in ends.items()):
+            if not (messages := consumer.consume(5_000, 0.2)):
+                return False
+            for message in messages:
+                error, partition, offset = message.error(), message.partition() or 0, message.offset() or 0
+                if error is not None and error.code() == KafkaError._PARTITION_EOF:
+                    reached[partition] = offset
+                elif error is None:
+                    found[partition].append((offset, message.value() or b""))
+        return True
+
+    wait_until(has_read_all, "the consumer reaches the end offsets")
     consumer.close()
     return found
 
 
 def wait_for_the_end(bootstrap: str, clients: Sequence[Transformer], ends: dict[int, int]) -> dict[int, int]:
     """Until the group has passed every record; its positions."""
-    deadline = time.monotonic() + PATIENCE_S
     positions: dict[int, int] = {}
-    while positions != ends:
-        assert time.monotonic() < deadline, f"the group is at {positions} of {ends}"
+
+    def is_at_the_end() -> bool:
+        nonlocal positions
         for client in clients:
             client.look_after()
         with contextlib.suppress(confluent_kafka.KafkaException):  # a transaction is open: perhaps of one that died
             positions = committed_offsets(bootstrap, INPUT, GROUP, len(ends), timeout_s=1.0)
+        return positions == ends
+
+    wait_until(is_at_the_end, "the group reaches the end offsets")
     return positions

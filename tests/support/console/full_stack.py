@@ -24,9 +24,10 @@ from moldau.registry.rest.routes import RegistryRestApi
 from moldau.registry.store.topic import SchemasTopic
 from moldau.serialization.registry_client import RegistryClient
 from moldau.worker.rest_server import RestServer
-from tests.support.apps.connect_rig import QUICK, until
+from tests.support.apps.connect_rig import QUICK
 from tests.support.brokers.ports import free_port
 from tests.support.registry.memory_registry import MemoryLeader, MemoryTopic
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 # Who is not logged in may do everything here, and the broker still has entries to show.
@@ -94,7 +95,7 @@ def fill(around: Surroundings) -> None:
     client.change("reader", lines)
     database = {"connection.url": f"postgresql://u@127.0.0.1:{free_port()}/shop", "connection.password": "do-not-show"}
     client.change("broken", {"connector.class": "JdbcSink", "topics": "orders", **database})
-    until(lambda: client.connector("broken").failed > 0)
+    wait_until(lambda: client.connector("broken").failed > 0)
     with closing(RegistryClient(around.registry)) as registry:
         registry.register("orders-value", ORDER)
         registry.register("orders-value", LARGER)
@@ -119,7 +120,7 @@ def skipping_sink(around: Surroundings, name: str, directory: Path) -> Iterator[
     }
     client.change(name, config)
     try:
-        until(lambda: written.exists() and written.read_text() == "1\n3\n")
+        wait_until(lambda: written.exists() and written.read_text() == "1\n3\n")
         yield name
     finally:
         client.delete(name)

@@ -9,16 +9,15 @@ import fcntl
 import os
 import struct
 import subprocess
-import time
 from pathlib import Path
 from types import TracebackType
 from typing import Self
 
 from tests.support import requirements
+from tests.support.waiting import wait_until
 
 _SHUTDOWN = 0x8004587D
 _NO_LOG_FLUSH = 2
-PATIENCE_S = 30.0
 
 
 class PowerCutDisk:
@@ -56,10 +55,7 @@ class PowerCutDisk:
 
     def restore(self) -> None:
         """The power is back. Nobody holds a file of it any more."""
-        deadline = time.monotonic() + PATIENCE_S
-        while not self._has_power():
-            assert time.monotonic() < deadline, "the file system does not come back"
-            time.sleep(0.05)
+        wait_until(self._has_power, "the file system is back")
 
     def _has_power(self) -> bool:
         """Mount it anew, and see whether it is a new one: as long as a process with mounts of its own (a container that

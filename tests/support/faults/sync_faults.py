@@ -9,13 +9,13 @@ import json
 import os
 import signal
 import subprocess
-import time
 from pathlib import Path
 
 import pytest
 
 from tests.support import requirements
 from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.waiting import wait_until
 
 SYNCS = "fdatasync,syncfs"
 
@@ -92,10 +92,7 @@ class TracedBroker(MoldauBroker):
             # Not a failure even where peers are required: the same test runs with the faults inside `Files`.
             pytest.skip(f"{requirements.MISSING}ptrace ({line.strip()})")
         # The threads of the broker are attached one after the other; all of them before the fault counts.
-        deadline = time.monotonic() + 60
-        while not all(_traced(int(thread)) for thread in os.listdir(f"/proc/{self.pid}/task")):
-            assert time.monotonic() < deadline, "strace did not attach to every thread"
-            time.sleep(0.01)
+        wait_until(lambda: all(_traced(int(thread)) for thread in os.listdir(f"/proc/{self.pid}/task")))
 
 
 def _traced(thread: int) -> bool:

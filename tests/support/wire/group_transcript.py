@@ -6,7 +6,6 @@ Ids that a broker makes up (member ids, topic ids) become numbers in the order t
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any
@@ -36,13 +35,13 @@ from moldau.core.protocol.messages.offset_fetch import (
     OffsetFetchResponse,
 )
 from moldau.core.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 
 RANGE = (("range", b"\0\0\0\0\0\1\0\1t\xff\xff\xff\xff"),)
 STICKY = (("sticky", b"\0\0\0\0\0\0\xff\xff\xff\xff"),)
 UUID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}")
 NOT_YET = 15
-PATIENCE_S = 60.0
 # Nobody is to be missed: who is in a group is still in it when all groups are listed, however slow the machine.
 SESSION_MS = 600_000
 
@@ -96,13 +95,13 @@ class TranscriptRecorder:
             request.coordinator_keys = list(keys)
         else:
             request.key = keys[0]
-        deadline = time.monotonic() + PATIENCE_S
-        while True:
-            answer = self.wire.call(request, FindCoordinatorResponse, version)
-            if NOT_YET not in (answer.error_code, *(found.error_code for found in answer.coordinators)):
-                break
-            assert time.monotonic() < deadline, "no coordinator"
-            time.sleep(0.05)
+
+        def find_coordinator() -> FindCoordinatorResponse | None:
+            response = self.wire.call(request, FindCoordinatorResponse, version)
+            error_codes = (response.error_code, *(found.error_code for found in response.coordinators))
+            return None if NOT_YET in error_codes else response
+
+        answer = wait_until(find_coordinator, "a coordinator is available")
         told: list[Any] = [answer, *answer.coordinators]
         for found in told:
             found.port = 0 if found.port > 0 else found.port
@@ -111,10 +110,9 @@ class TranscriptRecorder:
     def wait_for_all_shards(self) -> None:
         """Until every partition of the offsets topic is served: ids enough to fall on all of them."""
         request = DescribeGroupsRequest([f"probe-{number}" for number in range(500)])
-        deadline = time.monotonic() + PATIENCE_S
-        while any(group.error_code for group in self.wire.call(request, DescribeGroupsResponse, 5).groups):
-            assert time.monotonic() < deadline, "not all shards are served"
-            time.sleep(0.1)
+        wait_until(
+            lambda: not any(group.error_code for group in self.wire.call(request, DescribeGroupsResponse, 5).groups)
+        )
 
     def join_request(self, group: str, member: str = "", **how: Any) -> JoinGroupRequest:
         return JoinGroupRequest(

@@ -5,7 +5,6 @@ They work on Moldau and on Apache Kafka alike; what the oracle takes its time fo
 
 from __future__ import annotations
 
-import time
 import uuid
 from typing import Any, NamedTuple
 
@@ -30,6 +29,7 @@ from moldau.core.protocol.messages.produce import (
     ProduceResponse,
     TopicProduceData,
 )
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 
 IDS_SINCE = 13
@@ -59,23 +59,23 @@ def new_topic(wire: Wire, partitions: int = 1, name: str = "", **configs: str) -
     (made,) = wire.call(CreateTopicsRequest([wanted], 30_000), CreateTopicsResponse, 7).topics
     assert made.error_code == 0, made
     asked = [ListOffsetsPartition(index, -1, -1) for index in range(partitions)]
-    for _ in range(100):
-        offsets = wire.call(ListOffsetsRequest(-1, 0, [ListOffsetsTopic(name, asked)]), ListOffsetsResponse, 7)
-        if all(part.error_code == 0 for part in offsets.topics[0].partitions):
-            break
-        time.sleep(0.05)  # only ever on the oracle
+    request = ListOffsetsRequest(-1, 0, [ListOffsetsTopic(name, asked)])
+
+    def error_codes() -> set[int]:
+        return {part.error_code for part in wire.call(request, ListOffsetsResponse, 7).topics[0].partitions}
+
+    wait_until(lambda: error_codes() <= {0}, f"this node leads all partitions of {name}", state=error_codes)
     return Topic(name, made.topic_id)
 
 
 def wait_for_topic(wire: Wire, name: str) -> Topic:
     """A topic that is made when a client asks for it."""
-    for _ in range(100):
-        asked = MetadataRequest([MetadataRequestTopic(name=name)])
-        (found,) = wire.call(asked, MetadataResponse, 12).topics
-        if found.error_code == 0:
-            return Topic(name, found.topic_id)
-        time.sleep(0.05)  # only ever on the oracle
-    raise TimeoutError(name)
+
+    def find_topic() -> Topic | None:
+        (found,) = wire.call(MetadataRequest([MetadataRequestTopic(name=name)]), MetadataResponse, 12).topics
+        return None if found.error_code else Topic(name, found.topic_id)
+
+    return wait_until(find_topic, f"the topic {name} exists")
 
 
 def produce_request(place: Topic | Place, records: Any, *, acks: int = -1, timeout_ms: int = 30_000) -> ProduceRequest:

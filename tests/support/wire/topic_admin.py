@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 
 from confluent_kafka import KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
@@ -11,6 +11,7 @@ from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.model import PartitionKey
+from tests.support.waiting import wait_until
 
 PATIENCE_S = 30.0
 TOPICS_AT_ONCE = 200
@@ -51,15 +52,13 @@ def wait_until_served(bootstrap: str, name: str, partitions: int) -> None:
 
 
 def _wait_until_served(bootstrap: str, places: Sequence[TopicPartition]) -> None:
-    deadline = time.monotonic() + PATIENCE_S
-    while True:
-        try:
+    def have_leaders() -> bool:
+        with suppress(KafkaException):
             _ends(bootstrap, places)
-            return
-        except KafkaException:
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.05)
+            return True
+        return False
+
+    wait_until(have_leaders, state=lambda: _ends(bootstrap, places))
 
 
 def delete_topic(bootstrap: str, name: str) -> None:

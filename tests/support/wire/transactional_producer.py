@@ -40,6 +40,7 @@ from moldau.core.protocol.messages.txn_offset_commit import (
     TxnOffsetCommitResponse,
 )
 from tests.support.log.log_batches import Sender, make_batch
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire, frame
 
 Call = Callable[[Any, type[Any], int], Any]
@@ -52,7 +53,6 @@ NOT_YET = (
 )
 AT_ONCE = 500
 AT_REST = ("Empty", "CompleteCommit", "CompleteAbort")
-PATIENCE_S = 30.0
 IDS_SINCE = 13
 EPOCH_SINCE = 5  # of EndTxn
 
@@ -72,7 +72,7 @@ class Producer:
 
     def ready(self) -> None:
         """Wait for the coordinator: the first one to look for it makes its topic."""
-        self._until(
+        wait_until(
             lambda: (
                 self._quiet(FindCoordinatorRequest(self.name, 1), FindCoordinatorResponse, 3).error_code == 0
                 and self.describe().error_code not in NOT_YET
@@ -90,7 +90,7 @@ class Producer:
     def begin(self, version: int = 4, *, timeout_ms: int = 60_000) -> None:
         """Be ready, and have an id: whatever was under way with the name is over."""
         self.ready()
-        self._until(lambda: self.init(version, timeout_ms=timeout_ms, call=self._quiet).error_code not in NOT_YET)
+        wait_until(lambda: self.init(version, timeout_ms=timeout_ms, call=self._quiet).error_code not in NOT_YET)
         assert self.id >= 0
 
     def add(self, topic: str, *partitions: int, version: int = 3) -> Any:
@@ -162,7 +162,7 @@ class Producer:
     def group_ready(self, group: str) -> None:
         """Wait for the group's coordinator."""
         probe = DescribeGroupsRequest([group])
-        self._until(
+        wait_until(
             lambda: (
                 self._quiet(FindCoordinatorRequest(group), FindCoordinatorResponse, 3).error_code == 0
                 and self._quiet(probe, DescribeGroupsResponse, 5).groups[0].error_code not in NOT_YET
@@ -171,14 +171,7 @@ class Producer:
 
     def at_rest(self) -> None:
         """Wait until the last transaction has its markers."""
-        self._until(lambda: self.describe().transaction_state in AT_REST)
-
-    @staticmethod
-    def _until(holds: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + PATIENCE_S
-        while not holds():
-            assert time.monotonic() < deadline, f"not in {PATIENCE_S} s"
-            time.sleep(0.01)
+        wait_until(lambda: self.describe().transaction_state in AT_REST)
 
 
 def codes(answer: Any) -> Sequence[int]:

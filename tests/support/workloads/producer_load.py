@@ -25,6 +25,7 @@ from moldau.core.protocol.messages.produce import (
     TopicProduceData,
 )
 from tests.support.brokers.process import BrokerProcess
+from tests.support.waiting import wait_until
 from tests.support.wire import batches
 from tests.support.wire.connection import Closed, Wire
 from tests.support.workloads.epoch_bump_duplicates import Copy, EndedEpoch, EpochLog, explains
@@ -258,12 +259,17 @@ def read_all(bootstrap: str, topic: str, partitions: int) -> dict[int, list[tupl
     ends = {part.partition: consumer.get_watermark_offsets(part, 30)[1] for part in parts}
     found: dict[int, list[tuple[int, bytes]]] = {partition: [] for partition in ends}
     consumer.assign(parts)
-    deadline = time.monotonic() + PATIENCE_S
-    while any(len(found[partition]) < end for partition, end in ends.items()):
-        assert time.monotonic() < deadline, f"read { ({k: len(v) for k, v in found.items()}) } of {ends}"
-        for message in consumer.consume(5_000, 0.5):
-            assert message.error() is None, message.error()
-            found[message.partition() or 0].append((message.offset() or 0, message.value() or b""))
+
+    def has_read_all() -> bool:
+        while any(len(found[partition]) < end for partition, end in ends.items()):
+            if not (messages := consumer.consume(5_000, 0.5)):
+                return False
+            for message in messages:
+                assert message.error() is None, message.error()
+                found[message.partition() or 0].append((message.offset() or 0, message.value() or b""))
+        return True
+
+    wait_until(has_read_all, state=lambda: {partition: len(records) for partition, records in found.items()})
     consumer.close()
     return found
 

@@ -57,7 +57,7 @@ def wait_for_problem(bootstrap, text):
         found.extend(each for each in remote_problems(Connection.build(bootstrap, "")) if text in each.reason)
         return found
 
-    wait_until(look, f"a problem says {text}", timeout_s=PATIENCE_S)
+    wait_until(look, f"a problem says {text}")
     return found[0]
 
 
@@ -87,11 +87,7 @@ class TieredTopic:
             return partition_offsets(brokers, cluster_state(brokers).leaders, [key], timestamp).get(key)
 
     def wait_remote(self, offset):
-        wait_until(
-            lambda: (self.offset(EARLIEST_LOCAL) or 0) >= offset,
-            f"all below {offset} is only remote",
-            timeout_s=PATIENCE_S,
-        )
+        wait_until(lambda: (self.offset(EARLIEST_LOCAL) or 0) >= offset, f"all below {offset} is only remote")
 
     def read(self, offset=EARLIEST, **settings):
         """The numbers of the committed records. Raises KafkaException."""

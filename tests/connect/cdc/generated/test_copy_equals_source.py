@@ -25,6 +25,7 @@ from tests.support.apps.postgres_capture import SERVER_SETTINGS
 from tests.support.apps.postgresql import PostgreSQL
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.scale import amount, only_in_prove
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -166,18 +167,21 @@ class Run:
         return None
 
     def settle(self) -> None:
-        deadline, difference = time.monotonic() + PATIENCE_S, "the copy has no tables"
-        while time.monotonic() < deadline:
+        difference: str | None = "the copy has no tables"
+
+        def is_equal() -> bool:
+            nonlocal difference
             with suppress(Refused):  # the sink has not created the table yet
                 difference = self.difference()
-            if difference is None:
-                return
-            if message := self.pipeline.follow_advice(self.source, self.chance):
+            if difference is not None and (message := self.pipeline.follow_advice(self.source, self.chance)):
                 self.history.append(f"-- stopped: {message}")
                 self.counts["stops"] += 1
-            time.sleep(0.1)
-        failures = [self.pipeline.failures(name) for name in self.pipeline.settings]
-        pytest.fail(f"{difference}\nfailed tasks: {failures}", pytrace=False)
+            return difference is None
+
+        def state() -> str:
+            return f"{difference}\nfailed tasks: {[self.pipeline.failures(name) for name in self.pipeline.settings]}"
+
+        wait_until(is_equal, "the copy equals the source", state=state, timeout_s=PATIENCE_S)
 
 
 @pytest.fixture(scope="module")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -12,6 +11,7 @@ from moldau.connect.cdc.mysql.source import MariaDbSource, MySqlSource
 from moldau.connect.records import Position, Positions, SourceRecord
 from tests.support.apps.mariadb import MariaDB
 from tests.support.apps.mysql import MySQL
+from tests.support.waiting import wait_until
 
 PARTITION = {"server": "db"}
 
@@ -55,10 +55,13 @@ class Rig:
         return batch is not None
 
     def poll_until(self, condition: Callable[[], object]) -> None:
-        deadline = time.monotonic() + 120
-        while not condition():
-            assert time.monotonic() < deadline, (self.changes(), self.position)
-            self.poll()
+        def poll_while_busy() -> bool:
+            while not condition():
+                if not self.poll():
+                    return False
+            return True
+
+        wait_until(poll_while_busy, state=lambda: (self.changes(), self.position), timeout_s=120)
 
     def run(self, *, records: int | None = None) -> list[tuple[str, Any]]:
         """Run to the end of the binlog, or crash after that many more records. Returns the new changes."""

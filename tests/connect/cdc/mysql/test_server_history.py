@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -18,6 +17,7 @@ from moldau.core.base.errors import ConfigError
 from tests.connect.cdc.mysql.rig import Rig
 from tests.support.apps.mariadb import MariaDB
 from tests.support.apps.mysql import MySQL
+from tests.support.waiting import wait_until
 
 ITEMS = "CREATE TABLE items (id INT PRIMARY KEY)"
 WAY_ON = r"reset the connector's offsets, or set snapshot\.mode=when_needed"
@@ -216,8 +216,8 @@ def test_a_crash_a_rotation_and_a_purge_of_read_files_do_not_stop_it(rig: Rig) -
         with rig.running():
             newest = rig.sql("FLUSH BINARY LOGS", "SHOW BINARY LOGS")[-1][0]
             rig.poll_until(lambda newest=newest: rig.position and rig.position["file"] == newest)
-        while rig.sql("FLUSH ENGINE LOGS", f"PURGE BINARY LOGS TO '{newest}'", "SHOW BINARY LOGS")[0][0] != newest:
-            time.sleep(0.01)
+        statements = ("FLUSH ENGINE LOGS", f"PURGE BINARY LOGS TO '{newest}'", "SHOW BINARY LOGS")
+        wait_until(lambda statements=statements, newest=newest: rig.sql(*statements)[0][0] == newest)
     rig.run()
     purge(rig.server)  # also the offset's own file, which has no more transactions
     insert(rig.server, 4)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
@@ -15,6 +14,7 @@ from moldau.connect.cdc.mysql.source import MySqlSource
 from moldau.core.base.errors import ConfigError
 from tests.connect.cdc.mysql.rig import Rig
 from tests.support.apps.mysql import MySQL
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -30,13 +30,6 @@ def fill_large(rig: Rig, table: str) -> None:
 def read_ids(rig: Rig, table: str) -> list[int]:
     values = [record.value for record in rig.records if record.topic == f"db.shop.{table}" and record.value]
     return [value["after"]["id"] for value in values if value["op"] == "r"]
-
-
-def wait_until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 120
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
 
 
 @pytest.mark.prove
@@ -127,7 +120,7 @@ def test_a_long_query_blocks_neither_the_snapshot_nor_writers(mysql_rig: Rig) ->
     long_query = "SELECT ID FROM information_schema.PROCESSLIST WHERE STATE = 'User sleep'"
     with ThreadPoolExecutor() as threads:
         threads.submit(rig.sql, "SELECT SLEEP(100) FROM a")
-        wait_until(lambda: rig.sql(long_query))
+        wait_until(lambda: rig.sql(long_query), timeout_s=120)
         try:
             assert rig.run() == [("r", {"id": 1})]
             rig.sql("SET lock_wait_timeout = 1", "INSERT INTO a VALUES (2)")

@@ -16,7 +16,6 @@ import pytest
 from moldau.connect.cdc.postgresql.source import PostgresSource
 from moldau.connect.verify.postgresql import PostgresSourceDatabase
 from moldau.core.base.errors import ConfigError
-from tests.support.apps.connect_rig import until
 from tests.support.apps.postgres_capture import Database, Run, summary
 from tests.support.apps.record_copy import comparable, copied_rows
 from tests.support.brokers.ports import free_port
@@ -118,7 +117,7 @@ def test_a_pooler_is_warned_of_or_rejected_before_its_sessions_are_changed(
     )
     with subprocess.Popen([need("pgbouncer"), "-q", str(settings)]) as pooler:
         try:
-            until(lambda: _listens(port))
+            wait_until(lambda: _listens(port))
             try:
                 Run(database, {"database.port": str(port)}).catch_up()
             except ConfigError as error:  # PgBouncer before 1.23

@@ -11,8 +11,8 @@ from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.connect.runtime.api.rest import RestApi
 from moldau.worker.rest_server import RestServer
-from tests.support.apps.connect_rig import until
 from tests.support.brokers.ports import free_port
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture
@@ -40,7 +40,7 @@ def test_a_connector_is_created_rewound_and_deleted(rig, connector, tmp_path):
     (tmp_path / "lines.json").write_text(json.dumps(rig.source()), "utf-16")
     connector("create lines.json")
     assert "--replace" in connector("create lines.json", Exit.ERROR)
-    until(lambda: json.loads(connector("offsets lines --output json")))
+    wait_until(lambda: json.loads(connector("offsets lines --output json")))
     (row,) = json.loads(connector("list --output json"))
     assert (row["name"], row["type"], row["running"], row["failed"]) == ("lines", "source", 1, 0)
     (tmp_path / "offsets.json").write_text(connector("offsets lines --output json"))
@@ -52,7 +52,7 @@ def test_a_connector_is_created_rewound_and_deleted(rig, connector, tmp_path):
     connector("offsets lines --set offsets.json --yes")
     rig.grow(2)
     connector("resume lines")
-    until(lambda: len(rig.values()) >= 5)
+    wait_until(lambda: len(rig.values()) >= 5)
     assert rig.values() == rig.expected()
     connector("restart lines --task 0")
     connector("delete lines --yes")
@@ -64,11 +64,11 @@ def test_status_shows_why_a_task_failed(rig, connector, tmp_path):
     connector("create lines.json --stopped")
     assert "is STOPPED" in connector("status lines")
     connector("resume lines")
-    until(lambda: "absent.txt" in connector("status lines", None))
+    wait_until(lambda: "absent.txt" in connector("status lines", None))
     connector("status lines", Exit.CHECK_FAILED)
     (tmp_path / "lines.json").write_text(json.dumps(rig.source()))
     connector("create lines.json --replace")
-    until(lambda: json.loads(connector("list --output json"))[0]["running"] == 1)
+    wait_until(lambda: json.loads(connector("list --output json"))[0]["running"] == 1)
 
 
 def test_nothing_is_created_if_one_connector_is_invalid(rig, connector, tmp_path):

@@ -14,7 +14,8 @@ import pytest
 from moldau.connect.runtime.api.rest import RestApi
 from moldau.connect.runtime.worker import ConnectWorker
 from moldau.worker.rest_server import RestServer
-from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.apps.connect_rig import ConnectRig
+from tests.support.waiting import wait_until
 
 Answer = tuple[int, Any]
 
@@ -72,7 +73,7 @@ def test_a_connector_is_created_inspected_and_deleted(api: Api, rig: ConnectRig)
     assert api("GET", "/connectors?expand=info") == (200, {"lines": {"info": info}})
     assert list(api("GET", "/connectors?expand=status&expand=info")[1]["lines"]) == ["status", "info"]
     rig.grow(5)
-    until(lambda: len(rig.values()) == 5)
+    wait_until(lambda: len(rig.values()) == 5)
     found = api("GET", "/connectors/lines/status")[1]
     task = {"id": 0, "state": "RUNNING", "worker_id": api.address, "version": "1"}
     connector = {"state": "RUNNING", "worker_id": api.address, "version": "1"}
@@ -84,9 +85,9 @@ def test_a_connector_is_created_inspected_and_deleted(api: Api, rig: ConnectRig)
     assert 'moldau_connect_records{connector="lines",task="0"} 5' in api("GET", "/metrics")[1]
 
     assert api("PUT", "/connectors/lines/pause") == (202, None)
-    until(lambda: state(api, "lines") == "PAUSED")
+    wait_until(lambda: state(api, "lines") == "PAUSED")
     assert api("PUT", "/connectors/lines/resume") == (202, None)
-    until(lambda: state(api, "lines") == "RUNNING")
+    wait_until(lambda: state(api, "lines") == "RUNNING")
     assert api("POST", "/connectors/lines/restart") == (204, None)
     assert api("POST", "/connectors/lines/restart?includeTasks=true")[0] == 202
     assert api("POST", "/connectors/lines/tasks/0/restart") == (204, None)
@@ -109,7 +110,7 @@ def test_the_offsets_of_a_sink_are_listed(api: Api, rig: ConnectRig) -> None:
     api("POST", "/connectors", {"name": "out", "config": rig.sink(), "initial_state": "RUNNING"})
     rig.grow(3)
     found = {"partition": {"kafka_topic": "lines", "kafka_partition": 0}}
-    until(lambda: api("GET", "/connectors/out/offsets")[1] != {"offsets": []})
+    wait_until(lambda: api("GET", "/connectors/out/offsets")[1] != {"offsets": []})
     ((place, offset),) = [
         (each["partition"], each["offset"]) for each in api("GET", "/connectors/out/offsets")[1]["offsets"]
     ]
@@ -131,7 +132,7 @@ def test_the_offsets_of_a_source_are_changed(rig: ConnectRig, exactly_once: str)
     with rig.worker(exactly_once_source_support=exactly_once) as worker, serving(worker) as api:
         api("POST", "/connectors", {"name": "lines", "config": rig.source()})
         rig.grow(4)
-        until(lambda: len(rig.values()) == 4)
+        wait_until(lambda: len(rig.values()) == 4)
         status, refused = api("DELETE", "/connectors/lines/offsets")
         assert status == 400
         assert "STOPPED" in refused["message"]
@@ -141,14 +142,14 @@ def test_the_offsets_of_a_source_are_changed(rig: ConnectRig, exactly_once: str)
         assert api("DELETE", "/connectors/lines/offsets") == (200, RESET)
         assert api("GET", "/connectors/lines/offsets") == (200, {"offsets": []})
         api("PUT", "/connectors/lines/resume")
-        until(lambda: len(rig.values()) == 8)
+        wait_until(lambda: len(rig.values()) == 8)
         stopped(api, "lines")
         assert api("PATCH", "/connectors/lines/offsets", {"offsets": [{**stored, "offset": None}]}) == (200, ALTERED)
         assert api("PATCH", "/connectors/lines/offsets", {"offsets": [stored]}) == (200, ALTERED)
         assert api("GET", "/connectors/lines/offsets") == (200, {"offsets": [stored]})
         rig.grow(1)
         api("PUT", "/connectors/lines/resume")
-        until(lambda: len(rig.values()) == 9)
+        wait_until(lambda: len(rig.values()) == 9)
 
 
 def test_the_offsets_of_a_sink_are_changed(api: Api, rig: ConnectRig) -> None:
@@ -159,13 +160,13 @@ def test_the_offsets_of_a_sink_are_changed(api: Api, rig: ConnectRig) -> None:
     def written() -> int:
         return len(rig.output.read_text().splitlines()) if rig.output.exists() else 0
 
-    until(lambda: written() == 3)
+    wait_until(lambda: written() == 3)
     stopped(api, "out")
     place = {"kafka_topic": "lines", "kafka_partition": "0"}
     last = {"offsets": [{"partition": place, "offset": {"kafka_offset": "2"}}]}
     assert api("PATCH", "/connectors/out/offsets", last) == (200, ALTERED)
     api("PUT", "/connectors/out/resume")
-    until(lambda: written() == 4)
+    wait_until(lambda: written() == 4)
     stopped(api, "out")
     assert api("PATCH", "/connectors/out/offsets", {"offsets": [{"partition": place, "offset": None}]}) == (
         200,
@@ -175,14 +176,14 @@ def test_the_offsets_of_a_sink_are_changed(api: Api, rig: ConnectRig) -> None:
     assert api("DELETE", "/connectors/out/offsets") == (200, RESET)
     assert api("DELETE", "/connectors/out/offsets") == (200, RESET)
     api("PUT", "/connectors/out/resume")
-    until(lambda: written() == 7)
+    wait_until(lambda: written() == 7)
 
 
 def test_the_topics_of_a_connector_are_listed_and_reset(api: Api, rig: ConnectRig) -> None:
     api("POST", "/connectors", {"name": "lines", "config": rig.source()})
     api("POST", "/connectors", {"name": "out", "config": rig.sink()})
     rig.grow(1)
-    until(lambda: rig.output.exists() and bool(rig.output.read_text()))
+    wait_until(lambda: rig.output.exists() and bool(rig.output.read_text()))
     stopped(api, "lines")
     for name in ("lines", "out"):
         assert api("GET", f"/connectors/{name}/topics") == (200, {name: {"topics": ["lines"]}})

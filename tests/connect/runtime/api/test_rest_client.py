@@ -7,7 +7,8 @@ import pytest
 from moldau.client.connect_rest import ConnectClient, ConnectRejected
 from moldau.connect.runtime.api.rest import RestApi
 from moldau.worker.rest_server import RestServer
-from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.apps.connect_rig import ConnectRig
+from tests.support.waiting import wait_until
 
 
 def test_the_client_creates_controls_and_deletes_a_connector(rig: ConnectRig) -> None:
@@ -23,9 +24,9 @@ def test_the_client_creates_controls_and_deletes_a_connector(rig: ConnectRig) ->
         assert wrong["topic"].errors
         assert not [each for each in client.validate(config) if each.errors]
         client.change("lines", config)
-        until(lambda: client.connector("lines").state == "RUNNING")
+        wait_until(lambda: client.connector("lines").state == "RUNNING")
         client.pause("lines")
-        until(lambda: client.connectors()[0].tasks[0].state == "PAUSED")
+        wait_until(lambda: client.connectors()[0].tasks[0].state == "PAUSED")
         client.resume("lines")
         client.restart("lines")
         client.restart_task("lines", 0)

@@ -16,8 +16,9 @@ from moldau.connect.runtime.api.rest import RestApi
 from moldau.connect.runtime.worker import ConnectWorker
 from moldau.connect.transforms import Record, Transform
 from moldau.worker.rest_server import RestServer
-from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.connectors import JsonLines
+from tests.support.waiting import wait_until
 
 ONE = "/connectors/out"
 
@@ -68,7 +69,7 @@ def test_no_response_has_a_secret(
     config |= {"transforms": "t", "transforms.t.type": f"python:{__name__}:Salted", "transforms.t.salt": "S-salt"}
     plugin = f"/connector-plugins/{config['connector.class']}/config"
     said: list[Any] = [client.ask("POST", "/connectors", {"name": "out", "config": config})]
-    until(lambda: bool(client.connector("out").failed) and "rejected" in caplog.text)
+    wait_until(lambda: bool(client.connector("out").failed) and "rejected" in caplog.text)
     reads = ("", "/config", "/status", "/tasks", "/tasks/0/status", "/offsets")
     said += [client.ask("GET", ONE + each) for each in reads]
     said += [

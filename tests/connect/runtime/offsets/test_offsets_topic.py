@@ -10,8 +10,9 @@ from moldau.client.admin.admin_client import Admin
 from moldau.connect.runtime.offsets.offset_admin import list_offsets
 from moldau.connect.runtime.offsets.offsets_topic import offsets_topic
 from moldau.connect.runtime.worker_settings import WorkerSettings
-from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.apps.connect_rig import ConnectRig
 from tests.support.security.limited_user import team_in
+from tests.support.waiting import wait_until
 
 
 @pytest.mark.slow
@@ -25,7 +26,7 @@ def test_a_source_stays_with_the_topic_that_it_started_with(tmp_path: Path, topi
         rig.grow(3)
         with rig.worker(group_id="red.connect") as worker:
             config = worker.create(rig.source()).config
-            until(
+            wait_until(
                 lambda: (
                     bool(Admin(team.bob).topics()[1:])
                     and bool(list_offsets(config.name, worker.settings, team.bob, is_source=True))

@@ -10,8 +10,9 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.connect import Offsets
 from moldau.connect.runtime.sink.dead_letter_queue import DeadLetterQueue
-from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.connectors import JsonLines, written
+from tests.support.waiting import wait_until
 
 
 def test_refused_records_go_to_the_dead_letter_topic(rig: ConnectRig) -> None:
@@ -20,7 +21,7 @@ def test_refused_records_go_to_the_dead_letter_topic(rig: ConnectRig) -> None:
     with rig.worker() as worker:
         worker.create(rig.source("Tombstones"))
         (task,) = worker.create(rig.sink(**dead, **{"errors.deadletterqueue.context.headers.enable": "true"})).tasks
-        until(lambda: task.records == 2)
+        wait_until(lambda: task.records == 2)
     assert written(rig.output) == ["0", "2"]
     with BulkReader(rig.connection) as reader:
         reader.seek({("dead", 0): 0})
@@ -44,7 +45,7 @@ def test_another_task_may_create_the_topic_first(rig: ConnectRig, monkeypatch: p
     with rig.worker() as worker:
         worker.create(rig.source("Tombstones"))
         (task,) = worker.create(rig.sink(**dead)).tasks
-        until(lambda: task.records >= 2)
+        wait_until(lambda: task.records >= 2)
     assert (task.restarts, task.skipped) == (0, 1)
 
 
@@ -78,5 +79,5 @@ def test_small_dead_letters_fit_a_topic_with_a_low_size_limit(rig: ConnectRig) -
     dead = {"errors.tolerance": "all", "errors.deadletterqueue.topic.name": "dead"}
     with rig.worker() as worker:
         worker.create(rig.sink(**dead))
-        until(lambda: len(rig.values("dead")) >= 500)
+        wait_until(lambda: len(rig.values("dead")) >= 500)
     assert len(rig.values("dead")) == 500

@@ -16,8 +16,9 @@ from moldau.connect.runtime import task_control
 from moldau.connect.runtime.sink.sink_task import commit
 from moldau.connect.runtime.tasks import TaskState
 from moldau.worker.tracing import Tracer
-from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.connectors import JsonLines, written
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 
@@ -26,12 +27,12 @@ def test_records_reach_the_sink_once_across_a_worker_restart(rig: ConnectRig) ->
     with rig.worker() as worker:
         worker.create(rig.source())
         worker.create(rig.sink())
-        until(lambda: len(written(rig.output)) >= 500)
+        wait_until(lambda: len(written(rig.output)) >= 500)
     rig.grow(10)
     with rig.worker() as worker:
         worker.create(rig.source())
         worker.create(rig.sink())
-        until(lambda: len(written(rig.output)) >= 510)
+        wait_until(lambda: len(written(rig.output)) >= 510)
     assert written(rig.output) == [str(line) for line in range(510)]
 
 
@@ -40,7 +41,7 @@ def test_a_record_that_the_sink_refuses_stops_it(rig: ConnectRig) -> None:
     with rig.worker() as worker:
         worker.create(rig.source("Tombstones"))
         (task,) = worker.create(rig.sink()).tasks
-        until(lambda: task.state is TaskState.FAILED)
+        wait_until(lambda: task.state is TaskState.FAILED)
         assert task.trace.startswith("lines-0, offset 1: the target rejects it: it has no value")
         assert written(rig.output) == []
 
@@ -52,7 +53,7 @@ def test_a_sink_that_answers_late_gets_each_record_once(rig: ConnectRig) -> None
         (task,) = worker.create(
             rig.sink("SlowToAnswer", **{"errors.tolerance": "all", "consumer.override.max.poll.records": "7"})
         ).tasks
-        until(lambda: len(written(rig.output)) == 25)
+        wait_until(lambda: len(written(rig.output)) == 25)
         assert task.state is TaskState.RUNNING
     assert written(rig.output) == [str(line) for line in range(0, 50, 2)]
 
@@ -64,7 +65,7 @@ def test_a_record_that_cannot_be_read_keeps_none_before_it_from_the_target(rig: 
     producer.flush()
     with rig.worker(value_converter_schemas_enable="false") as worker:
         (task,) = worker.create(rig.sink("SlowToAnswer", **{"consumer.override.max.poll.records": "1"})).tasks
-        until(lambda: task.state is TaskState.FAILED)
+        wait_until(lambda: task.state is TaskState.FAILED)
         assert task.trace.startswith("lines-0, offset 2: ")
     assert set(written(rig.output)) == {1, 2}  # a new start may write some again
 
@@ -76,7 +77,7 @@ def test_records_with_the_same_fields_come_as_rows(rig: ConnectRig) -> None:
     producer.flush()
     with rig.worker(value_converter_schemas_enable="false") as worker:
         worker.create(rig.sink("RowLines"))
-        until(lambda: len(written(rig.output)) == 3)
+        wait_until(lambda: len(written(rig.output)) == 3)
     assert written(rig.output) == [{"row": {"a": 1, "b": 2}}, {"row": {"a": 3, "b": 4}}, {"row": {"a": 6, "b": None}}]
 
 
@@ -87,7 +88,7 @@ def test_a_refused_row_is_named_by_its_offset(rig: ConnectRig) -> None:
     producer.flush()
     with rig.worker(value_converter_schemas_enable="false") as worker:
         (task,) = worker.create(rig.sink("RowLines")).tasks
-        until(lambda: task.state is TaskState.FAILED)
+        wait_until(lambda: task.state is TaskState.FAILED)
         assert task.trace.startswith("lines-0, offset 1: the target rejects it: x is a text")
 
 
@@ -100,7 +101,7 @@ def test_a_trace_leads_from_the_source_to_the_sink(rig: ConnectRig, monkeypatch:
     with rig.worker() as running:
         running.create(rig.source())
         running.create(rig.sink())
-        until(lambda: len(written(rig.output)) == 2)
+        wait_until(lambda: len(written(rig.output)) == 2)
     sent, processed = sorted(exporter.get_finished_spans(), key=lambda span: span.name, reverse=True)
     assert (sent.name, processed.name) == ("send lines", "process out")
     assert processed.parent is not None
@@ -133,9 +134,9 @@ def test_a_pattern_finds_a_topic_that_is_created_later(rig: ConnectRig) -> None:
     with rig.worker() as worker:
         worker.create(rig.source())
         worker.create(config)
-        until(lambda: len(written(rig.output)) == 1)
+        wait_until(lambda: len(written(rig.output)) == 1)
         worker.create(rig.source(name="later", topic="lines-later"))
-        until(lambda: len(written(rig.output)) == 2)
+        wait_until(lambda: len(written(rig.output)) == 2)
 
 
 class SlowUntilRevoked(JsonLines):
@@ -159,13 +160,13 @@ def test_once_does_not_end_during_a_rebalance(rig: ConnectRig) -> None:
     config = rig.sink(**{"consumer.override.max.poll.records": "1", "consumer.override.heartbeat.interval.ms": "50"})
     with rig.worker(once=True, offset_flush_interval_ms="600000") as worker:
         (task,) = worker.create(config | {"connector.class": f"{__name__}:SlowUntilRevoked"}).tasks
-        until(lambda: bool(written(rig.output)))
+        wait_until(lambda: bool(written(rig.output)))
         other = rig.connection.consumer({"group.id": "connect-out", "enable.auto.commit": False})
         joined: list[object] = []
         # With the same topic it could get the partition, and the task would rightly have nothing left to do.
         make_topic(rig.connection.bootstrap, "other", 1)
         other.subscribe(["other"], on_assign=lambda _, partitions: joined.append(partitions))
-        until(lambda: other.poll(0) is not None or bool(joined))
+        wait_until(lambda: other.poll(0) is not None or bool(joined))
         other.close()
-        until(lambda: not task.alive)
+        wait_until(lambda: not task.alive)
     assert set(written(rig.output)) == set(range(1000))

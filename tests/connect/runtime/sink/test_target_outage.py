@@ -13,7 +13,8 @@ from moldau.connect import BatchingSink, Offsets, SinkRecord, TargetUnavailable,
 from moldau.connect.batching import Reject
 from moldau.connect.runtime.sink import call_watch, sink_task
 from moldau.connect.runtime.tasks import TaskState
-from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.apps.connect_rig import ConnectRig
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
@@ -100,17 +101,17 @@ def test_it_waits_in_its_group_and_reads_nothing_more(rig: ConnectRig, target: T
     target.away_in, target.is_due, target.retry_after_s = {"put"}, True, 0.4
     with rig.worker() as worker:
         (task,) = worker.create(config(topics="wide", **{"consumer.override.max.poll.records": "2"})).tasks
-        until(lambda: target.failures >= 4)
+        wait_until(lambda: target.failures >= 4)
         assert (task.state, task.trace) == (TaskState.RUNNING, "waiting for the target: no put")
         assert [group.state.lower() for group in Admin(rig.connection).groups()] == ["stable"]
         task.is_paused = True
-        until(lambda: task.state is TaskState.PAUSED)
+        wait_until(lambda: task.state is TaskState.PAUSED)
         target.away_in = {"tick"}
         task.is_paused = False
-        until(lambda: "no tick" in task.trace)
+        wait_until(lambda: "no tick" in task.trace)
         assert target.buffered == 2
         target.away_in = set()
-        until(lambda: len(target.values) >= 40 and not task.trace)
+        wait_until(lambda: len(target.values) >= 40 and not task.trace)
         assert task.restarts == 0
     assert sorted(target.values) == list(range(40))
 
@@ -123,12 +124,12 @@ def test_an_outage_outlasts_the_poll_interval_and_a_rebalance(rig: ConnectRig, t
     limits = {f"consumer.override.{name}.ms": "6000" for name in ("max.poll.interval", "session.timeout")}
     with rig.worker() as worker, rig.worker() as other:
         (task,) = worker.create(config(topics="wide", **limits)).tasks
-        until(lambda: target.failures >= 12)  # a second apart
+        wait_until(lambda: target.failures >= 12)  # a second apart
         assert target.opened == 1
         other.create(config(topics="wide", **limits))
-        until(lambda: target.opened >= 3)
+        wait_until(lambda: target.opened >= 3)
         target.away_in = set()
-        until(lambda: len(target.values) >= 40)
+        wait_until(lambda: len(target.values) >= 40)
         assert task.restarts == 0
     assert sorted(target.values) == list(range(40))
 
@@ -139,11 +140,11 @@ def test_start_and_open_are_repeated_and_the_sinks_offsets_apply(rig: ConnectRig
     target.retry_after_s = 0.3
     with rig.worker() as worker:
         (task,) = worker.create(config()).tasks
-        until(lambda: "no start" in task.trace)
+        wait_until(lambda: "no start" in task.trace)
         target.away_in, target.retry_after_s = {"open"}, 1.0
-        until(lambda: "no open" in task.trace)
+        wait_until(lambda: "no open" in task.trace)
         target.away_in = set()
-        until(lambda: target.buffered == 2)
+        wait_until(lambda: target.buffered == 2)
         assert (target.values, task.restarts) == ([], 0)
     assert target.values == [3, 4]  # written when it stopped
 
@@ -154,7 +155,7 @@ def test_a_stop_during_an_outage_commits_nothing_unwritten(rig: ConnectRig, targ
     target.away_in, target.retry_after_s = {"flush"}, 3600
     with rig.worker() as worker:
         (task,) = worker.create(tolerant).tasks
-        until(lambda: "no flush" in task.trace)
+        wait_until(lambda: "no flush" in task.trace)
     target.away_in = set()
     task = rig.once(tolerant)
     assert (target.values, rig.values("dead"), task.records, task.skipped) == ([1, 3], [b"-2"], 2, 1)
@@ -189,8 +190,8 @@ def test_a_call_that_does_not_return_is_reported(
     with rig.worker() as worker:
         (task,) = worker.create(config()).tasks
         try:
-            until(lambda: reached.is_set() and "no response" in task.trace and "no response" in caplog.text)
+            wait_until(lambda: reached.is_set() and "no response" in task.trace and "no response" in caplog.text)
             assert task.state is not TaskState.FAILED
         finally:
             thawed.set()
-        until(lambda: target.values == [1] and not task.trace)
+        wait_until(lambda: target.values == [1] and not task.trace)

@@ -14,7 +14,8 @@ from moldau.client.producer.bulk_producer import BulkProducer
 from moldau.connect.runtime.source import bulk_source_task
 from moldau.connect.runtime.source.bulk_source_task import BulkSourceTask
 from moldau.connect.runtime.source.source_task import SourceTask
-from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.apps.connect_rig import ConnectRig
+from tests.support.waiting import wait_until
 
 FILES = {"connector.class": "FileStreamSource"}
 
@@ -38,7 +39,7 @@ def test_lines_come_in_bulk_and_go_on_after_a_restart(rig: ConnectRig, lives: li
         rig.grow(5000)
         with rig.worker() as worker:
             task = worker.create(rig.source() | FILES).tasks[0]
-            until(lambda task=task: task.records >= 5000)
+            wait_until(lambda task=task: task.records >= 5000)
     assert rig.values() == rig.expected()
     assert lives == ["BulkSourceTask"] * 3
 
@@ -66,9 +67,9 @@ def test_after_an_error_the_task_falls_back_to_single_records_and_returns_to_bul
     with rig.worker() as worker:
         worker.create(rig.source() | FILES)
         while broken:
-            until(lambda: lives[-1:] == ["BulkSourceTask"])
+            wait_until(lambda: lives[-1:] == ["BulkSourceTask"])
             rig.grow(700)
-            until(lambda: len(rig.values()) >= rig.lines)
+            wait_until(lambda: len(rig.values()) >= rig.lines)
     assert rig.values() == rig.expected()
     assert "SourceTask" in lives
 
@@ -87,7 +88,7 @@ def test_the_fallback_makes_progress_however_short_its_period_is(
     rig.grow(10)
     with rig.worker() as worker:
         (task,) = worker.create(rig.source() | FILES).tasks
-        until(lambda: task.records == 10)
+        wait_until(lambda: task.records == 10)
     assert rig.values() == rig.expected()
 
 
@@ -99,7 +100,7 @@ def test_a_stopping_task_does_not_start_the_fallback(
 
     def fails(*_given: Any) -> None:
         begun.set()
-        until(lambda: task.stopping.is_requested)
+        wait_until(lambda: task.stopping.is_requested)
         raise Unreachable("planted")
 
     with monkeypatch.context() as planted:
@@ -111,7 +112,7 @@ def test_a_stopping_task_does_not_start_the_fallback(
     assert lives == ["BulkSourceTask"]
     with rig.worker() as worker:
         worker.create(rig.source() | FILES)
-        until(lambda: len(rig.values()) == 10)
+        wait_until(lambda: len(rig.values()) == 10)
     assert rig.values() == rig.expected()
 
 
@@ -138,7 +139,7 @@ def test_the_fallback_period_doubles_while_bulk_runs_store_nothing(
     monkeypatch.setattr(BulkProducer, step, fails)
     with rig.worker() as worker:
         worker.create(rig.source() | FILES)
-        until(lambda: rig.grow(1) or len(pauses) >= 3)
+        wait_until(lambda: rig.grow(1) or len(pauses) >= 3)
     assert pauses[:3] == [0.002, 0.004, 0.008]
 
 
@@ -155,7 +156,7 @@ def test_the_servers_of_its_producer_are_followed(rig: ConnectRig, monkeypatch: 
     rig.grow(10)
     with rig.worker() as worker:
         worker.create(rig.source(**{"producer.override.bootstrap.servers": own}) | FILES)
-        until(lambda: len(rig.values()) == 10)
+        wait_until(lambda: len(rig.values()) == 10)
     assert asked == [own]
 
 
@@ -172,7 +173,7 @@ def test_settings_that_only_librdkafka_has_are_followed(
     rig.grow(10)
     with rig.worker() as worker:
         worker.create(rig.source(**more) | FILES)
-        until(lambda: len(rig.values()) == 10)
+        wait_until(lambda: len(rig.values()) == 10)
     assert lives == ["SourceTask"]
 
 
@@ -191,7 +192,7 @@ def test_a_fence_that_produce_reports_as_a_fatal_error_is_recognized(
     rig.grow(1)
     with rig.worker() as worker:
         worker.create(rig.source(**{"producer.override.linger.ms": "1"}) | FILES)
-        until(lambda: "failed:" in caplog.text)
+        wait_until(lambda: "failed:" in caplog.text)
     assert "another worker has started" in caplog.text
 
 
@@ -203,7 +204,7 @@ def test_a_topic_is_made_and_lines_of_many_files_keep_their_order(rig: ConnectRi
     text = {"key.converter": "StringConverter", "value.converter": "StringConverter"}
     with rig.worker() as worker:
         (task,) = worker.create(rig.source(file=str(folder), topic="made") | FILES | text).tasks
-        until(lambda: task.records == 30 * 29 // 2)
+        wait_until(lambda: task.records == 30 * 29 // 2)
         (folder / "3.log").unlink()  # its position is forgotten
     found = [tuple(map(int, (value or b"").split())) for value in rig.values("made")]
     assert sorted(found) == [(number, line) for number in range(30) for line in range(number)]

@@ -12,8 +12,9 @@ from moldau.client.errors import UnsupportedApi
 from moldau.connect.runtime.source import division
 from moldau.connect.runtime.tasks import TaskState
 from tests.connect.runtime.api.test_rest import serving
-from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.divided_source import Files
+from tests.support.waiting import wait_until
 
 
 @pytest.mark.slow
@@ -22,11 +23,11 @@ def test_work_is_divided_again_when_it_changes(rig: ConnectRig, tmp_path: Path) 
     files.grow("bc", 5)
     with rig.worker() as worker, serving(worker) as api:
         running = worker.create(files.config("lines", 3))
-        until(lambda: len(rig.values()) == 10)
+        wait_until(lambda: len(rig.values()) == 10)
         assert [task.share for task in running.tasks] == [{"files": "b"}, {"files": "c"}]
         files.grow("abcd", 5)
-        until(lambda: [task.share.get("files") for task in running.tasks] == ["a,d", "b", "c"])
-        until(lambda: len(rig.values()) >= 30 and all(task.state is TaskState.RUNNING for task in running.tasks))
+        wait_until(lambda: [task.share.get("files") for task in running.tasks] == ["a,d", "b", "c"])
+        wait_until(lambda: len(rig.values()) >= 30 and all(task.state is TaskState.RUNNING for task in running.tasks))
         assert 'moldau_connect_task_gauge{connector="files",task="0",gauge="files"} 2' in api("GET", "/metrics")[1]
     assert sorted(rig.values()) == files.expected()
 

@@ -8,8 +8,8 @@ from moldau.connect import BadSettings, Setting
 from moldau.connect.runtime.config import validate_config
 from moldau.connect.runtime.offsets.offset_admin import list_offsets
 from moldau.connect.runtime.worker_settings import WorkerSettings
-from tests.support.apps.connect_rig import until
 from tests.support.apps.connectors import Lines
+from tests.support.waiting import wait_until
 
 
 class WithOwnNode(Lines):
@@ -20,9 +20,9 @@ def test_nodes_neither_fence_each_other_nor_share_offsets(rig):
     rig.grow(3)
     with rig.worker() as first, rig.worker() as second:
         tasks = [worker.create(rig.source(node=node)).tasks[0] for worker, node in ((first, "a"), (second, "b"))]
-        until(lambda: [task.records for task in tasks] == [3, 3])
+        wait_until(lambda: [task.records for task in tasks] == [3, 3])
         rig.grow(2)
-        until(lambda: [task.records for task in tasks] == [5, 5])
+        wait_until(lambda: [task.records for task in tasks] == [5, 5])
         assert [(task.restarts, task.connector.node) for task in tasks] == [(0, "a"), (0, "b")]
         assert len(list_offsets("lines@a", first.settings, rig.connection, is_source=True)) == 1
     rig.grow(1)

@@ -7,8 +7,9 @@ import pytest
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.connect import Setting, SourceBatch, SourceRecord
 from moldau.connect.runtime.tasks import TaskState, summary
-from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.connectors import Lines
+from tests.support.waiting import wait_until
 
 
 @pytest.mark.slow
@@ -18,7 +19,7 @@ def test_a_source_goes_on_where_the_last_worker_ended(rig: ConnectRig, support: 
         rig.grow(100)
         with rig.worker(exactly_once_source_support=support) as worker:
             task = worker.create(rig.source()).tasks[0]
-            until(lambda task=task: task.records >= 100)
+            wait_until(lambda task=task: task.records >= 100)
     assert rig.values() == rig.expected()
 
 
@@ -27,7 +28,7 @@ def test_a_failed_task_starts_again_by_itself(rig: ConnectRig) -> None:
     rig.grow(30)
     with rig.worker() as worker:
         task = worker.create(rig.source("Failing")).tasks[0]
-        until(lambda: task.restarts > 3 and len(rig.values()) == 30)
+        wait_until(lambda: task.restarts > 3 and len(rig.values()) == 30)
     assert rig.values() == rig.expected()
     assert "the source broke" in task.trace or task.state is TaskState.RUNNING
 
@@ -38,7 +39,7 @@ def test_two_workers_with_one_source_double_nothing(rig: ConnectRig) -> None:
     with rig.worker() as one, rig.worker() as other:
         for worker in (one, other):
             worker.create(rig.source(**{"transaction.boundary": "poll"}))
-        until(lambda: len(rig.values()) >= 100)
+        wait_until(lambda: len(rig.values()) >= 100)
     assert rig.values() == rig.expected()
 
 
@@ -66,7 +67,7 @@ def test_records_of_all_kinds_keep_their_order_and_parts(rig: ConnectRig) -> Non
         (task,) = worker.create(
             {**rig.source(**{"errors.tolerance": "all"}), "connector.class": f"{__name__}:Mixed"}
         ).tasks
-        until(lambda: task.records == 8)
+        wait_until(lambda: task.records == 8)
         assert task.skipped == 1
     with BulkReader(rig.connection) as reader:
         reader.seek({("lines", 0): 0})
@@ -84,7 +85,7 @@ def test_the_file_source_reads_into_a_topic(rig: ConnectRig) -> None:
     rig.grow(5000)
     with rig.worker() as worker:
         worker.create(rig.source() | {"connector.class": "FileStreamSource"})
-        until(lambda: len(rig.values()) >= 5000)
+        wait_until(lambda: len(rig.values()) >= 5000)
     assert rig.values() == rig.expected()
 
 
@@ -93,7 +94,7 @@ def test_records_wait_for_room_in_the_producer_and_stay_in_order(rig: ConnectRig
     few = {"producer.override.queue.buffering.max.messages": "700", "producer.override.linger.ms": "0"}
     with rig.worker() as worker:
         worker.create(rig.source(**few) | {"connector.class": "FileStreamSource"})
-        until(lambda: len(rig.values()) >= 3000)
+        wait_until(lambda: len(rig.values()) >= 3000)
     assert rig.values() == rig.expected()
 
 
@@ -103,7 +104,7 @@ def test_only_the_line_that_is_too_large_is_skipped(rig: ConnectRig) -> None:
     small = {"errors.tolerance": "all", "producer.override.message.max.bytes": "1500"}
     with rig.worker() as worker:
         (task,) = worker.create(rig.source(**small) | {"connector.class": "FileStreamSource"}).tasks
-        until(lambda: task.records == 2)
+        wait_until(lambda: task.records == 2)
         assert task.skipped == 1
     assert rig.values() == [b'"first"', b'"last"']
 
@@ -111,7 +112,7 @@ def test_only_the_line_that_is_too_large_is_skipped(rig: ConnectRig) -> None:
 def test_only_the_record_that_cannot_be_written_is_skipped(rig: ConnectRig) -> None:
     with rig.worker() as worker:
         task = worker.create(rig.source("HalfText", **{"errors.tolerance": "all"})).tasks[0]
-        until(lambda: len(rig.values()) >= 2)
+        wait_until(lambda: len(rig.values()) >= 2)
         assert task.skipped == 1
     assert rig.values() == [b'"a"', b'"c"']
 
@@ -122,7 +123,7 @@ def test_a_record_that_the_cluster_refuses_is_explained(rig: ConnectRig, kind: s
     rig.grow(3)
     with rig.worker(exactly_once_source_support=support) as worker:
         task = worker.create(rig.source(topic="..") | {"connector.class": kind}).tasks[0]
-        until(lambda: task.failure is not None)
+        wait_until(lambda: task.failure is not None)
         assert task.failure is not None
         assert "topic ..: Broker: Invalid topic" in summary(task.failure)
 

@@ -9,7 +9,8 @@ import pytest
 from confluent_kafka import KafkaError, KafkaException
 
 from moldau.client.admin.admin_client import Admin
-from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.apps.connect_rig import ConnectRig
+from tests.support.waiting import wait_until
 
 
 @pytest.mark.slow
@@ -36,6 +37,6 @@ def test_neither_a_long_line_nor_a_full_batch_stops_the_task(
     rig.input.write_text("\n".join(lines) + "\n")
     with rig.worker() as worker:
         (task,) = worker.create(rig.source() | settings).tasks
-        until(lambda: task.records > len(lines))
+        wait_until(lambda: task.records > len(lines))
     values = [json.loads(value) for value in rig.values("small")]
     assert (values[0], "".join(values[1:-1000]), values[-1000:]) == (lines[0], lines[1], lines[2:])

@@ -13,8 +13,8 @@ from moldau.connect.sql.sink.connector import SqlSink, UnusableTable
 from tests.connect.sql.conftest import Target
 from tests.connect.sql.sink.test_connector import MAKE, UPSERT, records, run
 from tests.connect.sql.sink.test_statement_groups import TABLES, _check
-from tests.support.apps.connect_rig import until
 from tests.support.scale import amount
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -136,7 +136,7 @@ def test_a_deadlock_is_retried(mariadb: Target) -> None:
         other.begin()
         cursor.execute("UPDATE t SET n = 1 WHERE id > 2")  # the server rolls back the smaller transaction
         put = threads.submit(sink.put, records((1, {"n": 7}), (100, {"n": 7})))
-        until(lambda: mariadb.sql("SHOW STATUS LIKE 'Innodb_row_lock_current_waits'")[0][1] != "0")
+        wait_until(lambda: mariadb.sql("SHOW STATUS LIKE 'Innodb_row_lock_current_waits'")[0][1] != "0")
         cursor.execute("UPDATE t SET n = 1 WHERE id = 1")
         other.commit()
         put.result()

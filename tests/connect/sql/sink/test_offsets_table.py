@@ -14,7 +14,7 @@ from moldau.connect.sql.postgresql import takeover
 from moldau.connect.sql.sink.connector import SqlSink
 from moldau.connect.sql.sink.offsets_table import OffsetsMoved, SinkOffsetsTable
 from tests.connect.sql.conftest import Target
-from tests.support.apps.connect_rig import until
+from tests.support.waiting import wait_until
 
 PLACE = TopicPartition("t", 0)
 WITHOUT_TOPIC_IDS = """CREATE TABLE moldau_connect_offsets (
@@ -48,7 +48,7 @@ def test_a_sink_starts_while_another_creates_the_offsets_table(postgresql: Targe
         other.execute("ALTER TABLE moldau_connect_offsets ADD topic_id varchar(36)")
         other.execute("INSERT INTO moldau_connect_offsets VALUES ('c', 't', 0, 10, 'first')")
         offset = threads.submit(_offset, postgresql, "first")
-        until(lambda: bool(postgresql.sql("SELECT 1 FROM pg_locks WHERE NOT granted")))
+        wait_until(lambda: bool(postgresql.sql("SELECT 1 FROM pg_locks WHERE NOT granted")))
         other.commit()
         assert offset.result() == 10
 

@@ -21,8 +21,9 @@ from moldau.connect.runtime.sink.sink_task import SinkTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from tests.connect.sql.conftest import Target
 from tests.support.apps import s3_memory
-from tests.support.apps.connect_rig import QUICK, ConnectRig, until
+from tests.support.apps.connect_rig import QUICK, ConnectRig
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -131,7 +132,7 @@ def test_a_change_of_offsets_that_the_group_rejects_keeps_the_stored_offsets(
     with node.rig.worker() as worker:
         worker.create(node.config)
         node.produce(1, 2)
-        until(lambda: node.admin.committed("connect-c").get(PLACE) == 2)
+        wait_until(lambda: node.admin.committed("connect-c").get(PLACE) == 2)
         with pytest.raises(offset_admin.OffsetsNotAltered, match=r"has members.*No offset was changed"):
             offset_admin.alter_offsets(validate_config(node.config, settings), settings, node.connection, changes)
         assert sqlite.sql(STORED_OFFSET) == [(2,)]
@@ -185,7 +186,7 @@ def test_an_offset_without_topic_id_does_not_stop_a_sink_of_a_recreated_topic(no
     sqlite.sql("UPDATE moldau_connect_offsets SET topic_id = NULL, last_record = NULL")
     node.admin.delete_topic("lines")
     node.admin.create_topic("lines", 2, 1, {})
-    until(lambda: not node.admin.committed("connect-c"))
+    wait_until(lambda: not node.admin.committed("connect-c"))
     node.produce(4)
     assert node.run_sink() is None
     assert node.rows() == [1, 2, 3, 4]
@@ -195,13 +196,13 @@ def test_a_sink_that_runs_through_a_restore_does_not_write_the_topic_again(node:
     with node.rig.worker() as worker:
         (task,) = worker.create(node.config).tasks
         node.produce(1, 2)
-        until(lambda: task.records == 2)
+        wait_until(lambda: task.records == 2)
         node.back_up()
         node.produce(3, 4)
-        until(lambda: task.records == 4)
+        wait_until(lambda: task.records == 4)
         node.restore()
         node.produce(101)
-        until(lambda: isinstance(task.failure, SinkHistoryLost) or len(node.rows()) > 4)
+        wait_until(lambda: isinstance(task.failure, SinkHistoryLost) or len(node.rows()) > 4)
     assert node.rows() == [1, 2, 3, 4]
 
 
@@ -210,12 +211,12 @@ def test_a_running_sink_stops_although_the_log_has_grown_past_its_offset(node: N
     with node.rig.worker() as worker:
         (task,) = worker.create(node.config).tasks
         node.produce(1, 2)
-        until(lambda: task.records == 2)
+        wait_until(lambda: task.records == 2)
         node.fork(101, 102, 103)
         node.produce(3, 4)
-        until(lambda: task.records == 4)
+        wait_until(lambda: task.records == 4)
         node.restore()
-        until(lambda: isinstance(task.failure, SinkHistoryLost) or len(node.rows()) > 4)
+        wait_until(lambda: isinstance(task.failure, SinkHistoryLost) or len(node.rows()) > 4)
     assert node.rows() == [1, 2, 3, 4]
 
 
@@ -239,18 +240,18 @@ def test_a_lagging_sink_does_not_mix_records_from_before_and_after_a_restore(
     with node.rig.worker() as worker:
         (task,) = worker.create(node.config).tasks
         node.produce(1, 2)
-        until(lambda: task.records == 2)
+        wait_until(lambda: task.records == 2)
         node.fork(101, 102, 103)
         may_read.clear()
         try:
-            until(lambda: bool(stalled))
+            wait_until(lambda: bool(stalled))
             node.produce(3, 4)
-            until(lambda: has_fetched(4))
+            wait_until(lambda: has_fetched(4))
             node.restore()
-            until(lambda: has_fetched(5))
+            wait_until(lambda: has_fetched(5))
         finally:
             may_read.set()
-        until(lambda: 103 in node.rows())
+        wait_until(lambda: 103 in node.rows())
     assert node.rows() == [1, 2, 101, 102, 103]
 
 
@@ -259,10 +260,10 @@ def test_a_restart_of_the_broker_does_not_disturb_a_sink(node: Node, caplog: pyt
     with node.rig.worker() as worker:
         (task,) = worker.create(node.config).tasks
         node.produce(1, 2)
-        until(lambda: task.records == 2)
+        wait_until(lambda: task.records == 2)
         node.restore("data")
         node.produce(3)
-        until(lambda: task.records == 3)
+        wait_until(lambda: task.records == 3)
     assert (node.rows(), task.restarts) == ([1, 2, 3], 0)
     assert not [record for record in caplog.records if record.name == "moldau.connect"]
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 
 from tests.console.pages.conftest import Full
-from tests.support.apps.connect_rig import until
 from tests.support.console.asgi_client import Web
+from tests.support.waiting import wait_until
 
 
 @pytest.mark.slow
 def test_changes_are_listed_and_can_be_filtered(full: Full) -> None:
     full.web.post("/topics", {"name": "audited", "partitions": "1", "replicas": "1"})
-    until(lambda: "CreateTopics" in full.web.get("/audit?q=audited").text)
+    wait_until(lambda: "CreateTopics" in full.web.get("/audit?q=audited").text)
     page = full.web.get("/audit?q=audited&kind=administration").text
     assert "User:ANONYMOUS 127.0.0.1 CreateTopics" in page
     assert "No event matches." in full.web.get("/audit?q=audited&refused=1").text

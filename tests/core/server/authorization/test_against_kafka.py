@@ -6,7 +6,6 @@ Who asks differs by address; nobody has to prove who they are. Entries and quest
 from __future__ import annotations
 
 import random
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -73,6 +72,7 @@ from tests.support.peer import ApacheKafka, run_tool
 from tests.support.scale import amount
 from tests.support.security.acl_model import operations
 from tests.support.security.authorized_broker import ME, SETTINGS, allow
+from tests.support.waiting import wait_until
 from tests.support.wire.batches import build
 from tests.support.wire.connection import Wire
 
@@ -108,7 +108,7 @@ def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
             )
             assert [row.error_code for row in made.topics] == [0] * len(TOPICS)
             allow(admin, ME, AclResourceType.CLUSTER, "kafka-cluster", AclOperation.ALL)
-            wait_for(admin, 1)
+            wait_for_acls(admin, 1)
         yield both
         both.close()
 
@@ -136,17 +136,14 @@ def entry(seed: random.Random, host: str) -> AclBinding:
     )
 
 
-def wait_for(admin: Wire, count: int) -> None:
+def wait_for_acls(admin: Wire, count: int) -> None:
     """Kafka answers before its authorizer has seen the change."""
     listing = describe_acls.DescribeAclsRequest(1, None, 1, None, None, 1, 1)
-    deadline = time.monotonic() + 30
-    while True:
-        answer = admin.call(listing, describe_acls.DescribeAclsResponse, 3)
-        there = sum(len(row.acls) for row in answer.resources)
-        if there == count:
-            return
-        assert time.monotonic() < deadline, (there, count)
-        time.sleep(0.01)
+
+    def acl_count() -> int:
+        return sum(len(row.acls) for row in admin.call(listing, describe_acls.DescribeAclsResponse, 3).resources)
+
+    wait_until(lambda: acl_count() == count, state=acl_count)
 
 
 def metadata(wire: Wire) -> Any:
@@ -176,11 +173,11 @@ def settings(wire: Wire) -> Any:
 
 
 def producer_ids(wire: Wire) -> Any:
-    deadline = time.monotonic() + 30
-    while True:  # Kafka answers 14 until it was given its first block of ids
-        code = wire.call(InitProducerIdRequest(None), InitProducerIdResponse, 4).error_code
-        if code != ErrorCode.COORDINATOR_LOAD_IN_PROGRESS or time.monotonic() > deadline:
-            return code
+    def error_code() -> int:
+        return wire.call(InitProducerIdRequest(None), InitProducerIdResponse, 4).error_code
+
+    wait_until(lambda: error_code() != ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, "Kafka has its first block of ids")
+    return error_code()
 
 
 def cluster(wire: Wire) -> Any:
@@ -267,7 +264,7 @@ def test_the_same_acls_give_the_same_decisions_as_kafka(pair: Pair, worlds: list
                 3,
             )
             assert {row.error_code for row in answer.results} == {0}
-            wait_for(admin, 1 + len(entries))
+            wait_for_acls(admin, 1 + len(entries))
         for host in hosts:
             ours, theirs = (Wire(*place, source=host) for place in pair.places)
             with ours, theirs:
@@ -282,7 +279,7 @@ def test_the_same_acls_give_the_same_decisions_as_kafka(pair: Pair, worlds: list
             meant = [delete_acls.DeleteAclsFilter(1, None, 1, None, host, 1, 1) for host in [*hosts, "*"]]
             removed = admin.call(delete_acls.DeleteAclsRequest(meant), delete_acls.DeleteAclsResponse, 3)
             assert sum(len(row.matching_acls) for row in removed.filter_results) == len(entries)
-            wait_for(admin, 1)
+            wait_for_acls(admin, 1)
 
 
 GOOD = AclBinding(
@@ -318,10 +315,10 @@ def test_invalid_acls_and_filters_get_the_same_errors_as_from_kafka(pair: Pair) 
             creation = create_acls.CreateAclsRequest([create_acls.AclCreation(*acl) for acl in wanted])
             made = admin.call(creation, create_acls.CreateAclsResponse, 3).results
             there = made[1].error_code == 0
-            wait_for(admin, 1 + there)
+            wait_for_acls(admin, 1 + there)
             meant_by = [delete_acls.DeleteAclsFilter(*acl) for acl in wanted]
             gone = admin.call(delete_acls.DeleteAclsRequest(meant_by), delete_acls.DeleteAclsResponse, 3).filter_results
-            wait_for(admin, 1)
+            wait_for_acls(admin, 1)
             told[-1].append([(row.error_code, row.error_message) for row in made])
             told[-1].append([(row.error_code, row.error_message, len(row.matching_acls)) for row in gone])
     assert told[0] == told[1]
@@ -370,7 +367,7 @@ def test_our_own_tool_keeps_entries_on_both(pair: Pair, tmp_path: Path, capsys: 
         assert acl("export")[1].splitlines() == first
         assert acl("import", str(file))[0] == 0
         admin = Wire(host, port)
-        wait_for(admin, len(first) + len(added))
+        wait_for_acls(admin, len(first) + len(added))
         assert sorted(acl("export")[1].splitlines()) == sorted([*first, *ENTRIES_FILE.splitlines()])
         assert acl("import", str(file)) == (0, "")
         assert (
@@ -380,7 +377,7 @@ def test_our_own_tool_keeps_entries_on_both(pair: Pair, tmp_path: Path, capsys: 
         assert (code, "deny User:alice" in words) == (Exit.DENIED, True)
         assert acl("delete", "--principal", "User:alice", "--yes")[0] == 0
         assert acl("delete", "--principal", "User:CN=b, O=x", "--yes")[0] == 0
-        wait_for(admin, len(first))
+        wait_for_acls(admin, len(first))
         admin.close()
 
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
 import pytest
 
+from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.create_partitions import (
     CreatePartitionsAssignment,
     CreatePartitionsRequest,
@@ -20,6 +20,7 @@ from moldau.core.protocol.messages.list_offsets import (
     ListOffsetsTopic,
 )
 from tests.support.log.log_batches import make_batch
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import Place, fetch, fetch_partition, new_name, new_topic, produce
 
@@ -42,18 +43,15 @@ def grow(
     return told
 
 
-def partitions(wire: Wire, name: str, asked: int) -> int:
-    """How many of the first `asked` partitions are served; the oracle takes a moment to lead new ones."""
-    topic = ListOffsetsTopic(name, [ListOffsetsPartition(index, -1, -1) for index in range(asked)])
-    for _ in range(60):
+def wait_for_partitions(wire: Wire, name: str, count: int) -> None:
+    """Wait until the topic has exactly `count` partitions. Kafka takes a moment to lead new ones."""
+    topic = ListOffsetsTopic(name, [ListOffsetsPartition(index, -1, -1) for index in range(count + 1)])
+
+    def error_codes() -> list[int]:
         parts = wire.call(ListOffsetsRequest(-1, 0, [topic]), ListOffsetsResponse, 7).topics[0].partitions
-        if (
-            all(part.error_code in (0, 3) for part in parts)
-            and sum(part.error_code == 0 for part in parts) == asked - 1
-        ):
-            break
-        time.sleep(0.05)  # only ever on the oracle
-    return sum(part.error_code == 0 for part in parts)
+        return sorted(part.error_code for part in parts)
+
+    wait_until(lambda: error_codes() == [0] * count + [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION], state=error_codes)
 
 
 @pytest.mark.parametrize("version", range(4))
@@ -61,7 +59,7 @@ def test_new_partitions_are_there_and_the_old_ones_stay(wire: Wire, version: int
     topic = new_topic(wire, 1)
     assert produce(wire, topic, make_batch([b"a"])).base_offset == 0
     assert grow(wire, (topic.name, 3), version=version) == {topic.name: (0, None)}
-    assert partitions(wire, topic.name, 4) == 3
+    wait_for_partitions(wire, topic.name, 3)
     assert produce(wire, Place(topic, 2), make_batch([b"b"])).base_offset == 0
     assert produce(wire, topic, make_batch([b"c"])).base_offset == 1
     parts = fetch(wire, topic, fetch_partition(0), fetch_partition(2))
@@ -72,7 +70,7 @@ def test_manual_assignments_are_accepted_and_validate_only_adds_nothing(wire: Wi
     topic = new_topic(wire, 1)
     assert grow(wire, (topic.name, 3, [[1], [1]]), validate=True) == {topic.name: (0, None)}
     assert grow(wire, (topic.name, 2, [[1]])) == {topic.name: (0, None)}
-    assert partitions(wire, topic.name, 3) == 2
+    wait_for_partitions(wire, topic.name, 2)
 
 
 def test_invalid_growth_is_rejected_and_adds_no_partition(wire: Wire) -> None:
@@ -101,7 +99,7 @@ def test_invalid_growth_is_rejected_and_adds_no_partition(wire: Wire) -> None:
     assert grow(wire, (name, 3), timeout_ms=0) == {name: (7, None)}
     assert grow(wire, (name, 3), (name, 4), (nothing, 1)) == {name: (42, "Duplicate topic name."), nothing: (3, None)}
     assert grow(wire) == {}
-    assert partitions(wire, name, 3) == 2
+    wait_for_partitions(wire, name, 2)
 
 
 def test_more_than_kafkas_bound_is_refused_whole(wire: Wire, oracle: bool) -> None:
@@ -109,4 +107,4 @@ def test_more_than_kafkas_bound_is_refused_whole(wire: Wire, oracle: bool) -> No
         pytest.skip("the oracle answers -1 and makes 10,000 of them")
     name = new_topic(wire, 1).name
     assert grow(wire, (name, 10_002)) == {name: (44, "Excessively large number of partitions per request.")}
-    assert partitions(wire, name, 2) == 1
+    wait_for_partitions(wire, name, 1)

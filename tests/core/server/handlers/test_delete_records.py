@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -24,6 +23,7 @@ from tests.core.server.handlers.conftest import Held
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.log.log_batches import make_batch
 from tests.support.simulation.replica_simulation import TOPIC, Simulation
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import Topic, fetch_one, new_name, new_topic, produce
 
@@ -87,8 +87,7 @@ def test_invalid_offsets_and_topics_are_rejected_and_delete_nothing(wire: Wire) 
 
 def test_internal_topics_are_not_for_clients(wire: Wire) -> None:
     ask = FindCoordinatorRequest(coordinator_keys=["any"])  # it makes the topic
-    while any(found.error_code for found in wire.call(ask, FindCoordinatorResponse, 4).coordinators):
-        time.sleep(0.05)  # only ever on the oracle
+    wait_until(lambda: not any(found.error_code for found in wire.call(ask, FindCoordinatorResponse, 4).coordinators))
     answer = delete_many(wire, ("__consumer_offsets", 0, 0))
     assert answer["__consumer_offsets", 0] == (-1, ErrorCode.INVALID_TOPIC_EXCEPTION)
 

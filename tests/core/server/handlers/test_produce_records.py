@@ -173,19 +173,16 @@ def set_config(wire: Wire, topic: Topic, key: str, value: str) -> None:
 
 def test_a_changed_codec_applies_to_later_batches(wire: Wire) -> None:
     topic = new_topic(wire)
+
+    def codec_of_a_new_batch() -> int:
+        assert produce(wire, topic, batch(b"after", codec="gzip")).error_code == 0
+        return stored(wire, topic)[-1].codec
+
     assert seen(produce(wire, topic, batch(b"before", codec="gzip"))) == (0, 0, 0)
     set_config(wire, topic, "compression.type", "zstd")
-    for _ in range(100):  # the oracle takes a moment
-        assert produce(wire, topic, batch(b"after", codec="gzip")).error_code == 0
-        if stored(wire, topic)[-1].codec == 4:
-            break
-        time.sleep(0.05)
+    wait_until(lambda: codec_of_a_new_batch() == 4)  # Kafka applies a setting after it has responded
     set_config(wire, topic, "compression.type", "producer")
-    for _ in range(100):
-        assert produce(wire, topic, batch(b"again", codec="gzip")).error_code == 0
-        if stored(wire, topic)[-1].codec == 1:
-            break
-        time.sleep(0.05)
+    wait_until(lambda: codec_of_a_new_batch() == 1)
     order = [each.codec for each in stored(wire, topic)]
     assert (order[0], 4 in order, order[-1]) == (1, True, 1)
 

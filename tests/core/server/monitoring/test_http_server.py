@@ -17,6 +17,7 @@ from moldau.core.server.monitoring.http_server import MonitoringHttpServer, Moni
 from moldau.core.server.process.runner import loop_factory
 from tests.support.deploy.metrics_scrape import ask, parse, talk
 from tests.support.scale import examples
+from tests.support.waiting import async_wait_until
 
 LINES = 50_000
 
@@ -221,8 +222,7 @@ def test_connections_and_long_pages_are_limited(running: Running) -> None:
 
 def until_free(running: Running) -> None:
     async def free() -> int:
-        while running.server._connections:
-            await asyncio.sleep(0.005)
+        await async_wait_until(lambda: not running.server._connections)
         return running.server.long_pages
 
     assert running.on_loop(free()) == 0

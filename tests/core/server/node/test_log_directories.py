@@ -5,8 +5,6 @@ from __future__ import annotations
 import errno
 import os
 import shutil
-import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -27,6 +25,7 @@ from moldau.core.server.config.node_config import parse_node_config
 from moldau.core.server.node.log_directories import log_dir_paths
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.log.log_batches import make_batch
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import Place, Topic, fetch, fetch_partition, new_topic, produce
 
@@ -80,19 +79,16 @@ def described(wire: Wire, topic: Topic) -> list[MetadataResponsePartition]:
     return sorted(answer.partitions, key=lambda part: part.partition_index)
 
 
-def settle(broker: InProcessBroker, done: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 30
-    while not broker.on_loop(done):
-        assert time.monotonic() < deadline
-        time.sleep(0.005)
-
-
 def test_partitions_go_where_the_fewest_are_and_the_metadata_says_so(tmp_path: Path) -> None:
     with run(tmp_path) as broker, broker.connect() as wire:
         topic = new_topic(wire, 6)
         assert sorted(homes(broker, topic, 6)) == ["a", "a", "b", "b", "c", "c"]
         ids = {Path(each.path).name: each.id for each in broker.broker.directories.all}
-        settle(broker, lambda: UNASSIGNED_DIRECTORY not in [one.directories[0] for one in partitions(broker, topic)])
+        wait_until(
+            lambda: broker.on_loop(
+                lambda: UNASSIGNED_DIRECTORY not in [one.directories[0] for one in partitions(broker, topic)]
+            )
+        )
         assert [one.directories for one in partitions(broker, topic)] == [
             (ids[name],) for name in homes(broker, topic, 6)
         ]
@@ -117,7 +113,7 @@ def test_a_directory_that_fails_takes_only_its_own_offline(tmp_path: Path, caplo
         lost = [index for index, name in enumerate(homes(broker, topic, 6)) if name == "b"]
         failing = broker.broker.directories.all[1]
         broker.on_loop(lambda: failing.fail("a test"))
-        settle(broker, lambda: partitions(broker, topic)[lost[0]].leader == -1)
+        wait_until(lambda: broker.on_loop(lambda: partitions(broker, topic)[lost[0]].leader == -1))
         assert f"{tmp_path / 'b'} is offline: a test" in caplog.text
         for index in range(6):
             code = LOST if index in lost else ErrorCode.NONE
@@ -151,7 +147,7 @@ def test_a_failed_sync_takes_only_its_directory_offline(tmp_path: Path) -> None:
         for index in range(6):
             code = LOST if index in lost else ErrorCode.NONE
             assert produce(wire, Place(topic, index), BATCH).error_code == code
-        settle(broker, lambda: partitions(broker, topic)[lost[0]].leader == -1)
+        wait_until(lambda: broker.on_loop(lambda: partitions(broker, topic)[lost[0]].leader == -1))
         assert "syncing failed" in broker.broker.directories.all[1].problem
         assert not broker.broker.failed.is_set()
     with run(tmp_path) as broker, broker.connect() as wire:
@@ -191,7 +187,7 @@ def test_partitions_of_a_lost_directory_can_be_restarted_empty_by_an_operator(
         lost = [index for index, name in enumerate(homes(broker, topic, 6)) if name == "c"]
         if at == "work":
             broker.on_loop(lambda: broker.broker.directories.all[2].fail("a test"))
-            settle(broker, lambda: partitions(broker, topic)[lost[1]].leader == -1)
+            wait_until(lambda: broker.on_loop(lambda: partitions(broker, topic)[lost[1]].leader == -1))
             assert elected(wire) == lost
             assert [produce(wire, Place(topic, index), BATCH).base_offset for index in lost] == [0, 0]
             assert "c" not in homes(broker, topic, 6)
@@ -221,7 +217,7 @@ def test_a_topic_is_deleted_although_part_of_it_is_offline(tmp_path: Path) -> No
         for index in range(2):
             produce(wire, Place(topic, index), BATCH)
         broker.on_loop(lambda: broker.broker.directories.all[1].fail("a test"))
-        settle(broker, lambda: -1 in [each.leader for each in partitions(broker, topic)])
+        wait_until(lambda: broker.on_loop(lambda: -1 in [each.leader for each in partitions(broker, topic)]))
         doomed = DeleteTopicsRequest(topics=[DeleteTopicState(topic.name)], timeout_ms=30_000)
         assert wire.call(doomed, DeleteTopicsResponse, 6).responses[0].error_code == 0
         assert broker.broker.replicas.get(topic.name, 1) is None
@@ -246,7 +242,7 @@ def test_metadata_can_have_its_own_directory(tmp_path: Path) -> None:
             produce(wire, Place(topic, index), BATCH)
         assert sorted(homes(broker, topic, 2)) == ["a", "b"]
         broker.on_loop(lambda: broker.broker.directories.all[0].fail("a test"))
-        settle(broker, lambda: -1 in [each.leader for each in partitions(broker, topic)])
+        wait_until(lambda: broker.on_loop(lambda: -1 in [each.leader for each in partitions(broker, topic)]))
         assert not broker.broker.failed.is_set()
     assert "__cluster_metadata-0" in os.listdir(tmp_path / "m")
     assert "__cluster_metadata-0" not in os.listdir(tmp_path / "a")

@@ -17,6 +17,7 @@ from moldau.core.log.cleaner.job import CleanerReport, GroupDone, RoundDone, Rou
 from moldau.core.server.process.runner import loop_factory
 from moldau.core.server.subprocesses.cleaner_process import CleanerProcess
 from tests.support.log.cleaning_rig import CleaningRig, batch_of
+from tests.support.waiting import async_wait_until
 
 SLEEPER = (sys.executable, "-c", "import sys; sys.stdin.readline(); sys.stdin.readline()")
 BABBLER = (sys.executable, "-c", "print('what?', flush=True); input()")
@@ -25,14 +26,6 @@ BABBLER = (sys.executable, "-c", "print('what?', flush=True); input()")
 def rig_of(path: Path) -> CleaningRig:
     batches = [batch_of(n, [(b"key", b"%d" % n)]) for n in range(5)]
     return CleaningRig(OsFiles(), [batches], str(path / "orders-0"))
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    for _ in range(2000):
-        if condition():
-            return
-        await asyncio.sleep(0.01)
-    raise AssertionError("it never came to that")
 
 
 def alive(pid: int) -> bool:
@@ -61,14 +54,14 @@ def test_one_process_does_job_after_job(kind: str, tmp_path: Path) -> None:
         heard: list[CleanerReport] = []
         for count in (2, 4):
             process.clean(rig.job(), heard.append)
-            await until(lambda: len(heard) == count)  # noqa: B023 - it is awaited here
+            await async_wait_until(lambda: len(heard) == count)  # noqa: B023 - it is awaited here
         assert [type(report) for report in heard] == 2 * [GroupDone, RoundDone]
         assert process.started == 1
         pid = process.pid
         assert pid is not None
         process.stop()
         assert process.pid is None
-        await until(lambda: not alive(pid))
+        await async_wait_until(lambda: not alive(pid))
 
     run(kind, main)
 
@@ -81,10 +74,10 @@ def test_the_end_of_the_process_is_heard_and_the_next_job_has_another(kind: str,
         for started in (1, 2):
             heard: list[CleanerReport] = []
             process.clean(rig.job(), heard.append)
-            await until(lambda: process.pid is not None)
+            await async_wait_until(lambda: process.pid is not None)
             assert process.started == started
             os.kill(process.pid or 0, signal.SIGKILL)
-            await until(lambda: bool(heard))  # noqa: B023 - it is awaited here
+            await async_wait_until(lambda: bool(heard))  # noqa: B023 - it is awaited here
             assert isinstance(heard[0], RoundFailed)
             assert not heard[0].corrupt
             assert "-9" in heard[0].reason
@@ -102,13 +95,13 @@ def test_a_stopped_cleaner_sends_no_more_reports(kind: str, tmp_path: Path) -> N
         heard: list[CleanerReport] = []
         process.clean(rig.job(), heard.append)
         process.stop()  # before it has begun
-        await until(lambda: process.started == 1)
+        await async_wait_until(lambda: process.started == 1)
         assert process.pid is None
         process.clean(rig.job(), heard.append)
-        await until(lambda: process.pid is not None)
+        await async_wait_until(lambda: process.pid is not None)
         pid = process.pid or 0
         process.stop()
-        await until(lambda: not alive(pid))
+        await async_wait_until(lambda: not alive(pid))
         await asyncio.sleep(0.05)
         assert heard == []
         await process.wait_ended()
@@ -124,7 +117,7 @@ def test_a_missing_or_babbling_process_fails_the_round(kind: str, command: tuple
         process = CleanerProcess(asyncio.get_running_loop(), command)
         heard: list[CleanerReport] = []
         process.clean(rig.job(), heard.append)
-        await until(lambda: bool(heard))
+        await async_wait_until(lambda: bool(heard))
         assert isinstance(heard[0], RoundFailed)
         process.stop()
         await process.wait_ended()
@@ -140,7 +133,7 @@ def test_the_cleaner_process_works_from_a_thread_other_than_the_main_one(kind: s
     async def main() -> None:
         process = CleanerProcess(asyncio.get_running_loop())
         process.clean(rig.job(), heard.append)
-        await until(lambda: len(heard) == 2)
+        await async_wait_until(lambda: len(heard) == 2)
         process.stop()
         await process.wait_ended()
 

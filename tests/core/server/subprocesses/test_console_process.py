@@ -11,6 +11,7 @@ from moldau.core.base.supervision import ChildProcess
 from moldau.core.server.config.node_config import parse_node_config
 from moldau.core.server.subprocesses import console_process as module
 from moldau.core.server.subprocesses.console_process import ConsoleProcess, command
+from tests.support.waiting import async_wait_until
 
 
 def line(listeners: str, **more: str) -> str:
@@ -62,8 +63,7 @@ def test_a_dead_console_is_restarted_unless_its_settings_are_wrong(
         process = ConsoleProcess(config, config.endpoints())
         process._command = ["/bin/sh", "-c", f"exit {status}"]
         process.start()
-        while len([text for text in caplog.messages if ended[0] in text]) < starts:
-            await asyncio.sleep(0.01)
+        await async_wait_until(lambda: sum(ended[0] in text for text in caplog.messages) >= starts)
         await process.stop(60)
 
     with caplog.at_level(logging.ERROR):

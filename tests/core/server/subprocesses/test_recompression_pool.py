@@ -19,6 +19,7 @@ from moldau.core.log.validation.validation_jobs import ValidationJob, Validation
 from moldau.core.protocol.batch import Record, build_batch
 from moldau.core.server.subprocesses import recompression_pool
 from moldau.core.server.subprocesses.recompression_pool import COMMAND, RecompressionPool
+from tests.support.waiting import async_wait_until
 
 JOB = ValidationJob(RecordRules("zstd"), build_batch([Record(0, 1, b"k", bytes(10_000))]), 2, "t-0")
 DIES = (sys.executable, "-c", "import sys; sys.stdin.buffer.read(20)")
@@ -38,7 +39,7 @@ def on_loop(test: Callable[[], Awaitable[None]]) -> None:
 
         loop.subprocess_exec = noted
         await asyncio.wait_for(test(), 30)
-        await until(lambda: all(transport.get_returncode() is not None for transport in transports))
+        await async_wait_until(lambda: all(transport.get_returncode() is not None for transport in transports))
 
     asyncio.run(bounded())
 
@@ -51,11 +52,6 @@ def asked(pool: RecompressionPool, job: ValidationJob = JOB) -> asyncio.Future[V
 
 def made(processes_max: int = 2, command: tuple[str, ...] = COMMAND) -> RecompressionPool:
     return RecompressionPool(asyncio.get_running_loop(), processes_max, command)
-
-
-async def until(true: Callable[[], Any]) -> None:
-    while not true():
-        await asyncio.sleep(0.01)
 
 
 def test_processes_start_on_the_first_job_and_run_the_jobs() -> None:
@@ -119,7 +115,7 @@ def test_an_idle_process_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
         pool = made()
         await asked(pool)
-        await until(lambda: not pool.pids)
+        await async_wait_until(lambda: not pool.pids)
         assert await asked(pool) == run_job(JOB)
         assert pool.started == 2
         pool.close()
@@ -134,7 +130,7 @@ def test_a_process_that_exits_during_its_start_fails_the_job() -> None:
 
         async def slow(*args: Any, **kwargs: Any) -> Any:
             started = await execute(*args, **kwargs)
-            await until(lambda: started[0].get_returncode() is not None)
+            await async_wait_until(lambda: started[0].get_returncode() is not None)
             return started
 
         loop.subprocess_exec = slow
