@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import multiprocessing
 import struct
 import tracemalloc
 from collections.abc import Callable
+from concurrent.futures import ProcessPoolExecutor
 from random import Random
 from typing import Any
 
@@ -97,17 +99,24 @@ def peak(decode: Callable[..., Any], frame: bytes) -> int:
         tracemalloc.stop()
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("cls", [ProduceRequest, FetchRequest, FetchResponse, MetadataRequest, Sample])
-def test_a_huge_declared_length_allocates_no_memory(cls: type[Any]) -> None:
+def largest_peak(cls: type[Any]) -> int:
+    """Return the most memory that decoding takes, with a huge length put at each place of a frame."""
+    peaks = []
     for version in message_values.versions_of(cls)[:: 1 if cls is Sample else 8]:
         decode = codec.decoder(cls, version)
         frame = codec.encoder(cls, version)(message_values.arbitrary(cls, version, Random(5)))[:120]
         for place in range(len(frame)):
-            for length in HUGE[:3]:
-                damaged = frame[:place] + length + frame[place + len(length) :]
-                # The threads of other tests' shared servers allocate too.
-                assert any(peak(decode, damaged) < 50_000 for _ in range(5))
+            peaks += [peak(decode, frame[:place] + length + frame[place + len(length) :]) for length in HUGE[:3]]
+    return max(peaks)
+
+
+@pytest.mark.slow
+def test_a_huge_declared_length_allocates_no_memory() -> None:
+    classes = [ProduceRequest, FetchRequest, FetchResponse, MetadataRequest, Sample]
+    # tracemalloc counts all threads, and this process has those of shared servers. A new interpreter has none.
+    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+        peaks = dict(zip(classes, pool.map(largest_peak, classes), strict=True))
+    assert max(peaks.values()) < 50_000, peaks
 
 
 def test_the_memory_check_detects_a_large_allocation() -> None:

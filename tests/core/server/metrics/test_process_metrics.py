@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import gc
-import os
+import subprocess
+import sys
 import time
 
+import pytest
+
 from moldau import __version__
-from moldau.core.server.metrics.process_metrics import ProcessMetrics, open_files
+from moldau.core.server.metrics.process_metrics import ProcessMetrics
 from tests.support.deploy.metrics_scrape import Samples
 
 
@@ -41,14 +44,17 @@ def test_pauses_of_the_garbage_collector_are_timed_while_somebody_watches() -> N
     assert gc.callbacks == before
 
 
+COUNT_A_PIPE = """
+import os
+from moldau.core.server.metrics.process_metrics import open_files
+
+before = open_files()
+os.pipe()
+print(open_files() - before)
+"""
+
+
+@pytest.mark.slow
 def test_open_files_are_counted() -> None:
-    if open_files() is None:
-        return
-
-    def counted() -> int:
-        before, handles, after = open_files(), os.pipe(), open_files()
-        for handle in handles:
-            os.close(handle)
-        return (after or 0) - (before or 0)
-
-    assert any(counted() == 2 for _ in range(10)), "something else of this process may be closed meanwhile"
+    # In this process, the threads of shared servers open and close files too.
+    assert subprocess.check_output([sys.executable, "-c", COUNT_A_PIPE], text=True) == "2\n"

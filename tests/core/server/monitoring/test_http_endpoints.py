@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import socket
 import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 
@@ -16,7 +18,9 @@ from moldau.core.base.prometheus import CONTENT_TYPE
 from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage, PartitionImage, TopicImage
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from moldau.core.server.metrics import definitions
+from moldau.core.server.metrics.exporter import MetricsExporter
 from moldau.core.server.monitoring.http_endpoints import out_of_sync_replica
+from moldau.core.server.monitoring.http_server import BodyPiece
 from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
@@ -140,25 +144,34 @@ def test_one_log_directory_of_several_does_not_take_the_broker_away(tmp_path: Pa
 
 
 @pytest.mark.slow
-def test_the_broker_works_on_while_ten_thousand_partitions_are_written_down(tmp_path: Path) -> None:
-    with InProcessBroker(tmp_path, LISTENER) as broker, broker.connect() as wire:
+def test_the_broker_works_on_while_ten_thousand_partitions_are_written_down(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sample, all_pieces = "kafka_log_log_size{", MetricsExporter.pieces
+    samples_per_piece: list[int] = []
+    produced = threading.Event()
+
+    def pieces(exporter: MetricsExporter) -> Iterator[BodyPiece]:
+        """Yield the page, and prolong it after the first partitions until a record has been produced."""
+        for piece in all_pieces(exporter):
+            yield piece
+            if isinstance(piece, str) and sample in piece:
+                samples_per_piece.append(piece.count(sample))
+                while not produced.is_set():
+                    yield ""
+
+    monkeypatch.setattr(MetricsExporter, "pieces", pieces)
+    with InProcessBroker(tmp_path, LISTENER) as broker, broker.connect() as wire, ThreadPoolExecutor() as threads:
         topics = [new_topic(wire, partitions=1000) for _ in range(10)]
-
-        def answered_meanwhile() -> int:
-            pages: list[Answer] = []
-            scrape = threading.Thread(target=lambda: pages.append(get(broker, "/metrics")))
-            scrape.start()
-            answered = 0
-            while scrape.is_alive():
-                assert produce(wire, topics[0], BATCH).error_code == 0
-                answered += 1
-            (page,) = pages
-            assert page.status == 200
-            assert page.body.count("kafka_log_log_size{") == 10_000
-            return answered
-
-        # Each is synced, and takes some milliseconds; where the disk stalls, another page shows it.
-        assert any(answered_meanwhile() >= 10 for _ in range(5))
+        page = threads.submit(get, broker, "/metrics")
+        try:
+            wait_until(lambda: samples_per_piece)
+            assert produce(wire, topics[0], BATCH).error_code == 0
+        finally:
+            produced.set()
+        assert page.result().status == 200
+        assert page.result().body.count(sample) == 10_000
+        assert max(samples_per_piece) <= 1000
         assert broker.errors == []
 
 
