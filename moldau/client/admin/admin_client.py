@@ -1,6 +1,7 @@
 """The admin interface of commands and workers for topics and groups. It returns plain values.
 
-It sends requests through confluent-kafka's AdminClient, and through our own codec where that lacks an API or a field.
+It sends requests through confluent-kafka's AdminClient, and through our own codec where that lacks an API or a field,
+or may crash (see `coordinator_client`).
 Every call blocks for at most the connection's `timeout_s`, and retries while a coordinator is loading or moving.
 Rejections are raised as KafkaException (by the codec as KafkaError), missing resources as NotFound.
 """
@@ -51,7 +52,7 @@ from moldau.client.errors import (
     require_time_offsets,
 )
 from moldau.client.groups import group_admin
-from moldau.client.groups.committed_offsets import fetch_committed
+from moldau.client.groups.coordinator_client import CoordinatorClient
 from moldau.client.groups.group_configs import describe_group_configs
 from moldau.client.model import (
     BrokerNode,
@@ -96,6 +97,10 @@ class Admin:
         self._timeout_s = connection.timeout_s
         self._watch = FailureWatch(connection)
         self._clients = RenewedClient(connection.settings, partial(connection.admin, {"error_cb": self._watch}))
+        # None with a login that only librdkafka supports.
+        self._coordinator = (
+            CoordinatorClient(connection, self._watch.check) if can_log_in(connection.settings) else None
+        )
 
     @property
     def _admin(self) -> AdminClient:
@@ -313,19 +318,20 @@ class Admin:
         """A consumer group. Raises NotFound. Older brokers report an unknown group as dead."""
         try:
             with explain_authorization("describe", GROUP, name):
-                answer = self._with_retries(
-                    lambda: self._admin.describe_consumer_groups([name], request_timeout=self._timeout_s)[name]
-                )
+                group = self._describe_group(name)
         except KafkaException as error:
             if error.args[0].code() == ErrorCode.GROUP_ID_NOT_FOUND:
                 raise NotFound(f"group {name} does not exist") from None
             raise
-        group = _group(answer)
         if group.state == "dead":
             raise NotFound(f"group {name} does not exist")
-        if group.kind == group_admin.CONSUMER and can_log_in(self._connection.settings):
-            return group_admin.describe_group(self._connection, name, group.kind)  # librdkafka omits the epochs
         return group
+
+    def _describe_group(self, name: str) -> GroupDescription:
+        if self._coordinator is not None:
+            return self._coordinator.describe(name)
+        describe = partial(self._admin.describe_consumer_groups, [name], request_timeout=self._timeout_s)
+        return _group(self._with_retries(lambda: describe()[name]))
 
     @property
     def reads_share_groups(self) -> bool:
@@ -359,8 +365,8 @@ class Admin:
         """Every offset the group has committed, and its metadata. `stable` waits for open transactions."""
         asked = ConsumerGroupTopicPartitions(group)
         with explain_authorization("describe", GROUP, group):
-            if can_log_in(self._connection.settings):
-                return fetch_committed(self._connection, group, stable=stable)
+            if self._coordinator is not None:
+                return self._coordinator.committed(group, stable=stable)
             answer = self._with_retries(
                 lambda: self._admin.list_consumer_group_offsets(
                     [asked], require_stable=stable, request_timeout=self._timeout_s
@@ -394,6 +400,9 @@ class Admin:
                     raise KafkaException(part.error)
 
         with explain_authorization("read", GROUP, group):
+            if self._coordinator is not None:
+                self._coordinator.commit(group, offsets, metadata or {})
+                return
             self._with_retries(
                 lambda: self._admin.alter_consumer_group_offsets(asked, request_timeout=self._timeout_s)[group], check
             )
@@ -401,6 +410,9 @@ class Admin:
     def delete_group(self, name: str) -> None:
         """Delete a group that has no members, and its offsets."""
         with explain_authorization("delete", GROUP, name):
+            if self._coordinator is not None:
+                self._coordinator.delete(name)
+                return
             self._with_retries(
                 lambda: self._admin.delete_consumer_groups([name], request_timeout=self._timeout_s)[name]
             )

@@ -122,6 +122,17 @@ def describe_group(connection: Connection, name: str, kind: str) -> GroupDescrip
     return group
 
 
+def describe_any(link: BrokerConnection, node_id: int, name: str) -> GroupDescription:
+    """Describe a group as `describe_group` does, without knowing whether it is CLASSIC or CONSUMER."""
+    code: int = ErrorCode.UNSUPPORTED_VERSION
+    with suppress(UnsupportedApi):
+        ((group, code, message),) = _describe_consumer(link, node_id, [name], False)
+    if code in (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.UNSUPPORTED_VERSION):
+        ((group, code, message),) = _describe_classic(link, node_id, [name], False)
+    raise_for_error(code, message)
+    return group
+
+
 def group_states(connection: Connection) -> dict[str, str]:
     """The state of every group. librdkafka does not know all states of KIP-848 groups."""
     states: dict[str, str] = {}
@@ -337,14 +348,8 @@ def _with_share_offsets(link: BrokerConnection, groups: Mapping[str, GroupDescri
 
 def commit(brokers: BrokerPool, group: str, offsets: Mapping[PartitionKey, int]) -> None:
     """Commit offsets for an empty group. Raises the first partition's error; the other offsets are committed."""
-    topics: dict[str, list[OffsetCommitRequestPartition]] = {}
-    for (topic, partition), offset in offsets.items():
-        topics.setdefault(topic, []).append(OffsetCommitRequestPartition(partition, offset, committed_metadata=""))
-    named = [OffsetCommitRequestTopic(name=name, partitions=parts) for name, parts in topics.items()]
-    request = OffsetCommitRequest(group, topics=named)
     for _ in range(COORDINATOR_TRIES):
-        link, _ = coordinator_of(brokers, group)
-        response = link.ask(request, OffsetCommitResponse, _COMMIT_BY_NAME)
+        response = send_commit(coordinator_of(brokers, group)[0], group, offsets, {})
         if not any(part.error_code in _COORDINATOR_NOT_READY for each in response.topics for part in each.partitions):
             break
         time.sleep(COORDINATOR_WAIT_S)
@@ -353,6 +358,18 @@ def commit(brokers: BrokerPool, group: str, offsets: Mapping[PartitionKey, int])
             code = part.error_code
             why = f"group {group} has members: stop them first, or their commits would overwrite these offsets"
             raise_for_error(code, why if code in _HAS_MEMBERS else f"{topic_response.name}-{part.partition_index}")
+
+
+def send_commit(
+    link: BrokerConnection, group: str, offsets: Mapping[PartitionKey, int], metadata: Mapping[PartitionKey, str]
+) -> OffsetCommitResponse:
+    """Send one OffsetCommit for an empty group. The caller checks the partitions' error codes."""
+    topics: dict[str, list[OffsetCommitRequestPartition]] = {}
+    for (topic, partition), offset in offsets.items():
+        part = OffsetCommitRequestPartition(partition, offset, committed_metadata=metadata.get((topic, partition), ""))
+        topics.setdefault(topic, []).append(part)
+    named = [OffsetCommitRequestTopic(name=name, partitions=parts) for name, parts in topics.items()]
+    return link.ask(OffsetCommitRequest(group, topics=named), OffsetCommitResponse, _COMMIT_BY_NAME)
 
 
 _COORDINATOR_NOT_READY = frozenset({ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.NOT_COORDINATOR})

@@ -26,6 +26,7 @@ from moldau.client.config import Connection
 from moldau.client.diagnostics import connectivity
 from moldau.client.errors import AdvertisedUnreachable, LogDirUnwritable, NotFound, OffsetsUnknown
 from moldau.client.groups import group_admin
+from moldau.client.groups.coordinator_client import CoordinatorClient
 from moldau.client.model import ConfigDescription, GroupDescription, MemberDescription, PartitionInfo
 from moldau.core.base import errors
 
@@ -72,7 +73,8 @@ def fake(monkeypatch: pytest.MonkeyPatch) -> FakeAdmin:
 
 @pytest.fixture
 def cluster(fake: FakeAdmin) -> Admin:
-    return Admin(Connection.build("x:1", ""))
+    """With a key store, which only librdkafka supports, the requests about a group go to the fake too."""
+    return Admin(Connection.build("x:1", "").with_settings({"ssl.keystore.location": "user.p12"}))
 
 
 def topic(name: str) -> Any:
@@ -245,7 +247,7 @@ def test_the_codec_completes_a_kip_848_group_if_it_can_log_in(
     fake.give("list_consumer_groups", done(SimpleNamespace(errors=[], valid=[response])))
     fake.give("describe_consumer_groups", {"g": done(response)})
     monkeypatch.setattr(group_admin, "group_states", lambda _: {"g": "assigning", "new": "empty"})
-    monkeypatch.setattr(group_admin, "describe_group", lambda _, name, kind: GroupDescription(name, "assigning", kind))
+    monkeypatch.setattr(CoordinatorClient, "describe", lambda _, name: GroupDescription(name, "assigning", "consumer"))
     cluster = Admin(Connection.build("x:1", "").with_settings(settings))
     assert cluster.groups() == [GroupDescription("g", state, "consumer")]
     assert cluster.group("g").state == state
@@ -261,8 +263,7 @@ def test_a_dead_or_unknown_group_is_not_found(fake: FakeAdmin, cluster: Admin) -
         cluster.group("g")
 
 
-def test_committed_omits_partitions_without_an_offset(fake: FakeAdmin, cluster: Admin, monkeypatch) -> None:
-    monkeypatch.setattr(admin_client, "can_log_in", lambda _: False)
+def test_committed_omits_partitions_without_an_offset(fake: FakeAdmin, cluster: Admin) -> None:
     offsets = [TopicPartition("t", 0, 5), TopicPartition("t", 1, -1001)]
     fake.give("list_consumer_group_offsets", {"g": done(SimpleNamespace(topic_partitions=offsets))})
     assert cluster.committed("g") == {("t", 0): 5}
