@@ -5,10 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
-from moldau.client.admin.propagation import retry_while
 from moldau.client.config import Connection
 from moldau.streams import App, StateMismatch, count
 from moldau.streams.errors import KeysMoved, SourceTopicRecreated
@@ -43,8 +41,7 @@ def test_state_notices_a_recreated_input_whose_offsets_are_gone(tmp_path: Path) 
         producer.produce("in", "a", "k")
         assert producer.flush(30) == 0
         StreamWorker(program().plan(), connection, ShutdownFlag(), once=True).run()
-        # Under load, a closed consumer sometimes stays in its group until its session expires.
-        retry_while(KafkaException, lambda: Admin(connection).delete_group("test"), 120, 0.5)
+        Admin(connection).delete_group("test")  # rejected unless the program has left its group
         Admin(connection).delete_topic("in")
         make_topic(connection.bootstrap, "in", 1)
         with pytest.raises(StateMismatch, match="topic in, which was deleted and created again"):
