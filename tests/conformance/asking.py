@@ -1,16 +1,16 @@
 """What a scenario holds: a broker to ask, names of its own, and the transcript of what it was answered.
 
-A scenario is a function that takes an `Ask`; its name is its id, its docstring the behaviour in words. It runs on both
-brokers, which are equally fresh, so it may use the same names on both.
+A scenario is a function that takes an `Ask`; its name is its id, its docstring the behaviour in words. Its transcript
+must not depend on timing, or on which other scenarios run, because it is compared with a recording.
 """
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any, NamedTuple
 
+from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.create_topics import (
     CreatableTopic,
     CreatableTopicConfig,
@@ -38,10 +38,12 @@ from moldau.core.protocol.messages.produce import (
 )
 from tests.conformance.forge import several
 from tests.conformance.plain import Plainer
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Closed, Wire
+from tests.support.wire.transactional_producer import codes
 
-PATIENCE_S = 30.0
-SILENCE_S = 10.0
+# The shortest timeout that may expire between two requests of a scenario. A busy machine can stall for seconds.
+STALL_MS = 10_000
 CLOSED = "the broker closed the connection"
 SILENT = "no answer"
 # Scenarios send times of this long before the run, so that the broker's own clock can be told from them.
@@ -49,32 +51,42 @@ EARLIER_MS = 1_200_000
 
 
 class Scenario(NamedTuple):
-    """One behaviour: what is asked, and what it is in words."""
+    """One behaviour: the function that sends its requests, and how it is run."""
 
     name: str
-    area: str
+    area: str  # the name of its module
     behaviour: str
-    tell: Callable[[Ask], None]
+    tell: Callable[[Any], None]
     alone: bool = False
+    waits: bool = False
+    recorded: bool = True  # the others take long, and `make prove` compares them with a live Apache Kafka
+    on_cluster: bool = False
 
 
 SCENARIOS: dict[str, Scenario] = {}
 
 
-def changing(tell: Callable[[Ask], None]) -> Callable[[Ask], None]:
-    """For a scenario that changes the broker for others too: it is told alone, after them."""
-    scenario(tell)
-    SCENARIOS[tell.__name__] = SCENARIOS[tell.__name__]._replace(alone=True)
-    return tell
-
-
-def scenario(tell: Callable[[Ask], None]) -> Callable[[Ask], None]:
-    """Registers a function as a scenario. Its docstring's first paragraph is the behaviour."""
-    name = tell.__name__
+def register(name: str, behaviour: str, tell: Callable[[Any], None], **how: bool) -> None:
+    """Register a scenario. `how` sets the flags of `Scenario`."""
     assert name not in SCENARIOS, f"two scenarios are called {name}"
-    behaviour = " ".join((tell.__doc__ or "").split("\n\n")[0].split())
-    SCENARIOS[name] = Scenario(name, tell.__module__.rpartition(".")[2], behaviour, tell)
+    module = getattr(tell, "func", tell).__module__  # a row of a table is a `partial`
+    SCENARIOS[name] = Scenario(name, module.rpartition(".")[2], behaviour, tell, **how)
+
+
+def scenario(tell: Callable[[Any], None], **how: bool) -> Callable[[Any], None]:
+    """Register a function as a scenario. Its docstring's first paragraph is the behaviour."""
+    register(tell.__name__, " ".join((tell.__doc__ or "").split("\n\n")[0].split()), tell, **how)
     return tell
+
+
+def alone(tell: Callable[[Ask], None]) -> Callable[[Ask], None]:
+    """Register a scenario that would disturb others, or be disturbed by them. It runs after them."""
+    return scenario(tell, alone=True)
+
+
+def waiting(tell: Callable[[Ask], None]) -> Callable[[Ask], None]:
+    """Register a scenario that waits for seconds. It gets a thread of its own, so that the waits overlap."""
+    return scenario(tell, waits=True)
 
 
 class Topic(NamedTuple):
@@ -89,6 +101,7 @@ class Broker(NamedTuple):
     port: int
     begun_ms: int
     sasl_port: int = 0
+    is_kafka: bool = False
 
 
 class Ask:
@@ -101,6 +114,7 @@ class Ask:
         self.prefix = scenario_name.replace("_", "-")
         self.now = broker.begun_ms - EARLIER_MS
         self._plainer = Plainer(broker.begun_ms, self.now)
+        self._produced_to: set[tuple[str, int]] = set()
         self.transcript: dict[str, Any] = {}
 
     def close(self) -> None:
@@ -140,7 +154,7 @@ class Ask:
         """Ask and note the answer; None when the broker closes the connection (noted too)."""
         answer: Any
         try:
-            answer = (wire or self.wire).call(request, response, version)
+            answer = self._exchange(wire or self.wire, request, response, version)
         except Closed:
             answer = None
             if wire is None:
@@ -151,11 +165,22 @@ class Ask:
 
     def quiet(self, request: Any, response: type[Any], version: int) -> Any:
         """Ask without a note: for what only prepares."""
-        return self.wire.call(request, response, version)
+        return self._exchange(self.wire, request, response, version)
+
+    def _exchange(self, wire: Wire, request: Any, response: type[Any], version: int) -> Any:
+        answer = wire.call(request, response, version)
+        if self._broker.is_kafka and isinstance(request, ProduceRequest):
+            # Apache Kafka fails about one in several thousand first appends to a partition with UNKNOWN_SERVER_ERROR.
+            # No response announces that race. Where this error is the expected one, it comes again.
+            partitions = {(topic.name, part.index) for topic in request.topic_data for part in topic.partition_data}
+            if partitions - self._produced_to and set(codes(answer)) == {ErrorCode.UNKNOWN_SERVER_ERROR}:
+                answer = wire.call(request, response, version)
+            self._produced_to |= partitions
+        return answer
 
     def note_if_answered(self, wire: Wire, sent: int, response: type[Any], version: int, label: str) -> None:
         """Note the answer to a request on its way, or that none came within a while."""
-        wire.socket.settimeout(SILENCE_S)
+        wire.socket.settimeout(STALL_MS / 1000)
         try:
             self.note(label, wire.receive(sent, response, version))
         except TimeoutError:
@@ -174,10 +199,7 @@ class Ask:
 
     def until(self, what: str, holds: Callable[[], bool]) -> None:
         """Wait for a state of the broker that no answer announces."""
-        deadline = time.monotonic() + PATIENCE_S
-        while not holds():
-            assert time.monotonic() < deadline, f"not in {PATIENCE_S} s: {what}"
-            time.sleep(0.02)
+        wait_until(holds, what)
 
     # Topics
 
@@ -202,10 +224,10 @@ class Ask:
 
         self.until(f"{name} is led", leads)
 
-    def exists(self, name: str) -> bool:
+    def exists(self, name: str, wire: Wire | None = None) -> bool:
         """Whether Metadata knows the topic; it is not made by asking."""
         request = MetadataRequest([MetadataRequestTopic(name=name)], allow_auto_topic_creation=False)
-        return bool(self.quiet(request, MetadataResponse, 12).topics[0].error_code == 0)
+        return bool((wire or self.wire).call(request, MetadataResponse, 12).topics[0].error_code == 0)
 
     def delete(self, topic: Topic) -> None:
         """Delete a topic and wait until neither Metadata nor Fetch knows it."""

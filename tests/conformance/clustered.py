@@ -45,7 +45,8 @@ from moldau.core.protocol.messages.metadata import (
     MetadataResponsePartition,
 )
 from moldau.core.protocol.messages.unregister_broker import UnregisterBrokerRequest, UnregisterBrokerResponse
-from tests.conformance.asking import Ask, Broker, Scenario, Topic
+from tests.conformance.asking import SCENARIOS, Ask, Broker, Topic, register, scenario
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 
 NODES = (1, 2, 3)
@@ -60,27 +61,20 @@ LEVELS = {
     "streams.version": (0, 1),
 }
 
-CLUSTER_SCENARIOS: dict[str, Scenario] = {}
-
 
 def clustered(tell: Callable[[ClusterAsk], None]) -> Callable[[ClusterAsk], None]:
-    """Registers a function as a scenario on three nodes. Its docstring's first paragraph is the behaviour."""
-    behaviour = " ".join((tell.__doc__ or "").split("\n\n")[0].split())
-    row(tell.__name__, behaviour, tell)
-    return tell
+    """Register a function as a scenario on three nodes. Its docstring's first paragraph is the behaviour."""
+    return scenario(tell, on_cluster=True)
 
 
 def changing_all(tell: Callable[[ClusterAsk], None]) -> Callable[[ClusterAsk], None]:
-    """For a scenario that others would notice, or that would notice others: it is told alone, after them."""
-    clustered(tell)
-    CLUSTER_SCENARIOS[tell.__name__] = CLUSTER_SCENARIOS[tell.__name__]._replace(alone=True)
-    return tell
+    """Register a scenario on three nodes that would disturb others, or be disturbed by them. It runs after them."""
+    return scenario(tell, on_cluster=True, alone=True)
 
 
 def row(name: str, behaviour: str, tell: Callable[[Any], None]) -> None:
-    """A scenario that is a row of a table."""
-    assert name not in CLUSTER_SCENARIOS, f"two scenarios are called {name}"
-    CLUSTER_SCENARIOS[name] = Scenario(name, tell.__module__.rpartition(".")[2], behaviour, tell)
+    """Register a row of a table as a scenario on three nodes."""
+    register(name, behaviour, tell, on_cluster=True)
 
 
 class Asked(NamedTuple):
@@ -97,13 +91,15 @@ class Place(NamedTuple):
     nodes: dict[int, Asked]
     cluster_id: str
     begun_ms: int
+    is_kafka: bool = False
 
 
-def _first_broker_id(scenario: str) -> int:
-    """Scenarios run at the same time, so each needs ids of its own. They are stable for deviations.json."""
-    slots = {name: crc32(name.encode()) % 900 for name in (*CLUSTER_SCENARIOS, scenario)}
-    earlier = sum(slot == slots[scenario] and name < scenario for name, slot in slots.items())
-    return 1000 + 10 * slots[scenario] + 9000 * earlier
+def _first_broker_id(own: str) -> int:
+    """Scenarios run at the same time, so each needs ids of its own. They are stable for the recordings."""
+    names = [own, *(each.name for each in SCENARIOS.values() if each.on_cluster)]
+    slots = {name: crc32(name.encode()) % 900 for name in names}
+    earlier = sum(slot == slots[own] and name < own for name, slot in slots.items())
+    return 1000 + 10 * slots[own] + 9000 * earlier
 
 
 class ClusterAsk(Ask):
@@ -112,7 +108,7 @@ class ClusterAsk(Ask):
     def __init__(self, place: Place, scenario_name: str) -> None:
         first = place.nodes[1]
         self.place = place
-        super().__init__(Broker(first.host, first.port, place.begun_ms), scenario_name)
+        super().__init__(Broker(first.host, first.port, place.begun_ms, is_kafka=place.is_kafka), scenario_name)
         self._wires: dict[tuple[int, bool], Wire] = {}
         self._strangers = _first_broker_id(scenario_name)
 
@@ -139,13 +135,13 @@ class ClusterAsk(Ask):
         return made
 
     def placed(self, *replicas: list[int], suffix: str = "", led: bool = True, **configs: str) -> Topic:
-        """A topic with these replicas for each partition, known to node 1 and led. `configs` with '_' for '.'."""
+        """A topic with these replicas for each partition, known to all nodes and led. `configs` with '_' for '.'."""
         name = self.name(suffix)
         wanted = CreatableTopic(name, -1, -1, placements(replicas))
         wanted.configs = [CreatableTopicConfig(key.replace("_", "."), value) for key, value in configs.items()]
         (made,) = self.quiet(CreateTopicsRequest([wanted], 30_000), CreateTopicsResponse, 7).topics
         assert made.error_code == 0, made
-        self.until(f"{name} is known", lambda: self.exists(name))
+        self.until(f"{name} is known", lambda: all(self.exists(name, self.node(id)) for id in NODES))
         if led and all(set(each) <= set(NODES) for each in replicas):
             for index, each in enumerate(replicas):
                 self.is_led(name, index, each[0])
@@ -188,10 +184,7 @@ class ClusterAsk(Ask):
                 and (isr is None or set(state.isr_nodes) == set(isr))
             )
 
-        try:
-            self.until("", is_so)
-        except AssertionError:
-            raise AssertionError(f"{leader=} {replicas=} {isr=} never came; it is {found}") from None
+        wait_until(is_so, f"{topic.name}-{index} has {leader=} {replicas=} {isr=}")
         return found[0]
 
     def wait_for_brokers(self, *ids: int) -> None:

@@ -6,25 +6,22 @@ controllers without a vote. Never lives here: what is asked (cluster_scenarios/)
 
 from __future__ import annotations
 
-import importlib
-import pkgutil
-from collections.abc import Iterable
-from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from functools import partial
 from pathlib import Path
 
-from moldau.core.protocol.messages.update_features import (
-    FeatureUpdateKey,
-    UpdateFeaturesRequest,
-    UpdateFeaturesResponse,
-)
-from tests.conformance.asking import Scenario
-from tests.conformance.clustered import CLUSTER_SCENARIOS, NODES, Asked, ClusterAsk, Place
-from tests.conformance.running import SETTINGS, SIDE_BY_SIDE, Told, now_ms, tell_with
+from moldau.core.protocol.messages.api_versions import ApiVersionsRequest
+from moldau.core.protocol.messages.describe_cluster import DescribeClusterRequest
+from moldau.core.protocol.messages.update_features import FeatureUpdateKey, UpdateFeaturesRequest
+from tests.conformance.asking import STALL_MS, Scenario
+from tests.conformance.clustered import NODES, Asked, ClusterAsk, Place
+from tests.conformance.running import SETTINGS, Told, now_ms, tell_all
 from tests.support.brokers.cluster import CLUSTER_ID, SHARED_FEATURES, Nodes
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import BrokerProcess
 from tests.support.peer import ApacheKafka
+from tests.support.wire.share_member import call
 
 ALL_SETTINGS = {
     **SETTINGS,
@@ -34,59 +31,29 @@ ALL_SETTINGS = {
     "transaction.state.log.min.isr": "1",
     # Brokers that scenarios pretend to be send few heartbeats.
     "broker.session.timeout.ms": "120000",
+    # A stall must not cause an election while a scenario has added a second voter.
+    "controller.quorum.fetch.timeout.ms": str(2 * STALL_MS),
+    "controller.quorum.request.timeout.ms": str(STALL_MS),
     "replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector",
     "auto.leader.rebalance.enable": "false",
 }
 ELIGIBLE = "eligible.leader.replicas.version"  # a new cluster of Apache Kafka's has it
+CONTROLLERS = 2  # an endpoint type
 
 
-def load_cluster_scenarios() -> dict[str, Scenario]:
-    """Every scenario of every module in cluster_scenarios/."""
-    folder = Path(__file__).with_name("cluster_scenarios")
-    for module in pkgutil.iter_modules([str(folder)]):
-        importlib.import_module(f"tests.conformance.cluster_scenarios.{module.name}")
-    return CLUSTER_SCENARIOS
-
-
-def tell_both_clusters(directory: Path, scenarios: list[Scenario]) -> tuple[dict[str, Told], dict[str, Told]]:
-    """What Apache Kafka's cluster and what Moldau's said."""
-    with ThreadPoolExecutor(2) as pool:
-        theirs = pool.submit(_tell, kafka_nodes(directory / "kafka"), scenarios)
-        ours = pool.submit(_tell, moldau_nodes(directory / "moldau"), scenarios)
-        return theirs.result(), ours.result()
-
-
-def tell_kafkas(directory: Path, scenarios: list[Scenario]) -> dict[str, Told]:
-    """What Apache Kafka's cluster said."""
-    return _tell(kafka_nodes(directory), scenarios)
-
-
-def _tell(cluster: Nodes[BrokerProcess], scenarios: Iterable[Scenario]) -> dict[str, Told]:
-    begun_ms = now_ms()
+def run_on_cluster(directory: Path, scenarios: list[Scenario], *, kafka: bool) -> dict[str, Told]:
+    """Start a new cluster, run the scenarios on it, and kill it."""
+    cluster = kafka_nodes(directory) if kafka else moldau_nodes(directory)
+    nodes = {id: Asked(node.host, node.port, _controller_port(node)) for id, node in cluster.nodes.items()}
+    place = Place(nodes, CLUSTER_ID, now_ms(), is_kafka=kafka)
     try:
         cluster.start()
-        place = _place(cluster, begun_ms)
-        _prepare(place)
-        everyone = list(scenarios)
-        with ThreadPoolExecutor(SIDE_BY_SIDE) as pool:
-            futures = {each.name: pool.submit(_tell_one, place, each) for each in everyone if not each.alone}
-            told = {name: future.result() for name, future in futures.items()}
-        return told | {each.name: _tell_one(place, each) for each in everyone if each.alone}
+        with closing(ClusterAsk(place, "preparation")) as ask:
+            _prepare(ask)
+        return tell_all(scenarios, partial(ClusterAsk, place))
     finally:
         for node in cluster.running.values():
             node.kill()
-
-
-def _tell_one(place: Place, one: Scenario) -> Told:
-    return tell_with(ClusterAsk(place, one.name), one)
-
-
-def _place(cluster: Nodes[BrokerProcess], begun_ms: int) -> Place:
-    return Place(
-        {id: Asked(node.host, node.port, _controller_port(node)) for id, node in cluster.nodes.items()},
-        CLUSTER_ID,
-        begun_ms,
-    )
 
 
 def _controller_port(node: BrokerProcess) -> int:
@@ -94,16 +61,18 @@ def _controller_port(node: BrokerProcess) -> int:
     return int(address.rpartition(":")[2])
 
 
-def _prepare(place: Place) -> None:
-    """The same features on both sides, and every broker known to every other."""
-    ask = ClusterAsk(place, "preparation")
-    try:
-        level = [FeatureUpdateKey(ELIGIBLE, 1, upgrade_type=1)]
-        made = ask.quiet(UpdateFeaturesRequest(60_000, level), UpdateFeaturesResponse, 2)
-        assert made.error_code == 0, made
-        ask.wait_for_brokers(*NODES)
-    finally:
-        ask.close()
+def _prepare(ask: ClusterAsk) -> None:
+    """Enable the same features on both sides, and wait until every node knows them and all other nodes."""
+
+    def knows_all(id: int) -> bool:
+        controllers = call(ask.controller(id), DescribeClusterRequest(endpoint_type=CONTROLLERS)).brokers
+        features = call(ask.node(id), ApiVersionsRequest("client", "1.0")).finalized_features
+        return len(controllers) == len(NODES) and any(feature.name == ELIGIBLE for feature in features)
+
+    ask.wait_for_brokers(*NODES)
+    made = call(ask.wire, UpdateFeaturesRequest(60_000, [FeatureUpdateKey(ELIGIBLE, 1, upgrade_type=1)]))
+    assert made.error_code == 0, made
+    ask.until("all nodes know the controllers and the feature", lambda: all(map(knows_all, NODES)))
 
 
 def kafka_nodes(directory: Path) -> Nodes[BrokerProcess]:

@@ -106,20 +106,11 @@ def outdated(found: Iterable[Difference], listed: Iterable[Difference]) -> list[
     return [entry for entry in listed if not any(covers(entry, difference) for difference in there)]
 
 
-def gone(
-    found: Iterable[Difference], told: Iterable[str], scenarios: Iterable[str], others: Iterable[str] = ()
-) -> list[Difference]:
-    """Outdated entries about these scenarios and none of the `others`, as far as all that they are about were told."""
-    told_ones, names, others = set(told), list(scenarios), list(others)
-    entries = [
-        entry
-        for row in table()
-        for entry in row.differs
-        if not any(fits(entry.scenario, name) for name in others)
-        and (meant := [name for name in names if fits(entry.scenario, name)])
-        and told_ones.issuperset(meant)
-    ]
-    return outdated(found, entries)
+def gone(found: Iterable[Difference], told: Iterable[str], scenarios: Iterable[str]) -> list[Difference]:
+    """Return the outdated entries. An entry is only judged if all `scenarios` that it names were `told`."""
+    missing = set(scenarios) - set(told)
+    entries = (entry for row in table() for entry in row.differs)
+    return outdated(found, [entry for entry in entries if not any(fits(entry.scenario, name) for name in missing)])
 
 
 def covers(entry: Difference, difference: Difference) -> bool:

@@ -9,13 +9,17 @@ from __future__ import annotations
 import re
 import struct
 from collections.abc import Callable
+from contextlib import suppress
 from hashlib import sha256
 from typing import Any
 
 import google_crc32c
 
+from moldau.core.base.errors import CorruptData
 from moldau.core.base.ids import uuid_from_text
+from moldau.core.protocol.compression import compress, decompress
 from moldau.core.protocol.schema import FieldSpec, schema_of
+from tests.conformance.forge import CODECS
 
 # Fields that hold moments: of the broker's clock where they lie within the run, else near the time that scenarios send,
 # which they count from (`Ask.now`, a while before the run).
@@ -111,6 +115,7 @@ DIRECTORY_ID = re.compile(r"(?<=directoryId=)[\w-]{22}")
 # A message of the validator names the limits it computed from its clock.
 LIMITS = re.compile(r"(?<=should be within \[)-?\d+, -?\d+(?=\])")
 BATCH_HEAD = struct.Struct(">qiibIhiqqqhii")
+BEFORE_CRC = 17  # the rest of a batch's header depends on the time of the run
 SHOWN_BYTES = 96
 
 
@@ -216,15 +221,17 @@ class Plainer:
         at = 0
         while at < len(data):
             if len(data) - at < BATCH_HEAD.size:
-                return [*found, {"cut": shown(data[at:])}]
+                return [*found, {"cut": shown(data[at : at + BEFORE_CRC]), "bytes_there": len(data) - at}]
             base, length, leader_epoch, magic, crc, attributes, last, first_time, max_time, *rest = (
                 BATCH_HEAD.unpack_from(data, at)
             )
             end = at + 12 + length
             producer_id, epoch, sequence, count = rest
+            stored = data[at + BATCH_HEAD.size : end]
+            records = _uncompressed(attributes & 7, stored)
             made = {
                 "base_offset": base,
-                "length": length,
+                "length": length + len(records) - len(stored),
                 "leader_epoch": leader_epoch,
                 "magic": magic,
                 "attributes": attributes,
@@ -235,8 +242,10 @@ class Plainer:
                 "epoch": epoch,
                 "sequence": sequence,
                 "count": count,
-                "records": shown(data[at + BATCH_HEAD.size : end]),
+                "records": shown(records),
             }
+            if records is not stored:
+                made["compressed"] = "<as sent>"
             if end <= len(data):
                 made["crc_fits"] = crc == google_crc32c.value(data[at + 21 : end])
             else:
@@ -244,6 +253,16 @@ class Plainer:
             found.append(made)
             at = end
         return found
+
+
+def _uncompressed(codec: int, records: bytes) -> bytes:
+    """Undo the compression of `forge`, whose bytes depend on the installed libraries. Other bytes stay as they are."""
+    if 0 < codec < len(CODECS):
+        with suppress(CorruptData):
+            original = decompress(codec, records)
+            if compress(CODECS[codec], original) == records:
+                return original
+    return records
 
 
 def shown(data: bytes) -> str:

@@ -1,28 +1,31 @@
-"""Both brokers, started once with equal settings, and the scenarios run on them.
-
-Never lives here: what is asked (scenarios/) or what may differ (compare.py).
-"""
+"""Runs scenarios on a single node of Moldau or of Apache Kafka, which have equal settings."""
 
 from __future__ import annotations
 
-import importlib
-import pkgutil
+import json
 import time
 import traceback
-from collections.abc import Iterable
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from moldau.core.protocol.messages.describe_groups import DescribeGroupsRequest, DescribeGroupsResponse
-from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
-from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
-from tests.conformance.asking import SCENARIOS, Ask, Broker, Scenario
+from moldau.core.coordinators.share.state import SharePartitionKey
+from moldau.core.protocol.messages import read_share_group_state_summary as summary
+from moldau.core.protocol.messages.describe_groups import DescribeGroupsRequest
+from moldau.core.protocol.messages.describe_transactions import DescribeTransactionsRequest
+from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest
+from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest
+from tests.conformance.asking import Ask, Broker, Scenario
 from tests.support.brokers.moldau_broker import MoldauBroker
-from tests.support.brokers.process import BrokerProcess
 from tests.support.peer import ApacheKafka
-from tests.support.security.sasl_listener import add_sasl, sasl_of
+from tests.support.security.sasl_listener import add_sasl
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
+from tests.support.wire.share_member import call
+from tests.support.wire.transactional_producer import NOT_YET
 
 # Fewer partitions of the offsets topic: the peer takes a while to load fifty.
 # A short session may be asked for, so that one that runs out can be waited for; KIP-848 groups are assigned at once.
@@ -46,8 +49,7 @@ SETTINGS = {
 # Kafka looks now and then for transactions that took too long.
 KAFKA_SETTINGS = {**SETTINGS, "node.id": "1", "transaction.abort.timed.out.transaction.cleanup.interval.ms": "200"}
 MOLDAU_SETTINGS = {**SETTINGS, "node.id": "1"}  # acks=all means synced, the default
-SIDE_BY_SIDE = 4
-PATIENCE_S = 60.0
+SIDE_BY_SIDE, MOST_WAITING = 4, 32
 
 
 class Told(NamedTuple):
@@ -57,72 +59,63 @@ class Told(NamedTuple):
     failure: str = ""
     seconds: float = 0.0
 
-
-def load_scenarios() -> dict[str, Scenario]:
-    """Every scenario of every module in scenarios/."""
-    folder = Path(__file__).with_name("scenarios")
-    for module in pkgutil.iter_modules([str(folder)]):
-        importlib.import_module(f"tests.conformance.scenarios.{module.name}")
-    return SCENARIOS
+    def checked(self) -> dict[str, Any]:
+        """Return the transcript. Raise AssertionError if the scenario failed."""
+        assert not self.failure, f"{self.failure}\nafter the responses {json.dumps(self.transcript, indent=1)}"
+        return self.transcript
 
 
-def both(directory: Path) -> tuple[BrokerProcess, BrokerProcess]:
-    """Apache Kafka and Moldau, not yet started, each with a second listener that has SASL."""
-    brokers = (
-        ApacheKafka(directory / "kafka", KAFKA_SETTINGS),
-        MoldauBroker(directory / "moldau", MOLDAU_SETTINGS),
-    )
-    for broker in brokers:
-        add_sasl(broker)
-    return brokers
-
-
-def tell_all(broker: BrokerProcess, scenarios: Iterable[Scenario], begun_ms: int) -> dict[str, Told]:
-    """Run scenarios on a broker that serves, some side by side: they share nothing but the broker.
-
-    Those that change it for all come last, one after the other.
-    """
-    place = Broker(broker.host, broker.port, begun_ms, sasl_of(broker).port)
-    wait_until_loaded(place)
-    everyone = list(scenarios)
-    with ThreadPoolExecutor(SIDE_BY_SIDE) as pool:
-        futures = {each.name: pool.submit(tell, place, each) for each in everyone if not each.alone}
-        told = {name: future.result() for name, future in futures.items()}
-    return told | {each.name: tell(place, each) for each in everyone if each.alone}
-
-
-def tell(place: Broker, one: Scenario) -> Told:
-    """Run one scenario."""
-    return tell_with(Ask(place, one.name), one)
-
-
-def tell_with(ask: Ask, one: Scenario) -> Told:
-    """Run one scenario with what it asks by, which is closed then."""
-    begun = time.monotonic()
-    failure = ""
+def run_on_node(directory: Path, scenarios: list[Scenario], *, kafka: bool) -> dict[str, Told]:
+    """Start a new broker, run the scenarios on it, and kill it."""
+    broker = ApacheKafka(directory, KAFKA_SETTINGS) if kafka else MoldauBroker(directory, MOLDAU_SETTINGS)
+    place = Broker(broker.host, broker.port, now_ms(), add_sasl(broker).port, is_kafka=kafka)
     try:
-        one.tell(ask)
-    except Exception:
-        failure = traceback.format_exc()
+        broker.start()
+        _wait_until_loaded(place)
+        return tell_all(scenarios, partial(Ask, place))
     finally:
-        ask.close()
-    return Told(ask.transcript, failure, time.monotonic() - begun)
+        broker.kill()
+
+
+def tell_all(scenarios: list[Scenario], new_ask: Callable[[str], Ask]) -> dict[str, Told]:
+    """Run scenarios side by side, and then those that need to be alone."""
+
+    def tell(one: Scenario) -> Told:
+        begun, failure = time.monotonic(), ""
+        ask = new_ask(one.name)
+        try:
+            with closing(ask):
+                one.tell(ask)
+        except Exception:
+            failure = traceback.format_exc()
+        return Told(ask.transcript, failure, time.monotonic() - begun)
+
+    with ThreadPoolExecutor(SIDE_BY_SIDE) as busy, ThreadPoolExecutor(MOST_WAITING) as idle:
+        futures = {one.name: (idle if one.waits else busy).submit(tell, one) for one in scenarios if not one.alone}
+    return {one.name: tell(one) if one.alone else futures[one.name].result() for one in scenarios}
 
 
 def now_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
-def wait_until_loaded(place: Broker) -> None:
-    """Until every group has its coordinator and producer ids are to be had."""
-    probes = DescribeGroupsRequest([f"probe-{number}" for number in range(64)])
-    deadline = time.monotonic() + PATIENCE_S
+def _wait_until_loaded(place: Broker) -> None:
+    """Wait until producer ids are available and all coordinators are loaded, whichever scenario comes first."""
+    names = [f"probe-{number}" for number in range(64)]  # enough to reach each partition of an internal topic
+    share_key = SharePartitionKey("probe", b"\1" * 16, 0)
+    shares = summary.ReadStateSummaryData(share_key.topic_id, [summary.PartitionData(index) for index in range(64)])
+
+    def error_codes() -> set[int]:
+        # Looking for a coordinator creates its topic.
+        rows = [
+            call(wire, FindCoordinatorRequest(key_type=kind, coordinator_keys=[key])).coordinators[0]
+            for kind, key in enumerate(("probe", "probe", share_key.text))
+        ]
+        rows += call(wire, DescribeGroupsRequest(names)).groups
+        rows += call(wire, DescribeTransactionsRequest(names)).transaction_states
+        rows += call(wire, summary.ReadShareGroupStateSummaryRequest("probe", [shares])).results[0].partitions
+        rows.append(call(wire, InitProducerIdRequest(None, 1)))
+        return {row.error_code for row in rows}
+
     with Wire(place.host, place.port) as wire:
-        while True:
-            found = wire.call(FindCoordinatorRequest(key="probe"), FindCoordinatorResponse, 3).error_code
-            groups = wire.call(probes, DescribeGroupsResponse, 5).groups
-            ids = wire.call(InitProducerIdRequest(None, 1), InitProducerIdResponse, 4).error_code
-            if not found and not ids and not any(group.error_code for group in groups):
-                return
-            assert time.monotonic() < deadline, "groups or producer ids are not served"
-            time.sleep(0.1)
+        wait_until(lambda: error_codes().isdisjoint(NOT_YET), "the coordinators are loaded", state=error_codes)

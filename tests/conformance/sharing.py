@@ -21,6 +21,8 @@ from tests.support.wire.share_member import call, configure_group
 
 SHARE_KEY = 2
 LOCK_MS = 600_000  # longer than any scenario
+# Apache Kafka releases a partition's fetch lock after it has responded. A shorter fetch could expire before that.
+POLL_MS = 1000
 UNKNOWN_TOPIC = Topic("no-such-topic", b"\x07" * 16)
 
 Acknowledgement = tuple[int, ...]  # first offset, last offset, types
@@ -121,7 +123,7 @@ class Session:
 
     def poll(self, max_records: int = 500, *acknowledged: Acknowledgement, **fields: Any) -> Any:
         """A fetch that may get nothing."""
-        return self.fetch(max_records, *acknowledged, **{"max_wait_ms": 10, **fields})
+        return self.fetch(max_records, *acknowledged, **{"max_wait_ms": POLL_MS, **fields})
 
     def fetch_eventually(self) -> None:
         """Note the first response with records. Kafka sends an empty one when it skips offsets."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from functools import partial
-from threading import Lock
 from typing import Any
 
 from moldau.core.base.errors import ErrorCode
@@ -23,9 +22,6 @@ from tests.conformance.asking import Ask, Topic
 from tests.support.wire.transactional_producer import Producer, codes
 
 READ_COMMITTED = 1
-
-# Apache Kafka verifies batches of several requests at once, and tells all of them what fits the version of one.
-ALONE = Lock()
 
 
 def producer(ask: Ask, suffix: str = "", *, begun: bool = True, insists: bool = False) -> Producer:

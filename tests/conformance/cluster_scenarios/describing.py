@@ -73,9 +73,9 @@ def described_without_a_leader(ask: ClusterAsk) -> None:
 @clustered
 def described_with_who_may_lead(ask: ClusterAsk) -> None:
     """Below min.insync.replicas those who were in sync last may still lead."""
-    stranger = ask.pretend()
-    topic = ask.placed([stranger.id, 1, 2], min_insync_replicas="3")
-    ask.becomes(topic, leader=stranger.id, isr=[stranger.id, 1, 2])
+    stranger, lagging = ask.pretend(), ask.pretend()  # a real replica would soon be in sync again
+    topic = ask.placed([stranger.id, 1, lagging.id], min_insync_replicas="3")
+    ask.becomes(topic, leader=stranger.id, isr=[stranger.id, 1, lagging.id])
     stranger.say_in_sync(topic, [stranger.id, 1])
     ask.becomes(topic, isr=[stranger.id, 1])
     describe(ask, topic)

@@ -15,6 +15,7 @@ from moldau.core.protocol.messages.describe_quorum import (
 )
 from moldau.core.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest, RemoveRaftVoterResponse
 from tests.conformance.clustered import ClusterAsk, changing_all, row
+from tests.support.waiting import wait_until
 
 NOBODYS = b"nobody's folder "
 
@@ -25,9 +26,19 @@ def quorum(ask: ClusterAsk) -> PartitionData:
     return answer.topics[0].partitions[0]
 
 
+def complete_quorum(ask: ClusterAsk) -> PartitionData:
+    """Wait until the leader has heard from all three nodes, and return its description of the quorum."""
+
+    def if_complete() -> PartitionData | None:
+        state = quorum(ask)
+        return state if len(state.observers) + len(state.current_voters) == 3 else None
+
+    return wait_until(if_complete, "the leader knows all nodes", state=partial(quorum, ask))
+
+
 def directory(ask: ClusterAsk, id: int) -> bytes:
     """The directory in which a node has the metadata."""
-    state = quorum(ask)
+    state = complete_quorum(ask)
     return next(
         each.replica_directory_id for each in (*state.current_voters, *state.observers) if each.replica_id == id
     )
@@ -35,8 +46,7 @@ def directory(ask: ClusterAsk, id: int) -> bytes:
 
 def show(ask: ClusterAsk) -> None:
     """Who votes and who looks on."""
-    ask.until("all are seen", lambda: len(quorum(ask).observers) + len(quorum(ask).current_voters) == 3)
-    state = quorum(ask)
+    state = complete_quorum(ask)
     ask.note("voters", sorted(each.replica_id for each in state.current_voters))
     ask.note("observers", sorted(each.replica_id for each in state.observers))
 

@@ -15,7 +15,7 @@ from moldau.core.protocol.messages.list_config_resources import (
     ListConfigResourcesRequest,
     ListConfigResourcesResponse,
 )
-from tests.conformance.asking import Ask, changing, scenario
+from tests.conformance.asking import Ask, alone, scenario
 
 TOPIC, BROKER, LOGGER, METRICS, GROUP = 2, 4, 8, 16, 32
 SET, DELETE, APPEND, SUBTRACT = range(4)
@@ -153,7 +153,7 @@ def alter_what_was_never_set(ask: Ask) -> None:
     alter(ask, altering(TOPIC, topic.name))
 
 
-@changing
+@alone
 def alter_kerberos_of_a_broker(ask: Ask) -> None:
     """Settings of Kerberos may change while a broker runs, whether anybody gets in by it or not."""
     key = "sasl.kerberos.min.time.before.relogin"
@@ -283,7 +283,7 @@ def alter_broker_to_impossible_values(ask: Ask) -> None:
     alter(ask, altering(BROKER, "1", ("max.connections", 9, "1")))
 
 
-@changing
+@alone
 def alter_brokers_and_the_cluster(ask: Ask) -> None:
     """A broker's own setting goes before the cluster's, and both before the default; topics show them too."""
     topic, key = ask.topic(), "log.segment.delete.delay.ms"
@@ -298,7 +298,7 @@ def alter_brokers_and_the_cluster(ask: Ask) -> None:
     shows(ask, BROKER, "1", key, "60000")
 
 
-@changing
+@alone
 def alter_a_brokers_unit(ask: Ask) -> None:
     """A dynamic setting takes the place of the same one in another unit; the synonyms name both."""
     alter(ask, altering(BROKER, "1", ("log.roll.ms", SET, "70000000")))

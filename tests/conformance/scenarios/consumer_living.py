@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.conformance.asking import Ask, Topic, scenario
+from tests.conformance.asking import STALL_MS, Ask, Topic, scenario, waiting
 from tests.conformance.consumers import AWAY, LEAVES, ME, Consumers
 
 OTHER = "member-b"
@@ -187,12 +187,12 @@ def consumer_never_gives_up(ask: Ask) -> None:
     group.describe_consumers()
 
 
-@scenario
+@waiting
 def consumer_is_not_heard_of(ask: Ask) -> None:
     """Who is silent for longer than the group's session is out."""
     group = Consumers(ask)
     epoch = group.come().member_epoch
-    group.configure(ME, epoch, consumer_session_timeout_ms="1000", consumer_heartbeat_interval_ms="500")
+    group.configure(ME, epoch, consumer_session_timeout_ms=str(STALL_MS), consumer_heartbeat_interval_ms="500")
     ask.until("the member is out", lambda: not group.seen().groups[0].members)
     group.alive(ME, epoch)
     group.describe_consumers()

@@ -17,7 +17,7 @@ from moldau.core.protocol.messages.offset_fetch import (
     OffsetFetchRequestTopics,
     OffsetFetchResponse,
 )
-from tests.conformance.asking import Ask, Topic, scenario
+from tests.conformance.asking import Ask, Topic, alone, scenario
 from tests.conformance.members import Group
 from tests.support.wire.connection import frame
 
@@ -216,7 +216,7 @@ def commit_topic_twice(ask: Ask) -> None:
     group.committed(0, 1)
 
 
-@scenario
+@alone  # other scenarios expect that this group does not exist
 def commit_empty_group_id(ask: Ask) -> None:
     """The empty group id is good enough for offsets."""
     topic = ask.topic()

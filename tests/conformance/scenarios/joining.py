@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from moldau.core.protocol.messages.join_group import JoinGroupResponse
-from tests.conformance.asking import Ask, scenario
+from tests.conformance.asking import STALL_MS, Ask, scenario, waiting
 from tests.conformance.members import RANGE, STICKY, Group
 
 CHANGED = (("range", b"\0\0\0\0\0\0\xff\xff\xff\xff"),)
@@ -230,9 +230,9 @@ def sync_of_a_follower_waits(ask: Ask) -> None:
     group.until_rebalance(first, 1)
     group.join(first)
     joins()
-    waiting = group.sync_later(2, second)
+    synced = group.sync_later(2, second)
     group.sync(2, first, assignments={first: b"1", second: b"2"})
-    waiting()
+    synced()
 
 
 @scenario
@@ -244,9 +244,9 @@ def sync_waits_until_the_next_rebalance(ask: Ask) -> None:
     group.until_rebalance(first, 1)
     group.join(first)
     joins()
-    waiting = group.sync_later(2, second)
+    synced = group.sync_later(2, second)
     rejoins = group.join_later(first, protocols=CHANGED)
-    waiting()
+    synced()
     group.join(second)
     rejoins()
 
@@ -355,11 +355,11 @@ def join_leader_goes(ask: Ask) -> None:
     group.describe()
 
 
-@scenario
+@waiting
 def join_rebalance_without_the_slow(ask: Ask) -> None:
     """Who does not come back within the rebalance timeout is out."""
     group = Group(ask)
-    slow = {"rebalance": 3_000}  # what follows a join here is asked in less
+    slow = {"rebalance": STALL_MS}
     first = group.enter(**slow).member_id
     group.sync(1, first, assignments={first: b"all"})
     _, joins = group.newcomer(**slow)
@@ -425,7 +425,7 @@ def join_metadata_untouched(ask: Ask) -> None:
     group.describe()
 
 
-@scenario
+@waiting
 def join_consumer_with_junk_metadata(ask: Ask) -> None:
     """A consumer whose subscription cannot be read."""
     group = Group(ask)

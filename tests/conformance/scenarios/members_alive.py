@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 
 from moldau.core.protocol.messages.sync_group import SyncGroupResponse
-from tests.conformance.asking import Ask, scenario
+from tests.conformance.asking import STALL_MS, Ask, scenario, waiting
 from tests.conformance.members import RANGE, STICKY, Group
 
 CHANGED = (("range", b"\0\0\0\0\0\0\xff\xff\xff\xff"),)
@@ -55,11 +55,11 @@ def heartbeat_in_an_empty_group(ask: Ask) -> None:
     group.beat(2, member)
 
 
-@scenario
+@waiting
 def heartbeat_session_runs_out(ask: Ask) -> None:
     """A member that is not heard of within its session timeout is out, and the group is empty."""
     group = Group(ask)
-    member = group.stable(session=3_000)  # it has to sync within it
+    member = group.stable(session=STALL_MS)  # it has to sync within it
     group.until_state("Empty")
     group.beat(1, member)
     group.describe()
@@ -132,7 +132,7 @@ def leave_while_joining(ask: Ask) -> None:
     joins()
 
 
-@scenario
+@waiting
 def leave_while_syncing(ask: Ask) -> None:
     """A member that waits for its sync and leaves is told so."""
     group = Group(ask)
@@ -143,7 +143,7 @@ def leave_while_syncing(ask: Ask) -> None:
     joins()
     wire = ask.another()
     sent = wire.send(group.sync_request(2, second), 5)
-    time.sleep(1.0)  # nothing tells that a sync has arrived
+    time.sleep(STALL_MS / 2000)  # no response shows whether the SyncGroup has arrived
     group.leave((second, None))
     group.beat(2, first)
     ask.note_if_answered(wire, sent, SyncGroupResponse, 5, "waiting SyncGroup")

@@ -322,7 +322,7 @@ def produce_pipelined(ask: Ask) -> None:
     """Requests sent at once on one connection are appended and answered in order."""
     topic = ask.topic()
     sent = [
-        ask.wire.send(ProduceRequest(None, -1, 1000, [data(topic, (0, several(count, ask.now)))]), 9)
+        ask.wire.send(ProduceRequest(None, -1, 30_000, [data(topic, (0, several(count, ask.now)))]), 9)
         for count in (1, 2, 3, 4)
     ]
     for each in sent:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from moldau.core.coordinators.share.in_flight import ACCEPT, GAP, REJECT, RELEASE, RENEW
-from tests.conformance.asking import Ask, scenario
+from tests.conformance.asking import STALL_MS, Ask, scenario, waiting
 from tests.conformance.forge import several
 from tests.conformance.scenarios.trimming import trim
 from tests.conformance.sharing import Session, ShareGroup, acquired
-from tests.conformance.transacting import ALONE, producer
+from tests.conformance.transacting import producer
 
 
 def filled(ask: Ask, *batch_sizes: int, version: int = 2, **settings: object) -> tuple[ShareGroup, Session]:
@@ -61,7 +61,7 @@ def share_acknowledge_types(ask: Ask) -> None:
     group.lag()
 
 
-@scenario
+@waiting
 def share_acknowledge_malformed(ask: Ask) -> None:
     """Acknowledgements need ascending offsets, and one known type or one for each offset."""
     _, member = filled(ask, 6)
@@ -168,11 +168,11 @@ def share_start_by_duration(ask: Ask) -> None:
     group.member().fetch()
 
 
-@scenario
+@waiting
 def share_start_at_latest(ask: Ask) -> None:
     """`latest` skips what was produced before a share group's first fetch."""
     group, member = filled(ask, 3, auto_offset_reset="latest")
-    member.fetch(max_wait_ms=3000)
+    member.fetch(max_wait_ms=STALL_MS)
     member.acknowledge((0, 0, ACCEPT))  # changes nothing, but waits for earlier writes
     group.offsets()
     ask.fill(group.topic)
@@ -198,8 +198,7 @@ def read_transactions(ask: Ask, isolation: str) -> None:
     member, writer = group.member(), producer(ask, insists=True)
     for commit in (True, False, True, None):
         writer.add(group.topic.name, 0)
-        with ALONE:
-            writer.produce(group.topic, b"a", b"b")
+        writer.produce(group.topic, b"a", b"b")
         if commit is not None:
             writer.end(commit=commit)
             writer.at_rest()
@@ -219,7 +218,7 @@ def share_read_committed(ask: Ask) -> None:
     read_transactions(ask, "read_committed")
 
 
-@scenario
+@waiting
 def share_read_uncommitted(ask: Ask) -> None:
     """A read_uncommitted share group gets the records of all transactions."""
     read_transactions(ask, "read_uncommitted")

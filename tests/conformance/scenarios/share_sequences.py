@@ -5,16 +5,18 @@ Each step depends only on the seed and on earlier responses, so both brokers get
 
 from __future__ import annotations
 
+from functools import partial
 from itertools import groupby
 from random import Random
 
 from moldau.core.coordinators.share.in_flight import ACCEPT, GAP, REJECT, RELEASE, RENEW
-from tests.conformance.asking import Ask, scenario
+from tests.conformance.asking import Ask, register
 from tests.conformance.sharing import Acknowledgement, Session, ShareGroup, acquired
 from tests.support.scale import amount
 from tests.support.wire.share_member import call
 
 STEPS = 120
+RECORDED_SEEDS = 10
 
 
 class Sequence:
@@ -78,13 +80,15 @@ class Sequence:
         return batches
 
 
-def register(seed: int) -> None:
-    def run(ask: Ask) -> None:
-        Sequence(ask, seed).run()
-
-    run.__name__, run.__doc__ = f"share_sequence_{seed}", f"A share group's generated requests, from the seed {seed}."
-    scenario(run)
+def run(ask: Ask, seed: int) -> None:
+    Sequence(ask, seed).run()
 
 
-for _seed in range(amount("share_sequences", test=10, prove=100)):
-    register(_seed)
+for _seed in range(max(RECORDED_SEEDS, amount("share_sequences", test=RECORDED_SEEDS, prove=100))):
+    register(
+        f"share_sequence_{_seed}",
+        f"A share group's generated requests, from the seed {_seed}.",
+        partial(run, seed=_seed),
+        waits=True,
+        recorded=_seed < RECORDED_SEEDS,
+    )

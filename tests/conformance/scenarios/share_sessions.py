@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from moldau.core.coordinators.share.in_flight import ACCEPT
 from moldau.core.protocol.messages.share_fetch import ForgottenTopic
-from tests.conformance.asking import Ask, scenario
+from tests.conformance.asking import STALL_MS, Ask, scenario, waiting
 from tests.conformance.sharing import UNKNOWN_TOPIC, Session, ShareGroup
 
 
@@ -64,7 +64,7 @@ def share_session_closed(ask: Ask) -> None:
     members[0].poll(share_session_epoch=2)
 
 
-@scenario
+@waiting
 def share_session_partitions(ask: Ask) -> None:
     """A share session remembers its partitions, and lists those that are new or have records."""
     group = ShareGroup(ask, 2)
@@ -129,12 +129,12 @@ def share_session_of_a_deleted_topic(ask: Ask) -> None:
     member.poll(topics=[])
 
 
-@scenario
+@waiting
 def share_session_without_joining(ask: Ask) -> None:
     """A fetch needs a share-partition with state, but no membership."""
     group = ShareGroup(ask)
     ask.fill(group.topic)
     session = Session(group, "stranger")
-    session.fetch(max_wait_ms=3000)
+    session.fetch(max_wait_ms=STALL_MS)
     group.join()
     session.fetch()

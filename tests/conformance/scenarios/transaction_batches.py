@@ -1,4 +1,8 @@
-"""Produce with a transactional id: which batches get into a transaction."""
+"""Produce with a transactional id: which batches get into a transaction.
+
+Apache Kafka verifies the partitions of concurrent requests together, and gives all of them the error code that fits the
+version of one. So a scenario in which this verification fails runs alone.
+"""
 
 from __future__ import annotations
 
@@ -21,37 +25,35 @@ from moldau.core.protocol.messages.produce import (
     ProduceResponse,
     TopicProduceData,
 )
-from tests.conformance.asking import Ask, Topic, part, scenario
-from tests.conformance.transacting import ALONE, producer, read, show
+from tests.conformance.asking import Ask, Topic, alone, part, scenario
+from tests.conformance.transacting import producer, read, show
 
 
 def producers(ask: Ask, topic: Topic) -> Any:
     return ask.call(DescribeProducersRequest([TopicRequest(topic.name, [0])]), DescribeProducersResponse, 0)
 
 
-@scenario
+@alone
 def txn_produce_not_added(ask: Ask) -> None:
     """A batch for a partition that is not in the transaction is refused, in each version's words."""
-    with ALONE:
-        topic, me = ask.topic(2), producer(ask)
-        me.add(topic.name, 0)
-        for version in (3, 7, 10, 11):
-            me.produce(topic, partition=1, version=version)
-        me.produce(topic, partition=0, version=9)
+    topic, me = ask.topic(2), producer(ask)
+    me.add(topic.name, 0)
+    for version in (3, 7, 10, 11):
+        me.produce(topic, partition=1, version=version)
+    me.produce(topic, partition=0, version=9)
 
 
-@scenario
+@alone
 def txn_produce_without_a_transaction(ask: Ask) -> None:
     """A batch of the older protocol where no transaction is open, or where it has ended."""
-    with ALONE:
-        topic, me = ask.topic(), producer(ask)
-        me.produce(topic, version=9)
-        me.add(topic.name)
-        me.produce(topic, version=9)
-        me.end()
-        me.at_rest()
-        for version in (9, 11):
-            me.produce(topic, version=version)
+    topic, me = ask.topic(), producer(ask)
+    me.produce(topic, version=9)
+    me.add(topic.name)
+    me.produce(topic, version=9)
+    me.end()
+    me.at_rest()
+    for version in (9, 11):
+        me.produce(topic, version=version)
 
 
 @scenario
@@ -195,18 +197,17 @@ def txn_produce_next_transaction_sequence(ask: Ask) -> None:
     me.produce(topic, version=12)
 
 
-@scenario
+@alone
 def txn_produce_two_partitions(ask: Ask) -> None:
     """One request with two partitions, of which one is not in the transaction."""
-    with ALONE:
-        topic, me = ask.topic(2), producer(ask)
-        me.add(topic.name, 0)
-        for version in (11, 12):
-            parts = [PartitionProduceData(index, me.batch()) for index in range(2)]
-            data = TopicProduceData(topic.name, topic.id, parts)
-            ask.call(ProduceRequest(me.name, -1, 30_000, [data]), ProduceResponse, version)
-            me.sequence += 1
-        show(ask, me)
+    topic, me = ask.topic(2), producer(ask)
+    me.add(topic.name, 0)
+    for version in (11, 12):
+        parts = [PartitionProduceData(index, me.batch()) for index in range(2)]
+        data = TopicProduceData(topic.name, topic.id, parts)
+        ask.call(ProduceRequest(me.name, -1, 30_000, [data]), ProduceResponse, version)
+        me.sequence += 1
+    show(ask, me)
 
 
 @scenario

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.conformance.asking import Ask, Topic, scenario
+from tests.conformance.asking import STALL_MS, Ask, Topic, scenario, waiting
 from tests.conformance.transacting import producer, read, show
 from tests.support.wire.transactional_producer import Producer
 
@@ -195,11 +195,11 @@ def txn_protocols_take_turns(ask: Ask) -> None:
     read(ask, topic)
 
 
-@scenario
+@waiting
 def txn_takes_too_long(ask: Ask) -> None:
     """A transaction beyond its timeout is aborted by its coordinator, and its producer is fenced."""
     topic, me = ask.topic(), producer(ask, begun=False)
-    me.init(timeout_ms=3_000)  # long enough for what follows
+    me.init(timeout_ms=STALL_MS)
     me.add(topic.name)
     me.produce(topic, b"a")
     ask.until("the transaction is aborted", lambda: me.describe().transaction_state == "CompleteAbort")

@@ -1,14 +1,13 @@
 """Where the 32,767 epochs of a producer id are used up: its transactional id gets the next producer id.
 
 To get there takes both brokers some time, Apache Kafka a quarter of a minute on an idle machine and minutes on a busy
-one. So it is asked with PROVE=1 only: `PROVE=1 python -m tests.conformance.report last_epoch`.
+one. So only `make prove` runs this scenario. The unit tests of the transaction coordinator cover the same rule.
 """
 
 from __future__ import annotations
 
 from tests.conformance.asking import Ask, scenario
 from tests.conformance.transacting import producer, read, show
-from tests.support import scale
 
 
 def txn2_end_in_the_last_epoch(ask: Ask) -> None:
@@ -29,5 +28,4 @@ def txn2_end_in_the_last_epoch(ask: Ask) -> None:
     read(ask, topic)
 
 
-if scale.proving():
-    scenario(txn2_end_in_the_last_epoch)
+scenario(txn2_end_in_the_last_epoch, recorded=False)

@@ -16,9 +16,9 @@ from moldau.core.protocol.messages.txn_offset_commit import (
     TxnOffsetCommitRequestTopic,
     TxnOffsetCommitResponse,
 )
-from tests.conformance.asking import Ask, Topic, scenario
+from tests.conformance.asking import Ask, Topic, alone, scenario
 from tests.conformance.members import Group
-from tests.conformance.transacting import ALONE, position, producer, show
+from tests.conformance.transacting import position, producer, show
 from tests.support.wire.transactional_producer import Producer
 
 
@@ -82,19 +82,18 @@ def txn_offsets_unstable_over_an_older_one(ask: Ask) -> None:
     ask.call(everything, OffsetFetchResponse, 9)
 
 
-@scenario
+@alone  # see transaction_batches.py
 def txn_offsets_not_added(ask: Ask) -> None:
     """A group that is not in the transaction: refused in each version's words, and brought in by KIP-890."""
-    with ALONE:
-        me, group, topic = with_group(ask, added=False)
-        for version in (0, 2, 3, 4):
-            me.commit_offset(group, topic.name, 5, version=version)
-        show(ask, me)
-        me.commit_offset(group, topic.name, 6, version=5)
-        show(ask, me)
-        me.end(version=5)
-        me.at_rest()
-        position(ask, group, topic)
+    me, group, topic = with_group(ask, added=False)
+    for version in (0, 2, 3, 4):
+        me.commit_offset(group, topic.name, 5, version=version)
+    show(ask, me)
+    me.commit_offset(group, topic.name, 6, version=5)
+    show(ask, me)
+    me.end(version=5)
+    me.at_rest()
+    position(ask, group, topic)
 
 
 @scenario
@@ -203,7 +202,7 @@ def txn_offsets_and_a_plain_commit(ask: Ask) -> None:
     position(ask, group, topic)
 
 
-@scenario
+@alone  # other scenarios expect that this group does not exist
 def txn_offsets_of_a_group_without_a_name(ask: Ask) -> None:
     """An empty group id."""
     me, _, topic = with_group(ask, added=False)
