@@ -17,14 +17,21 @@ _lock = threading.RLock()
 _prepared: set[object] = set()
 
 
-def prepared(kind: T) -> T:
-    """Return `kind` once msgspec has described it, for `type=` of its functions.
+def described(kind: T) -> T:
+    """Return `kind` once msgspec has described it and the structs in it. Use it to create a decoder for a user's type.
 
-    The type is kept for good, so pass none that is created at run time. A decoder that a module creates at its import
-    does not need this.
+    A decoder that a module creates at its import does not need this.
+    """
+    with _lock:
+        msgspec.msgpack.Decoder(kind)
+    return kind
+
+
+def prepared(kind: T) -> T:
+    """Return `described(kind)`, but faster after the first call. Use it for `type=` of msgspec's functions.
+
+    The type is kept for good, so pass none that is created at run time.
     """
     if kind not in _prepared:
-        with _lock:
-            msgspec.msgpack.Decoder(kind)
-            _prepared.add(kind)
+        _prepared.add(described(kind))
     return kind

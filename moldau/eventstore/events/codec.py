@@ -10,6 +10,7 @@ from typing import Any, Union
 
 import msgspec
 
+from moldau.core.base.decoding import described
 from moldau.core.protocol.event_records import DELETED_TYPE
 from moldau.eventstore.errors import InvalidEvent, KeyMissing, UnknownEvent
 from moldau.eventstore.events.default_factories import has_factories, varying_default
@@ -73,7 +74,7 @@ class EventCodec:
         self._with_factories = frozenset(filter(has_factories, self.names))
         self._only_tagged = len(self._tagged) == len(self.names)
         union: Any = Union[tuple(self._tagged) or (Forgotten,)]  # noqa: UP007 - built at run time
-        self._one = msgspec.json.Decoder(union, dec_hook=decode_hook)
+        self._one = msgspec.json.Decoder(described(union), dec_hook=decode_hook)
         self._many = msgspec.json.Decoder(list[union], dec_hook=decode_hook)
 
     def encode(self, event: Any) -> EncodedEvent:

@@ -19,6 +19,7 @@ from uuid import UUID
 
 import msgspec
 
+from moldau.core.base.decoding import described
 from moldau.eventstore.events.read_back import difference, loss
 from moldau.eventstore.events.value_codecs import apply_to_models, codec_of
 from moldau.worker.class_fields import is_pydantic
@@ -55,7 +56,7 @@ class TypedJson(Generic[T]):
             adapter = _PydanticJson(kind)
             self._dump, self._load = adapter.dump, adapter.load
         else:
-            self._dump, self._load = ENCODER.encode, msgspec.json.Decoder(kind, dec_hook=decode_hook).decode
+            self._dump, self._load = ENCODER.encode, msgspec.json.Decoder(described(kind), dec_hook=decode_hook).decode
 
     def encode(self, value: T) -> bytes:
         """Raises JsonMismatch unless `decode` would return an equal value."""

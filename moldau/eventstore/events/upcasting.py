@@ -22,6 +22,7 @@ from typing import Any
 
 import msgspec
 
+from moldau.core.base.decoding import described
 from moldau.eventstore.events.default_factories import has_factories, varying_default
 from moldau.eventstore.events.event_types import WRAPPED
 from moldau.eventstore.events.read_back import difference
@@ -142,7 +143,7 @@ def _with_declared_types(event: Any) -> Any:
         value = getattr(event, name, None)
         if type(value) is not annotation and value is not None and _is_json(value):
             with suppress(*_NO_JSON):
-                typed = msgspec.json.decode(ENCODER.encode(value), type=annotation, dec_hook=decode_hook)
+                typed = msgspec.json.decode(ENCODER.encode(value), type=described(annotation), dec_hook=decode_hook)
                 if has_factories(annotation) and varying_default(typed, value):
                     continue
                 event = copy.copy(event)

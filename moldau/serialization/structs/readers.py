@@ -17,6 +17,7 @@ from uuid import UUID
 import msgspec
 from msgspec import inspect as mi
 
+from moldau.core.base.decoding import described
 from moldau.serialization.changes.column_types import from_avro
 from moldau.serialization.changes.column_values import captured_fields
 from moldau.serialization.schemas import ParsedSchema, exact_json
@@ -36,7 +37,7 @@ def struct_reader(writer: ParsedSchema, kind: Any, *, validate: bool = False) ->
     info = mi.type_info(kind)
     adapt = _Adapters(is_protobuf=writer.kind == "PROTOBUF").of(info)
     # Without `builtin_types`, a string would be taken for Base64.
-    convert = partial(msgspec.convert, type=kind, builtin_types=(bytes, bytearray))
+    convert = partial(msgspec.convert, type=described(kind), builtin_types=(bytes, bytearray))
     if isinstance(writer, AvroSchema) and writer.type.kind != "bytes":  # a whole value of bytes has no length
         read = compile_reader(writer.type, _pruned(writer.type, info, {}), ReadOptions())
         if captured := captured_fields(from_avro(writer.type), info):
@@ -54,7 +55,7 @@ def check_readable(kind: Any) -> None:
 
 
 def _json_reader(writer: ParsedSchema, kind: Any, *, validate: bool) -> TypedReader:
-    decode, check = msgspec.json.Decoder(kind).decode, writer.typed_reader(ReadOptions(validate=True))
+    decode, check = msgspec.json.Decoder(described(kind)).decode, writer.typed_reader(ReadOptions(validate=True))
     translate = connect_json.translator(writer, kind, writes=False)
 
     def read(data: bytes, start: int) -> Any:

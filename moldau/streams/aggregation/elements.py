@@ -20,6 +20,7 @@ import msgspec
 import numpy as np
 import polars as pl
 
+from moldau.core.base.decoding import described
 from moldau.streams.columnar.batch import ROW, TIME, ColumnBatch
 from moldau.streams.columnar.column_reader import ColumnReader
 from moldau.streams.columnar.frames import take_rows
@@ -152,7 +153,7 @@ def _canonical_json(value: Any) -> bytes:
 
 def json_decoder(annotation: Any) -> Callable[[bytes], Any]:
     """The inverse of `to_json`, which writes NaN and the infinities as strings."""
-    return msgspec.json.Decoder(annotation, strict=False, dec_hook=read_internal).decode
+    return msgspec.json.Decoder(described(annotation), strict=False, dec_hook=read_internal).decode
 
 
 class Elements:

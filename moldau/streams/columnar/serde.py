@@ -19,6 +19,7 @@ import msgspec
 import numpy as np
 import polars as pl
 
+from moldau.core.base.decoding import described
 from moldau.serialization.wire_format import BY_ID, ID_BYTES
 from moldau.streams.columnar.model_hooks import read_external, read_internal, write_external, write_internal
 from moldau.streams.columnar.records import Numbers, RecordColumns
@@ -63,7 +64,7 @@ class ValueSerde:
         if is_external and is_model(value.type):
             self._plain = value.type.model_validate_json
         read, self._hook = (read_external, write_external) if is_external else (read_internal, write_internal)
-        self._json = msgspec.json.Decoder(value.type, dec_hook=read)
+        self._json = msgspec.json.Decoder(described(value.type), dec_hook=read)
         self._lax = msgspec.json.Decoder(value.type, strict=False, dec_hook=read)
         self._is_raw = value.type in _PLAIN
         self._is_text = value.type is str

@@ -15,6 +15,7 @@ from uuid import UUID
 import msgspec
 from msgspec import inspect as mi
 
+from moldau.core.base.decoding import described
 from moldau.core.base.errors import ConfigError
 from moldau.streams.columnar.model_hooks import read_typed, write_typed
 from moldau.streams.dsl.values.value_classes import ValueField, fields_of_class, is_model
@@ -36,7 +37,8 @@ class StructMirror:
     def reader(self, read: Callable[[bytes], Any]) -> Callable[[bytes], Any]:
         if self.struct is self._kind:
             return read
-        return lambda data: msgspec.convert(_to_builtins(read(data)), self._kind, dec_hook=read_typed)
+        kind = described(self._kind)
+        return lambda data: msgspec.convert(_to_builtins(read(data)), kind, dec_hook=read_typed)
 
     def writer(self, write: Callable[[Any], bytes]) -> Callable[[Any], bytes]:
         if self.struct is self._kind:

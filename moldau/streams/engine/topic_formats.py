@@ -32,6 +32,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import polars as pl
 
+from moldau.core.base.decoding import described
 from moldau.serialization.changes.column_types import UNKNOWN_TYPE
 from moldau.serialization.changes.payloads import PayloadReader, json_payload, msgpack_payload, registry_payload
 from moldau.serialization.wire_format import BY_ID, ID_BYTES, ORIGIN_HEADERS, TOPIC_SEPARATOR, schema_in, schema_topics
@@ -202,7 +203,8 @@ class TopicFormats:
             return RecordDecoder(read, self._avro(topic, value, None) if form == "avro" else None)
         if form == JSON:
             return ValueSerde(value, is_external=True)
-        return RecordDecoder(partial(_from_msgpack, msgspec.msgpack.Decoder(value.type, dec_hook=read_typed).decode))
+        decoder = msgspec.msgpack.Decoder(described(value.type), dec_hook=read_typed)
+        return RecordDecoder(partial(_from_msgpack, decoder.decode))
 
     def projection(self, root: Step) -> Projection:
         """Reads the columns that a source's steps need. It gives None if whole values must be decoded."""

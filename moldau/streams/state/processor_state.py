@@ -18,6 +18,7 @@ from typing import Any, Generic, TypeVar
 
 import msgspec
 
+from moldau.core.base.decoding import described
 from moldau.streams.columnar.model_hooks import read_internal, write_internal
 from moldau.streams.errors import StateMismatch
 from moldau.streams.state.exact_types import ExactTypes
@@ -61,7 +62,7 @@ class ProcessorStates:
         self._scalar = kind if kind in (int, float, str, bytes, bool) else None
         self._types = ExactTypes(name, [kind, *value_types])
         self._encode = msgspec.msgpack.Encoder(enc_hook=write_internal).encode
-        self._decode = msgspec.msgpack.Decoder(KeyState[kind], dec_hook=read_internal).decode
+        self._decode = msgspec.msgpack.Decoder(described(KeyState[kind]), dec_hook=read_internal).decode
         self.loaded: dict[bytes, KeyState[Any]] = {}
         self._stored: dict[bytes, tuple[bytes | None, int, int, int]] = {}
         self._accepted: dict[bytes, bytes] = {}

@@ -9,6 +9,7 @@ PROGRAM = """
 import threading
 import msgspec
 from moldau.core.base.decoding import prepared
+from moldau.eventstore.events.typed_json import TypedJson
 
 results = []
 other = threading.Thread(target=lambda: results.append(decode()))
@@ -27,7 +28,8 @@ class Outer(msgspec.Struct):
     inner: Inner
 
 def decode():
-    return msgspec.json.decode(b'{"inner": {"number": 7}}', type=prepared(Outer))
+    data = b'{"inner": {"number": 7}}'
+    return DECODE
 
 results.append(decode())
 other.join()
@@ -36,6 +38,8 @@ assert results == [Outer(Inner(7))] * 2
 
 
 @pytest.mark.slow
-def test_a_second_thread_waits_until_a_struct_is_described():
-    done = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True, check=False)
+@pytest.mark.parametrize("decode", ["msgspec.json.decode(data, type=prepared(Outer))", "TypedJson(Outer).decode(data)"])
+def test_a_second_thread_waits_until_a_struct_is_described(decode):
+    program = PROGRAM.replace("DECODE", decode)
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")
