@@ -57,7 +57,8 @@ class CoordinatorClient:
                 for part in topic.partitions:
                     raise_for_error(part.error_code)
                     if part.committed_offset >= 0:
-                        offsets[topic.name, part.partition_index] = (part.committed_offset, part.metadata or "")
+                        metadata = (part.metadata or "").partition("\0")[0]  # confluent-kafka commits a terminating NUL
+                        offsets[topic.name, part.partition_index] = (part.committed_offset, metadata)
             return offsets
 
         return self._ask(group, fetch)

@@ -5,7 +5,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from confluent_kafka import KafkaException
+from confluent_kafka import KafkaException, TopicPartition
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.errors import NotFound
@@ -125,3 +125,13 @@ def test_a_kip_848_group_is_described_with_its_epochs(shared_connection, brokers
     group = Admin(shared_connection).group("with-epochs")
     link.ask(ConsumerGroupHeartbeatRequest("with-epochs", "m", -1), ConsumerGroupHeartbeatResponse)
     assert (group.kind, group.epoch, [member.epoch for member in group.members]) == ("consumer", epoch, [epoch])
+
+
+def test_metadata_is_exchanged_unchanged_with_a_consumer(shared_connection):
+    admin = Admin(shared_connection)
+    admin.create_topic("annotated", 1, 1, {})
+    admin.commit("annotated", {("annotated", 0): 1}, {("annotated", 0): "ours"})
+    with shared_connection.consumer({"group.id": "annotated"}) as consumer:
+        assert consumer.committed([TopicPartition("annotated", 0)], 90)[0].metadata == "ours"
+        consumer.commit(offsets=[TopicPartition("annotated", 0, 2, "theirs")], asynchronous=False)
+    assert admin.committed_with_metadata("annotated") == {("annotated", 0): (2, "theirs")}
