@@ -141,7 +141,7 @@ class ClusterAsk(Ask):
         wanted.configs = [CreatableTopicConfig(key.replace("_", "."), value) for key, value in configs.items()]
         (made,) = self.quiet(CreateTopicsRequest([wanted], 30_000), CreateTopicsResponse, 7).topics
         assert made.error_code == 0, made
-        self.until(f"{name} is known", lambda: all(self.exists(name, self.node(id)) for id in NODES))
+        self.until(f"{name} is known", lambda: all(self.exists(name, self.node(id)) for id in self.place.nodes))
         if led and all(set(each) <= set(NODES) for each in replicas):
             for index, each in enumerate(replicas):
                 self.is_led(name, index, each[0])
