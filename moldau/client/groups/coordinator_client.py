@@ -65,9 +65,11 @@ class CoordinatorClient:
 
     def commit(self, group: str, offsets: Mapping[PartitionKey, int], metadata: Mapping[PartitionKey, str]) -> None:
         """Set committed offsets of a group without members. Raises the first error of a partition."""
+        # Without a terminating NUL, confluent-kafka's consumer reads past the end of the metadata.
+        terminated = {key: f"{text}\0" for key, text in metadata.items()}
 
         def send(link: BrokerConnection, _node_id: int) -> None:
-            for topic in send_commit(link, group, offsets, metadata).topics:
+            for topic in send_commit(link, group, offsets, terminated).topics:
                 for part in topic.partitions:
                     raise_for_error(part.error_code)
 

@@ -18,6 +18,7 @@ from moldau.core.protocol.messages.consumer_group_heartbeat import (
 from moldau.core.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
 from moldau.core.protocol.messages.leave_group import LeaveGroupRequest, LeaveGroupResponse
 from moldau.core.protocol.messages.offset_fetch import (
+    OffsetFetchRequest,
     OffsetFetchResponse,
     OffsetFetchResponsePartition,
     OffsetFetchResponseTopic,
@@ -127,10 +128,14 @@ def test_a_kip_848_group_is_described_with_its_epochs(shared_connection, brokers
     assert (group.kind, group.epoch, [member.epoch for member in group.members]) == ("consumer", epoch, [epoch])
 
 
-def test_metadata_is_exchanged_unchanged_with_a_consumer(shared_connection):
+def test_metadata_is_exchanged_unchanged_with_a_consumer(shared_connection, brokers):
     admin = Admin(shared_connection)
     admin.create_topic("annotated", 1, 1, {})
     admin.commit("annotated", {("annotated", 0): 1}, {("annotated", 0): "ours"})
+    stored = group_admin.coordinator_of(brokers, "annotated")[0].ask(
+        OffsetFetchRequest("annotated", None), OffsetFetchResponse, 7
+    )
+    assert stored.topics[0].partitions[0].metadata == "ours\0"  # a read past its end would not always show
     with shared_connection.consumer({"group.id": "annotated"}) as consumer:
         assert consumer.committed([TopicPartition("annotated", 0)], 90)[0].metadata == "ours"
         consumer.commit(offsets=[TopicPartition("annotated", 0, 2, "theirs")], asynchronous=False)
