@@ -135,9 +135,11 @@ class GroupMembership:
 
     @property
     def member(self) -> str:
+        """The member id, or empty. The threads that serve queries ask too."""
+        # Older versions of confluent-kafka crash if the consumer is asked while another thread closes it.
         try:
-            return self._consumer.memberid() or ""
-        except RuntimeError:  # it was closed
+            return "" if self._is_closing else self._consumer.memberid() or ""
+        except RuntimeError:  # it was closed after the check
             return ""
 
     @property
