@@ -54,9 +54,6 @@ atexit.register(shutil.rmtree, os.environ["XDG_STATE_HOME"], ignore_errors=True)
 # As in a stream program, which sets this before it imports polars. A test module may import polars first.
 os.environ.setdefault("POLARS_MAX_THREADS", "1")
 
-# On busy cores, the brokers of earlier tests' fixtures would add this warning to what any test captures.
-logging.getLogger("moldau.server").addFilter(lambda record: not str(record.msg).startswith("the event loop was"))
-
 # What a shell starts in the background is deaf to Ctrl-C, and so are its children: tests that send it would fail there.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -85,6 +82,18 @@ def _collect_test_drivers() -> Generator[None]:
     yield
     if any(thread.name == "async functions" for thread in threading.enumerate()):
         gc.collect()
+
+
+@pytest.fixture
+def caplog(caplog: pytest.LogCaptureFixture) -> Generator[pytest.LogCaptureFixture]:
+    """Capture what the test causes, without the brokers' warning about a busy machine. A failure's report has it."""
+    with caplog.filtering(_NotAboutLoad()):
+        yield caplog
+
+
+class _NotAboutLoad(logging.Filter):
+    def filter(self, record: logging.LogRecord) -> bool:
+        return not str(record.msg).startswith("the event loop was")
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ from moldau.connect.parsing.access_batches import AccessBatches
 from moldau.connect.parsing.timestamps import TimestampParser
 from moldau.connect.records import Texts
 from tests.support.line_parsers import NOW, parser_of
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 
 NOISE = [
     '"',
@@ -56,7 +56,7 @@ def line_of(rng: random.Random, damaged: float) -> str:
 
 @pytest.mark.parametrize("name", ["nginx", "apache", "auto"])
 def test_the_fast_path_equals_the_plain_parser(name: str) -> None:
-    for seed in range(amount("access_seeds", test=30, prove=1000)):
+    for seed in seed_range("access_seeds", test=30, prove=1000):
         rng = random.Random(f"{name}{seed}")
         lines = [line_of(rng, [0, 0.05, 0.6][seed % 3]) for _ in range(30)]
         if seed % 10 == 0:

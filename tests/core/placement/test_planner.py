@@ -10,7 +10,7 @@ from moldau.core.placement.layout import COMBINED_REASON, Layout
 from moldau.core.placement.model import Broker, BrokerState, Goal, Mobility, Partition, Tolerances
 from moldau.core.placement.planner import plan
 from tests.support.call_counter import calls_in
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 
 MB = 1_000_000
 
@@ -143,7 +143,7 @@ def random_cluster(seed):
     return nodes, partitions, racks
 
 
-@pytest.mark.parametrize("seed", range(amount("plans", test=60, prove=5000)))
+@pytest.mark.parametrize("seed", seed_range("plans", test=60, prove=5000))
 def test_a_random_cluster_ends_safe_even_and_at_rest(seed):
     nodes, partitions, racks = random_cluster(seed)
     result = plan(nodes, partitions)

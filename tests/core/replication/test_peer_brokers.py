@@ -18,7 +18,7 @@ from moldau.core.replication.config import RACK_AWARE
 from moldau.core.replication.fetcher.follower import Follower
 from moldau.core.replication.isr.isr_state import IsrChange, IsrState, IsrTimeouts
 from moldau.core.replication.partition import Partition
-from tests.support.scale import amount, slow_after_first
+from tests.support.scale import amount, seed_range, slow_after_first
 from tests.support.simulation.replica_simulation import Simulation
 
 STEPS = 1200
@@ -133,7 +133,7 @@ class Racks(Simulation):
 @pytest.mark.slow
 def test_consumers_read_all_that_is_committed_and_nothing_else_in_their_rack() -> None:
     follower_reads = 0
-    for seed in range(amount("rack_seeds", test=6, prove=300)):
+    for seed in seed_range("rack_seeds", test=6, prove=300):
         racks = Racks(seed)
         racks.run(STEPS, fault_rate=0.01)
         racks.check()
@@ -181,7 +181,7 @@ def lose_leaders(seed: int) -> None:
 
 @pytest.mark.slow
 def test_records_are_on_the_disks_of_all_replicas_in_sync(monkeypatch: pytest.MonkeyPatch) -> None:
-    for seed in range(amount("lost_leader_seeds", test=20, prove=1000)):
+    for seed in seed_range("lost_leader_seeds", test=20, prove=1000):
         lose_leaders(seed)
     monkeypatch.setattr(Follower, "settled", property(count_unsynced))
     monkeypatch.setattr(

@@ -8,7 +8,7 @@ import pytest
 
 from moldau.cli.main import run
 from tests.support.apps.platform_project import BROKER, PIPELINE, PROGRAM, Project
-from tests.support.scale import amount
+from tests.support.scale import amount, seed_range
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(amount("UP_TIMEOUT_S", test=300, prove=3600))]
 
@@ -53,7 +53,7 @@ def test_every_line_arrives_once_and_no_process_is_left(tmp_path):
         with project.cleaned_up():
             project.start()
             flows()
-            for seed in range(amount("UP_KILL_ROUNDS", test=1, prove=10)):
+            for seed in seed_range("UP_KILL_ROUNDS", test=1, prove=10):
                 for part in random.Random(seed).sample(PARTS, len(PARTS)):
                     project.kill_part(part)
                 flows()

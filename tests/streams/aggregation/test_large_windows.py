@@ -12,14 +12,14 @@ from moldau.streams.aggregation.partial import table_windows
 from moldau.streams.engine import work_budget
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.state import ordered_groups
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 
 SECOND = timedelta(seconds=1)
 NAMES = ["", "\0", *"abcdefghijklmnopqr"]
 
 
 @pytest.mark.parametrize("extra", [{}, {"extra": s.count_distinct("name")}], ids=["partial", "stored"])
-@pytest.mark.parametrize("seed", range(amount("large_windows", test=4, prove=100)))
+@pytest.mark.parametrize("seed", seed_range("large_windows", test=4, prove=100))
 @pytest.mark.slow
 def test_a_window_closes_in_pieces_across_restarts(seed, extra, monkeypatch):
     monkeypatch.setattr(work_budget, "_TIGHT_ROWS", 4)

@@ -22,7 +22,7 @@ from moldau.streams.columnar.batch import ColumnBatch
 from moldau.streams.columnar.projection import JsonProjection, needed_fields, projection_of
 from moldau.streams.columnar.records import ValueSpans
 from moldau.streams.dsl.topology import Step
-from tests.support.scale import amount
+from tests.support.scale import amount, seed_range
 
 
 class View(msgspec.Struct):
@@ -241,7 +241,7 @@ def test_no_changed_byte_is_read_differently() -> None:
             is_read_as_by_msgspec(changed(WIDE_GOOD, place, octet))
 
 
-@pytest.mark.parametrize("seed", range(amount("projected programs", test=2, prove=50)))
+@pytest.mark.parametrize("seed", seed_range("projected programs", test=2, prove=50))
 def test_steps_on_columns_write_the_bytes_of_steps_on_objects(seed: int) -> None:
     class Bid(msgspec.Struct, rename="camel"):
         item_id: int

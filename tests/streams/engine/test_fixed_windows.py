@@ -10,7 +10,7 @@ import pytest
 from moldau.streams import App, TaskFailed, TestDriver, calendar, count, hopping, sum, tumbling
 from moldau.streams.aggregation.partial import window_view
 from moldau.streams.state.aggregate_store import AggregateView
-from tests.support.scale import amount, slow_after_first
+from tests.support.scale import seed_range, slow_after_first
 
 NOW = 1_700_000_000_000
 
@@ -40,7 +40,7 @@ def results(driver):
     ]
 
 
-@pytest.mark.parametrize("seed", slow_after_first(range(amount("hopping", test=2, prove=300))))
+@pytest.mark.parametrize("seed", slow_after_first(seed_range("hopping", test=2, prove=300)))
 def test_hopping_windows_equal_a_model_under_any_batching_idleness_and_restart(seed):
     random_ = random.Random(seed)
     size, every = random_.choice([(30, 10), (25, 10), (10, 10), (12, 3)])

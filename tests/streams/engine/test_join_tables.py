@@ -10,7 +10,7 @@ import pytest
 from moldau.streams import App, TestDriver, count, max, sum, tumbling
 from moldau.streams.state.formats import table_copy_format
 from moldau.streams.state.formats.internal_formats import JoinRecord, encode_join_record
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 
 
 class Order(msgspec.Struct):
@@ -58,7 +58,7 @@ def as_of(versions, at):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(amount("join_seeds", test=6, prove=300)))
+@pytest.mark.parametrize("seed", seed_range("join_seeds", test=6, prove=300))
 def test_a_table_join_equals_a_lookup_in_all_row_versions(seed):
     random_, kind, is_field = random.Random(seed), ["copied", "in place", "global"][seed % 3], seed % 2
     app = pricing(kind, timestamp="since" if is_field else None)

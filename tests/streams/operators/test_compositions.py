@@ -31,7 +31,7 @@ from moldau.streams import (
 )
 from moldau.streams import max as highest
 from moldau.streams import sum as total
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 
 BEGIN = 1_700_000_000_000
 STEP = 250  # of the timestamps, so that many are on the boundaries of windows
@@ -250,7 +250,7 @@ def feed(program, driver, partitions):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(amount("compositions", test=6, prove=300)))
+@pytest.mark.parametrize("seed", seed_range("compositions", test=6, prove=300))
 def test_a_chain_of_operators_equals_plain_loops(seed):
     rng = random.Random(seed)
     key, names = rng.choice(list(KEYS)), numbers()

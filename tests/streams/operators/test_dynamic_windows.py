@@ -23,10 +23,10 @@ from moldau.streams import (
     sum,
 )
 from moldau.streams.aggregation.dynamic import fragments, numbered_parts, timelines
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 
 NOW = 1_700_000_000_000
-SEEDS = range(amount("dynamic_windows", test=2, prove=300))
+SEEDS = seed_range("dynamic_windows", test=2, prove=300)
 
 
 class Bid(msgspec.Struct):

@@ -9,7 +9,7 @@ import pytest
 from moldau.streams import App, TestDriver, collect, count, count_distinct, quantile, session, sliding
 from moldau.streams.aggregation.dynamic import dynamic_windows, long_sessions, timelines
 from moldau.streams.engine import work_budget
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 
 NOW = 1_700_000_000_000
 GAP = timedelta(seconds=10)
@@ -46,7 +46,7 @@ def play(seed):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(amount("long_sessions", test=2, prove=100)))
+@pytest.mark.parametrize("seed", seed_range("long_sessions", test=2, prove=100))
 def test_long_sessions_give_the_results_of_short_ones_and_are_deleted(seed, monkeypatch):
     expected, values = play(seed)
     assert not values
@@ -85,7 +85,7 @@ def play_new_users(seed):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(amount("deferred_sessions", test=3, prove=60)))
+@pytest.mark.parametrize("seed", seed_range("deferred_sessions", test=3, prove=60))
 def test_deferring_the_timelines_of_new_keys_changes_neither_results_nor_state(seed, monkeypatch):
     results, changes = play_new_users(seed)
     assert results

@@ -20,7 +20,7 @@ from moldau.streams.columnar.batch import TIME
 from moldau.streams.state import sorted_rows
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.sorted_rows import CODE, SEQUENCE, ChunkCache, SortedRows, in_order
-from tests.support.scale import amount, slow_after_first
+from tests.support.scale import seed_range, slow_after_first
 
 
 class Event(msgspec.Struct):
@@ -84,7 +84,7 @@ BOUNDS = [
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", slow_after_first(range(amount("join_seeds", test=4, prove=400))))
+@pytest.mark.parametrize("seed", slow_after_first(seed_range("join_seeds", test=4, prove=400)))
 def test_a_stream_join_equals_a_nested_loop(seed, monkeypatch):
     random_, app = random.Random(seed), App("app")
     monkeypatch.setattr(sorted_rows, "CHUNK_BYTES", random_.choice([400, 1 << 18]))
@@ -124,7 +124,7 @@ def test_a_stream_join_equals_a_nested_loop(seed, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(amount("join_seeds", test=1, prove=100)))
+@pytest.mark.parametrize("seed", seed_range("join_seeds", test=1, prove=100))
 def test_windowed_results_are_joined_with_their_corrections(seed):
     random_, app = random.Random(seed), App("app")
     how, window = ["outer", "inner", "left"][seed % 3], tumbling(ms(20))

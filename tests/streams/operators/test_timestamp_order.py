@@ -12,9 +12,9 @@ from moldau.streams import count as count_rows
 from moldau.streams.engine.work_budget import WorkBudget
 from moldau.streams.operators.operator import VALUE
 from moldau.streams.state.formats.shuffle_format import frame_from_bytes
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 
-SEEDS = range(amount("order_seeds", test=3, prove=300))
+SEEDS = seed_range("order_seeds", test=3, prove=300)
 END = 10_000
 TOPICS = ("a", "b")
 

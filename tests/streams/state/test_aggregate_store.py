@@ -21,7 +21,7 @@ from moldau.streams.state.aggregate_store import AggregateStore
 from moldau.streams.state.layered_frame import LayeredFrame
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.testing import DriverRecord
-from tests.support.scale import amount, examples
+from tests.support.scale import examples, seed_range
 
 EMPTY = pl.DataFrame(schema={"k": pl.Int64, "v": pl.Int64})
 
@@ -118,7 +118,7 @@ class Row(msgspec.Struct):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("limit", [1 << 30, 20_000], ids=["memory", "spilled"])
-@pytest.mark.parametrize("seed", range(amount("store_seeds", test=1, prove=30)))
+@pytest.mark.parametrize("seed", seed_range("store_seeds", test=1, prove=30))
 def test_a_store_equals_a_dict(seed: int, limit: int, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(layered_frame, "_MIN_LAYER_ROWS", 5)
     monkeypatch.setattr(spilled_rows, "_FIRST_SLICE", 2)

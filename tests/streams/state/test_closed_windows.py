@@ -16,7 +16,7 @@ from moldau.streams import App, StateMismatch, TestDriver, col, count, tumbling
 from moldau.streams.state.formats.internal_formats import TIMES_KEY
 from moldau.streams.state.snapshot_manager import ChangelogExtent, StateSnapshotManager
 from moldau.streams.testing import DriverRecord
-from tests.support.scale import amount, slow_after_first
+from tests.support.scale import seed_range, slow_after_first
 
 NOW, SECOND, HOUR = 1_700_000_040_000, 1000, 3_600_000
 PAST = NOW - 1000 * HOUR
@@ -55,7 +55,7 @@ def revision(record: DriverRecord) -> int:
     return int(dict(record.headers).get("moldau.revision") or 0)
 
 
-@pytest.mark.parametrize("seed", slow_after_first(range(amount("stream_pauses", test=6, prove=600))))
+@pytest.mark.parametrize("seed", slow_after_first(seed_range("stream_pauses", test=6, prove=600)))
 def test_windows_equal_the_batch_answer_under_any_pauses(seed: int) -> None:
     dice = random.Random(seed)
     path, idle = ("moved", "by-key", "joined")[seed % 3], None if seed % 2 else timedelta(seconds=5)

@@ -10,12 +10,12 @@ from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.snapshot_file import LoadedSnapshot
 from moldau.streams.state.sorted_keys import SortedKeys
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("limit", [1 << 30, 8000], ids=["memory", "spilled"])
-@pytest.mark.parametrize("seed", range(amount("store_seeds", test=1, prove=100)))
+@pytest.mark.parametrize("seed", seed_range("store_seeds", test=1, prove=100))
 def test_a_store_equals_a_dict(seed, limit, monkeypatch, tmp_path):
     monkeypatch.setattr(sorted_keys, "_BUCKET", 20 if seed % 4 else 2)
     monkeypatch.setattr(keyed_store, "PIECE_BYTES", 8)

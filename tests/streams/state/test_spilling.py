@@ -32,7 +32,7 @@ from moldau.streams.state.ordered_map import OrderedMap
 from moldau.streams.state.snapshot_file import PendingSnapshot
 from moldau.streams.state.snapshot_manager import ChangelogExtent, StateSnapshotManager
 from tests.streams.state.test_snapshot_manager import unchanged
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 
 PLACE, EXTENT = ("app-t-changelog", 0), ChangelogExtent(b"i" * 16, 0, 100)
 
@@ -60,7 +60,7 @@ def program() -> App:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(amount("store_seeds", test=1, prove=20)))
+@pytest.mark.parametrize("seed", seed_range("store_seeds", test=1, prove=20))
 def test_results_and_queries_do_not_depend_on_the_budget(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(window_view, "_RANGE_ROWS", 2)
 

@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.apps import postgres_capture as capture
 from tests.support.apps.postgres_capture import Database, Run
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 
 pytestmark = pytest.mark.slow
 
@@ -54,7 +54,7 @@ def comparable(run: Run) -> list[tuple[str, bytes | None, bytes | None]]:
     return found
 
 
-@pytest.mark.parametrize("seed", range(amount("capture_fast_path_seeds", test=2, prove=30)))
+@pytest.mark.parametrize("seed", seed_range("capture_fast_path_seeds", test=2, prove=30))
 def test_both_paths_write_the_same_bytes(database: Database, seed: int) -> None:
     chance = random.Random(seed)
     settings = {name: chance.choice(values) for name, values in CHOICES.items()}

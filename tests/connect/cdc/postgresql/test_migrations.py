@@ -17,7 +17,7 @@ from moldau.core.base.errors import ConfigError
 from tests.support.apps.postgres_capture import SERVER_SETTINGS, Database, Run, summary
 from tests.support.apps.postgresql import PostgreSQL
 from tests.support.apps.record_copy import comparable, copied_rows, rename_steps
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 
 pytestmark = pytest.mark.slow
 
@@ -565,7 +565,7 @@ def random_statement(source: Database, chance: random.Random) -> str:
 
 
 @pytest.mark.prove
-@pytest.mark.parametrize("seed", range(amount("capture_migration_seeds", test=1, prove=30)))
+@pytest.mark.parametrize("seed", seed_range("capture_migration_seeds", test=1, prove=30))
 def test_random_changes_of_columns_give_an_equal_copy(source: Database, seed: int) -> None:
     chance = random.Random(seed)
     sizes = {"max.batch.size": "3", "incremental.snapshot.chunk.size": "2", "table.poll.interval.ms": "1"}

@@ -16,13 +16,13 @@ from moldau.connect.cdc.postgresql.source import PostgresSource
 from moldau.connect.records import Positions, SourceRecord
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.postgres_capture import Database, Run, summary
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
 
 PLACEHOLDER = "__debezium_unavailable_value"
-SEEDS = range(amount("capture_snapshot_seeds", test=1, prove=15))
+SEEDS = seed_range("capture_snapshot_seeds", test=1, prove=15)
 TABLES = ("numbered", "named", "keyless")
 SIGNALS = {"signal.data.collection": "public.signals", "table.exclude.list": "public.signals"}
 SIGNAL_TABLE = "CREATE TABLE signals (id serial PRIMARY KEY, type text, data text)"

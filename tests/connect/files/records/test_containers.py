@@ -16,7 +16,7 @@ from moldau.connect.files import source as file_source
 from moldau.connect.files.records.containers import container_fields
 from moldau.connect.files.source import FileSource
 from moldau.connect.testing import MemoryTopics
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 
 TIME, TIME_MS = "2026-12-26T10:15:00.123456789Z", 1798280100123
 ID = "ab" * 32
@@ -156,7 +156,7 @@ def test_partial_lines_are_joined_by_stream_and_across_a_rotation(node: Node, li
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(amount("container_seeds", test=6, prove=120)))
+@pytest.mark.parametrize("seed", seed_range("container_seeds", test=6, prove=120))
 def test_no_crash_or_rotation_splits_repeats_or_loses_a_record(node: Node, seed: int) -> None:
     rng = random.Random(seed)
     line: Any = rng.choice([cri, docker])

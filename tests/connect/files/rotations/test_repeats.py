@@ -17,7 +17,7 @@ from moldau.connect.files.following.follower import FileFollower
 from moldau.connect.files.positions import FilePosition
 from tests.connect.files.rotations.test_rotations import drain
 from tests.support.apps.followers import follower_of
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 
 DAY_S = 86_400
 STRIDE = 191  # coprime to the number of setups: a few seeds vary every field, and many reach each setup
@@ -155,7 +155,7 @@ def run(folder: Path, setup: Setup, rng: random.Random) -> tuple[list[str], list
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(amount("rotation_seeds", test=80, prove=5000)))
+@pytest.mark.parametrize("seed", seed_range("rotation_seeds", test=80, prove=5000))
 def test_each_run_of_a_daily_job_is_read_once_in_any_mode_of_logrotate(tmp_path: Path, seed: int) -> None:
     setup = SETUPS[seed * STRIDE % len(SETUPS)]
     lines, written = run(tmp_path, setup, random.Random(seed))

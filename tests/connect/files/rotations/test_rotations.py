@@ -15,7 +15,7 @@ from moldau.connect.files.file_system import OsLogFiles
 from moldau.connect.files.following.follower import FileFollower
 from moldau.connect.files.positions import FilePosition
 from tests.support.apps.followers import follower_of
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 
 SCHEMES = (
     "app.log.{n}",
@@ -38,7 +38,7 @@ def drain(follower: FileFollower, positions: dict[str, FilePosition], now_ms: in
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(amount("rotation_seeds", test=30, prove=5000)))
+@pytest.mark.parametrize("seed", seed_range("rotation_seeds", test=30, prove=5000))
 def test_every_line_arrives_once_and_in_order(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
     for name in ("logs/archive", "old", "links"):
@@ -131,7 +131,7 @@ def test_nuls_after_a_truncation_are_skipped(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(amount("rotation_seeds", test=30, prove=5000)))
+@pytest.mark.parametrize("seed", seed_range("rotation_seeds", test=30, prove=5000))
 def test_files_that_rsync_replaces_give_each_line_once(tmp_path: Path, seed: int) -> None:
     rng, folder = random.Random(seed), tmp_path / "logs"  # a search also covers the folders beside it
     folder.mkdir()

@@ -13,7 +13,7 @@ from moldau.connect.sql.sink.connector import SqlSink, UnusableTable
 from tests.connect.sql.conftest import Target
 from tests.connect.sql.sink.test_connector import MAKE, UPSERT, records, run
 from tests.connect.sql.sink.test_statement_groups import TABLES, _check
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -67,7 +67,7 @@ def test_an_upsert_never_overwrites_another_key(mariadb: Target) -> None:
 @pytest.mark.parametrize("kind", TABLES)
 def test_the_table_is_the_same_for_any_batching(mariadb: Target, kind: str) -> None:
     mariadb.sql(TABLES[kind].replace("REFERENCES t", "REFERENCES t (id)"))
-    for seed in range(amount("sql_batchings", test=1, prove=200)):
+    for seed in seed_range("sql_batchings", test=1, prove=200):
         _check(mariadb, kind, seed)
 
 

@@ -12,7 +12,7 @@ from moldau.connect.sql.sink.migrations import renamed_columns
 from tests.connect.sql.conftest import Target
 from tests.connect.sql.sink.migrating import FIXED, Copy, change, flattened, random_history
 from tests.connect.sql.sink.test_connector import UPSERT, run
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 
 SWAP = [("a", "x"), ("b", "a"), ("x", "b")]
 
@@ -211,7 +211,7 @@ def test_an_unseen_column_that_replaces_a_dropped_one_shows_no_old_values(sqlite
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(amount("renames", test=3, prove=200)))
+@pytest.mark.parametrize("seed", seed_range("renames", test=3, prove=200))
 def test_random_migrations_give_the_source_in_any_order_of_partitions(sqlite: Target, seed: int) -> None:
     rng = random.Random(seed)
     columns, rows, partitions = random_history(rng)

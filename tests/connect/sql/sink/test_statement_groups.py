@@ -12,7 +12,7 @@ from moldau.connect.sql.postgresql import dialect as postgresql_module
 from moldau.connect.sql.sink.statement_groups import RowChange, by_key, without_repeats
 from tests.connect.sql.conftest import Target
 from tests.connect.sql.sink.test_connector import UPSERT, records, run
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 
 TABLES = {
     "plain": "CREATE TABLE t (id int PRIMARY KEY, a int, b int)",
@@ -67,7 +67,7 @@ def test_the_postgresql_table_is_the_same_for_any_batching(
     monkeypatch.setattr(postgresql_module, "_COPY_ROWS", 2)  # a single record still takes the simple path
     monkeypatch.setattr(postgresql_module, "_STAGE_ROWS", 2)
     postgresql.sql((TABLES | OF_POSTGRESQL)[kind])
-    for seed in range(amount("sql_batchings", test=1, prove=200)):
+    for seed in seed_range("sql_batchings", test=1, prove=200):
         _check(postgresql, kind, seed)
 
 
@@ -75,7 +75,7 @@ def test_the_postgresql_table_is_the_same_for_any_batching(
 @pytest.mark.parametrize("kind", ["not null", "unique"])
 def test_the_sqlite_table_is_the_same_for_any_batching(sqlite: Target, kind: str) -> None:
     sqlite.sql(TABLES[kind])
-    for seed in range(amount("sql_batchings", test=3, prove=200)):
+    for seed in seed_range("sql_batchings", test=3, prove=200):
         _check(sqlite, kind, seed)
 
 

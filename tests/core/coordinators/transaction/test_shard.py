@@ -31,7 +31,7 @@ from moldau.core.coordinators.transaction.state_machine import (
 from moldau.core.coordinators.transaction.states import TransactionState
 from tests.support.coordinators.memory_shard_log import MemoryShardLog
 from tests.support.manual_clock import ManualClock
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 
 P0, P1 = frozenset({("orders", 0)}), frozenset({("orders", 1)})
 NOBODY = ProducerIdAndEpoch()
@@ -272,7 +272,7 @@ def test_verify_accepts_only_the_partitions_of_the_listed_transaction() -> None:
     assert list(listed) == ["pay"]
 
 
-@pytest.mark.parametrize("seed", range(amount("marker_seeds", test=50, prove=2000)))
+@pytest.mark.parametrize("seed", seed_range("marker_seeds", test=50, prove=2000))
 def test_markers_match_the_decision_under_random_faults(seed: int) -> None:
     """Requests doubled and late, crashes, lost appends, markers twice: what was decided is what is written."""
     dice = Random(seed)

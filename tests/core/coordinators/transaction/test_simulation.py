@@ -19,7 +19,7 @@ from moldau.core.replication.partition import Partition
 from moldau.core.server.transactions import marker_writer
 from moldau.core.server.transactions.marker_writer import TxnMarkerWriter
 from tests.conftest import Result
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 from tests.support.simulation.seeds import Seeds
 from tests.support.simulation.transaction_simulation import Simulation
 
@@ -40,7 +40,7 @@ def test_transaction_invariants_hold_on_random_schedules(first: int, result: Res
 @pytest.mark.slow
 def test_transaction_invariants_hold_when_epochs_run_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(state_machine, "LAST_EPOCH", 3)  # 32766 otherwise: no world lasts that long
-    for seed in range(amount("last_epoch_seeds", test=60, prove=10_000)):
+    for seed in seed_range("last_epoch_seeds", test=60, prove=10_000):
         run(seed)
 
 

@@ -25,7 +25,7 @@ from tests.support.faults.crash_points import CrashTrigger, Stop
 from tests.support.log.compactor import Compactor
 from tests.support.log.log_rig import ROOT, stored
 from tests.support.log.versioned_batches import TIMESTAMP, Stored, aborted, index_of, records_of, versioned_batch
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 
 EVENTS = LogConfig(append_condition=KEY_VERSION, internal_segment_bytes=600, retention_ms=-1, max_compaction_lag_ms=1)
 
@@ -104,7 +104,7 @@ class EventTopic(Compactor):
 
 def test_random_histories_keep_exactly_the_markers_and_the_other_streams(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(index_store, "FLUSH_ENTRIES", 10)
-    for seed in range(amount("stream_removal_seeds", test=4, prove=300)):
+    for seed in seed_range("stream_removal_seeds", test=4, prove=300):
         random, topic = Random(seed), EventTopic(replace(EVENTS, durability=PAGE_CACHE) if seed % 2 else EVENTS)
         topic.configure(dedupe_buffer_size=random.choice([300, 1 << 20]))
         for step in range(80):

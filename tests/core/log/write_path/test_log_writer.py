@@ -14,7 +14,7 @@ from moldau.core.log.partition_log import PartitionLog
 from moldau.core.protocol.batch import RecordBatch
 from tests.support.log.log_batches import make_batch
 from tests.support.log.log_rig import Heard, LogRig, append, stored
-from tests.support.scale import amount, slow_after_first
+from tests.support.scale import seed_range, slow_after_first
 
 LAZY = LogConfig(durability=PAGE_CACHE)
 FULL = OSError(errno.ENOSPC, "full")
@@ -57,7 +57,7 @@ def test_records_that_come_at_once_are_written_at_once() -> None:
     assert (log.written_offset, other.written_offset) == (4, 2)
 
 
-@pytest.mark.parametrize("seed", slow_after_first(range(amount("write_seeds", test=4, prove=300))))
+@pytest.mark.parametrize("seed", slow_after_first(seed_range("write_seeds", test=4, prove=300)))
 def test_the_newest_records_are_those_in_the_file(seed: int) -> None:
     dice = random.Random(seed)
     rig = LogRig()

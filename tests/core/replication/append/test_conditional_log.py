@@ -12,7 +12,7 @@ from moldau.core.log.producer_state.state_manager import DuplicateBatch
 from moldau.core.replication.append.conditional_log import ConditionalLog
 from tests.support.log.log_rig import LogRig
 from tests.support.log.versioned_batches import versioned_batch
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 from tests.support.simulation.conditional_log_simulation import WRONG, Caught, Life
 
 LIVES = 30
@@ -45,7 +45,7 @@ def test_a_partition_that_is_taken_over_is_loaded_in_slices(monkeypatch: pytest.
 
 @pytest.mark.slow
 def test_the_index_is_a_function_of_the_log_after_every_step() -> None:
-    for seed in range(amount("conditional_log_seeds", test=15, prove=300)):
+    for seed in seed_range("conditional_log_seeds", test=15, prove=300):
         Life(seed).run(STEPS)
 
 

@@ -17,7 +17,7 @@ from moldau.core.replication.append.conditional_log import ConditionalLog
 from moldau.core.replication.append.standby_versions import StandbyVersions
 from tests.support.log.log_rig import LogRig
 from tests.support.log.versioned_batches import heads, versioned_batch
-from tests.support.scale import amount, slow_after_first
+from tests.support.scale import seed_range, slow_after_first
 from tests.support.simulation.replica_simulation import Sender, Simulation
 
 CONFIG = LogConfig(append_condition=KEY_VERSION)
@@ -125,7 +125,7 @@ def entries(log: PartitionLog) -> dict[bytes, tuple[int, int]]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", slow_after_first(range(amount("standby_seeds", test=4, prove=120))))
+@pytest.mark.parametrize("seed", slow_after_first(seed_range("standby_seeds", test=4, prove=120)))
 def test_leaders_and_followers_agree_whatever_happens(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(index_store, "FLUSH_ENTRIES", 5)
     writers = Writers(seed)

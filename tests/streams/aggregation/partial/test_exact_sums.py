@@ -8,10 +8,10 @@ import polars as pl
 import pytest
 
 from moldau.streams.aggregation.partial.exact_sums import exact_means, merge_sums, sum_values
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 
 
-@pytest.mark.parametrize("seed", range(amount("exact_sums", test=8, prove=2000)))
+@pytest.mark.parametrize("seed", seed_range("exact_sums", test=8, prove=2000))
 def test_merged_sums_are_rounded_once(seed):
     dice = random.Random(seed)
     exponents = [(0, 1), (-40, 40), (-1074, -1000), (-1074, 1010)][seed % 4]

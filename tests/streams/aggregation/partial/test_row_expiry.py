@@ -8,7 +8,7 @@ import pytest
 
 from moldau.streams import App, StateMismatch, TestDriver, count, count_distinct, sum, tumbling
 from moldau.streams.aggregation.partial import row_expiry
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 
 TTL = timedelta(seconds=10)
 
@@ -23,7 +23,7 @@ def shops(app):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(amount("row_expiry", test=2, prove=100)))
+@pytest.mark.parametrize("seed", seed_range("row_expiry", test=2, prove=100))
 def test_rows_expire_as_in_a_model_also_for_later_steps(seed, monkeypatch):
     is_prompt = seed % 4 < 2
     if not is_prompt:

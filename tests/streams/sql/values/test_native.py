@@ -9,7 +9,7 @@ from moldau.streams.dsl.values.column_functions import ColumnFunctionExpr
 from moldau.streams.sql.syntax.dialect import parse, sql_of
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.values.evaluation import short_circuited
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 from tests.support.sql_scalars import SampleRows
 
 TIMES = ["2026-03-28 02:30:00", "2026-10-25 00:30:00.000001", "1969-12-31 23:59:59.9995"]
@@ -111,7 +111,7 @@ def test_an_operand_after_a_guard_does_not_fail(utc: SampleRows, sql: str) -> No
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(amount("sql_expressions", test=2, prove=200)))
+@pytest.mark.parametrize("seed", seed_range("sql_expressions", test=2, prove=200))
 def test_random_expressions_equal_duckdb(seed: int) -> None:
     randomness, rows = random.Random(seed), SampleRows(COLUMNS, ("UTC", "Europe/Prague")[seed % 2], seed)
     rows.database.execute("PRAGMA disable_optimizer")  # it removes some operations that would overflow
