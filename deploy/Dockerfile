@@ -33,6 +33,7 @@ EXPOSE 9092 9644
 # Stream programs cache their compiled kernels, and the user can write neither to the package nor to a home directory.
 ENV PYTHONUNBUFFERED=1 NUMBA_CACHE_DIR=/tmp/numba
 STOPSIGNAL SIGTERM
-HEALTHCHECK --interval=10s --timeout=6s --start-period=5m --start-interval=1s --retries=3 CMD ["moldau", "check"]
+# There is no --start-interval, because older builders reject it, such as the buildah of Debian 12.
+HEALTHCHECK --interval=10s --timeout=6s --start-period=5m --retries=3 CMD ["moldau", "check"]
 # No init is needed: as process 1 it passes signals on and waits for orphans.
 ENTRYPOINT ["moldau", "serve", "--container"]
