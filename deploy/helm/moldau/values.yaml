@@ -137,6 +137,7 @@ connect:
   cluster: false
   replicas: 1      # more only with `cluster`, and without `connectors`
   # One file for each connector, as `moldau connect run` takes them. Passwords: ${env:NAME}, from `secretName`.
+  # A change restarts the worker.
   connectors: {}
   #  logs.json: |
   #    {"name": "logs", "connector.class": "FileStreamSource", "file": "/data/app.log", "topic": "logs"}

@@ -2,6 +2,8 @@
 {{- $name := printf "%s-connect" (include "moldau.name" .) }}
 {{- $isCluster := .Values.connect.cluster }}
 {{- $replicas := .Values.connect.replicas | default 1 | int }}
+{{- /* A worker reads its files only when it starts, so a change of them must restart it. */}}
+{{- $checksum := list (empty $isCluster) .Values.connect.connectors | toJson | sha256sum }}
 {{- if not (or .Values.connect.connectors $isCluster) }}
 {{- fail "connect.enabled needs connect.connectors: a file for each connector; or connect.cluster" }}
 {{- end }}
@@ -43,7 +45,7 @@ spec:
     matchLabels:
       {{- include "moldau.selector" . | nindent 6 }}
       app.kubernetes.io/component: connect
-  template: {{- include "moldau.worker" (dict "root" . "component" "connect" "command" "connect run /etc/moldau/files/*" "port" 8083 "open" true "login" true "resources" .Values.connect.resources "secretName" .Values.connect.secretName "files" $name "checksum" (empty $isCluster | ternary "" (sha256sum "cluster")) "extraVolumes" .Values.connect.extraVolumes "extraVolumeMounts" .Values.connect.extraVolumeMounts) | nindent 4 }}
+  template: {{- include "moldau.worker" (dict "root" . "component" "connect" "command" "connect run /etc/moldau/files/*" "port" 8083 "open" true "login" true "resources" .Values.connect.resources "secretName" .Values.connect.secretName "files" $name "checksum" $checksum "extraVolumes" .Values.connect.extraVolumes "extraVolumeMounts" .Values.connect.extraVolumeMounts) | nindent 4 }}
 ---
 apiVersion: v1
 kind: Service
