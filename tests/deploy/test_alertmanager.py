@@ -21,6 +21,8 @@ from tests.support.brokers.ports import free_port
 from tests.support.deploy.deploy_files import DEPLOY
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.external
+
 CONFIG = DEPLOY / "alertmanager.yml"
 RULES = {
     rule["alert"]: rule
@@ -96,7 +98,6 @@ def ready(address: str) -> bool:
         return False
 
 
-@pytest.mark.slow
 def test_an_alert_inhibits_those_that_follow_from_it(tmp_path: Path) -> None:
     with alertmanager(tmp_path) as (address, heard):
 

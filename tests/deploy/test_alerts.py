@@ -249,7 +249,7 @@ def test_brokers_export_what_the_rules_name() -> None:
     assert named <= exported
 
 
-@pytest.mark.slow
+@pytest.mark.external
 def test_each_alert_fires_only_in_its_failure_case(tmp_path: Path) -> None:
     """Each situation is a job of its own, so that one run of the rules is enough for all."""
     promtool = requirements.need("promtool")
@@ -272,6 +272,7 @@ def test_each_alert_fires_only_in_its_failure_case(tmp_path: Path) -> None:
     check(promtool, tmp_path, series, questions)
 
 
+@pytest.mark.external
 def test_brokers_that_nobody_scrapes_are_noticed(tmp_path: Path) -> None:
     firing = {"expr": f'count(ALERTS{{alertname="{UNWATCHED}",alertstate="firing"}})', "exp_samples": []}
     fired = {"labels": "{}", "value": 1}
@@ -280,6 +281,7 @@ def test_brokers_that_nobody_scrapes_are_noticed(tmp_path: Path) -> None:
     check(requirements.need("promtool"), tmp_path, series, questions)
 
 
+@pytest.mark.external
 def test_the_growing_lag_of_a_share_group_is_noticed(tmp_path: Path) -> None:
     names = [f'moldau_sharegroup_lag{{group="workers",topic="jobs",partition="{index}"}}' for index in range(2)]
     series = [{"series": labelled(name, "moldau"), "values": "0+1000x60"} for name in names]

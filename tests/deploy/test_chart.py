@@ -1,138 +1,110 @@
-"""The Helm chart: linted, valid for Kubernetes, and its pods' processes run as they are rendered."""
+"""The Helm chart: what it renders, and what a real API server accepts of it. test_pods.py runs its pods."""
 
 from __future__ import annotations
 
 import json
-import re
 import subprocess
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from functools import cache
 from pathlib import Path
 from typing import Any
 
-import kubernetes_validate
 import pytest
 import yaml
 
-from tests.deploy.test_compose import NO_SCHEMAS, console_page, get
-from tests.support import foreign
-from tests.support.deploy import containers
-from tests.support.deploy.containers import PATIENCE_S, Container, Network
+from tests.support.deploy import programs
+from tests.support.deploy.chart_values import CONNECTOR, SECURE, VALUES
 from tests.support.deploy.deploy_files import DEPLOY
-from tests.support.security.certificates import authority, issued
-from tests.support.waiting import wait_until
+from tests.support.deploy.kubernetes import CHART, NAME, NAMESPACE, RELEASE, ControlPlane, Object
 
-pytestmark = pytest.mark.prove  # Helm takes minutes to build
+pytestmark = pytest.mark.external
 
-CHART = DEPLOY / "helm" / "moldau"
-NAMESPACE, NAME = "streaming", "my-moldau"
-NODES = f"{NAME}-nodes.{NAMESPACE}.svc"
-REGISTRIES = f"{NAME}-registries.{NAMESPACE}.svc"
-CONNECTOR = json.dumps({"name": "lines", "connector.class": "FileStreamSource", "file": "/etc/hosts", "topic": "lines"})
-OUTSIDE = "node-{id}.example.org"
-SECURE: dict[str, Any] = {
-    "tls": {"enabled": True, "secretName": "certificate"},
-    "sasl": {"enabled": True, "secretName": "users"},
-    "config": {"min.insync.replicas": 2, "auto.create.topics.enable": True},
-    "external": {"enabled": True, "host": OUTSIDE},
-    "registry": {"enabled": True, "replicas": 1, "ingress": {"host": "schemas.example.org"}},
-    "console": {"enabled": True},
-    "connect": {"enabled": True, "connectors": {"lines.json": CONNECTOR}},
-}
-SECURE_NODES = {"tls": SECURE["tls"], "sasl": SECURE["sasl"]}
 BALANCER = "MOLDAU_MOLDAU_BALANCER_ENABLE"
-VALUES: dict[str, dict[str, Any]] = {
-    "as it is": {},
-    "one node": {"replicas": 1, "controllers": 1},
-    "brokers behind the controllers": {"replicas": 5, "storage": {"storageClassName": "fast"}, "spreadBy": ""},
-    "three secure nodes": {"replicas": 3, "controllers": 1, "storage": {"format": "always"}, **SECURE_NODES},
-    "scaled down": {"replicas": 1, "controllers": 1, "scaleDown": {"throttle": "50MB"}, **SECURE_NODES},
-    "everything": {**SECURE, "metrics": {"podMonitor": True}},
-    "registry without https": {**SECURE, "registry": {"enabled": True, "https": False}},
-    "logs and workers": {
-        "replicas": 1,
-        "controllers": 1,
-        "sasl": SECURE["sasl"],
-        "connect": {"enabled": True, "cluster": True, "replicas": 2},
-        "logs": {"enabled": True, "loginSecretName": "collector", "config": {"parser": "auto", "batch.size": 1000000}},
-    },
-    "logs of Docker": {"logs": {"enabled": True, "runAsRoot": True, "extraHostPaths": ["/var/lib/docker/containers"]}},
-    "without logins": {"console": {"enabled": True}, "registry": {"enabled": True}},
-    "a company's cluster": {
-        "fullnameOverride": "my-moldau",
-        "clusterId": "MkU3OEVBNTcwNTJENDM2Qk",
-        "storage": {"format": "never"},
-        "config": {"log.retention.hours": 168, "log.segment.bytes": 1073741824, "compression.type": "zstd"},
-        "external": {"enabled": True, "type": "NodePort", "port": 30092},
-        "sasl": {"enabled": True, "secretName": "logins", "secretKey": "admin-password"},
-        "affinity": {
-            "podAntiAffinity": {
-                "requiredDuringSchedulingIgnoredDuringExecution": [
-                    {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"app": "moldau"}}}
-                ]
-            }
-        },
-        "topologySpreadConstraints": [
-            {"maxSkew": 1, "topologyKey": "topology.kubernetes.io/zone", "whenUnsatisfiable": "ScheduleAnyway"}
-        ],
-        "priorityClassName": "important",
-        "serviceAccountName": "streaming",
-        "podLabels": {"team": "data"},
-        "extraEnv": [{"name": "TZ", "value": "Europe/Berlin"}],
-        "extraVolumes": [{"name": "plugins", "emptyDir": {}}],
-        "extraVolumeMounts": [{"name": "plugins", "mountPath": "/plugins"}],
-        "metrics": {"podMonitor": True, "alerts": True, "dashboards": True, "labels": {"release": "monitoring"}},
-        "console": {
-            "enabled": True,
-            "ingress": {"host": "kafka.example.org", "path": "/console", "className": "nginx"},
-        },
-        "registry": {"enabled": True, "ingress": {"host": "schemas.example.org", "tlsSecretName": "schemas"}},
-    },
-}
-COLLECTOR_SETUP = (
-    "user create collector --password-file -",
-    "acl create allow User:collector write,create,describe-configs on topic container-logs",
-    f"acl create allow User:collector read,write,create,describe-configs on topic {NAME}-logs-offsets",
-    f"acl create allow User:collector write on transactional-id prefixed {NAME}-logs-",
-)
-OPERATORS = ("PodMonitor", "PrometheusRule")  # Prometheus Operator's: their schemas are not Kubernetes' own
 
 
-def helm(command: str, *arguments: str, values: Mapping[str, Any]) -> subprocess.CompletedProcess[str]:
-    line, place = foreign.command("helm", command, str(CHART), NAMESPACE, *arguments)
+def helm(*arguments: str, values: Mapping[str, Any]) -> subprocess.CompletedProcess[str]:
+    """Run Helm without a cluster."""
+    command = [programs.need("helm"), *arguments, str(CHART), f"--namespace={NAMESPACE}", "--values=-"]
+    environment = {"KUBECONFIG": "/dev/null"}
     return subprocess.run(
-        line, cwd=place, input=yaml.safe_dump(dict(values)), capture_output=True, text=True, timeout=100
+        command, input=json.dumps(values), env=environment, capture_output=True, text=True, timeout=100
     )
 
 
 @cache
-def manifests(name: str) -> list[dict[str, Any]]:
-    done = helm("template", "my", values=VALUES[name])
+def manifests(name: str) -> list[Object]:
+    done = helm("template", RELEASE, values=VALUES[name])
     assert done.returncode == 0, done.stderr
-    return [each for each in yaml.safe_load_all(done.stdout) if each]
+    return [manifest for manifest in yaml.load_all(done.stdout, yaml.CSafeLoader) if manifest]
 
 
-def upgraded(live: dict[str, Any], values: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
-    """The manifests of an upgrade by kind, while the StatefulSet `live` exists."""
-    done = helm("template", "my", json.dumps(live), values=values)
-    assert done.returncode == 0, done.stderr
-    return {each["kind"]: each for each in yaml.safe_load_all(done.stdout) if each}
-
-
-def only(name: str, kind: str, ending: str = "") -> dict[str, Any]:
-    (found,) = [
+def only(name: str, kind: str, ending: str = "") -> Object:
+    (manifest,) = [
         each for each in manifests(name) if each["kind"] == kind and each["metadata"]["name"] == f"{NAME}{ending}"
     ]
-    return found
+    return manifest
+
+
+def variables(nodes: Object) -> dict[str, str]:
+    (container,) = nodes["spec"]["template"]["spec"]["containers"]
+    return {variable["name"]: variable["value"] for variable in container["env"] if "value" in variable}
+
+
+class Release:
+    """The chart's release in an API server without controllers."""
+
+    def __init__(self, api: ControlPlane) -> None:
+        self._api = api
+
+    def apply(self, values: Mapping[str, Any]) -> Object:
+        """Install or upgrade it, and return the nodes' StatefulSet as the server has stored it."""
+        self._helm(values, "--install")
+        return self._api.request("GET", f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets/{NAME}")
+
+    def hooks(self, values: Mapping[str, Any]) -> list[Object]:
+        """Return the hooks that an upgrade to these values would run."""
+        release = json.loads(self._helm(values, "--dry-run=server", "--output=json"))
+        return [yaml.safe_load(hook["manifest"]) for hook in release.get("hooks", [])]
+
+    def _helm(self, values: Mapping[str, Any], *options: str) -> str:
+        done = self._api.run("helm", "upgrade", *self._api.chart_arguments(values), "--reset-values", *options)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+
+@pytest.fixture(scope="module")
+def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ControlPlane]:
+    with ControlPlane(tmp_path_factory.mktemp("kubernetes")) as started:
+        yield started
+
+
+@pytest.fixture
+def release(api: ControlPlane) -> Iterator[Release]:
+    yield Release(api)
+    assert api.run("helm", "uninstall", RELEASE, "--ignore-not-found").returncode == 0
+
+
+def validate(api: ControlPlane, objects: list[Object]) -> list[str]:
+    """Require that the server accepts each field of these objects, and return its warnings."""
+    text = json.dumps({"apiVersion": "v1", "kind": "List", "items": objects})
+    done = api.run("kubectl", "create", "--validate=strict", "--dry-run=server", "--filename=-", text=text)
+    assert done.returncode == 0, done.stderr
+    return done.stderr.splitlines()
 
 
 @pytest.mark.parametrize("name", VALUES)
-def test_the_chart_passes_helm_lint_and_kubernetes_validation(name: str) -> None:
-    done = helm("lint", values=VALUES[name])
+def test_the_chart_passes_helm_lint_and_the_strict_validation_of_kubernetes(api: ControlPlane, name: str) -> None:
+    done = helm("lint", "--strict", values=VALUES[name])
     assert done.returncode == 0, done.stdout + done.stderr
-    for manifest in manifests(name):
-        if manifest["kind"] not in OPERATORS:
-            kubernetes_validate.validate(manifest, kubernetes_validate.latest_version(), strict=True)
+    warnings = validate(api, manifests(name))
+    # Only the log collector is not a "restricted" pod, because it reads the machine's files.
+    assert ["hostPath" in warning for warning in warnings] == ([True] if "logs" in VALUES[name] else []), warnings
+
+
+def test_the_server_rejects_an_unknown_field(api: ControlPlane) -> None:
+    service = only("as it is", "Service")
+    with pytest.raises(AssertionError, match="unknown field"):
+        validate(api, [{**service, "spec": {**service["spec"], "selectors": {}}}])
 
 
 @pytest.mark.parametrize(
@@ -156,86 +128,60 @@ def test_the_chart_passes_helm_lint_and_kubernetes_validation(name: str) -> None
     ],
 )
 def test_invalid_values_are_rejected_with_a_message(values: dict[str, Any], said: str) -> None:
-    done = helm("template", "my", values=values)
+    done = helm("template", RELEASE, values=values)
     assert done.returncode != 0
     assert said in done.stderr
 
 
-def variables(name: str) -> dict[str, str]:
-    (container,) = only(name, "StatefulSet")["spec"]["template"]["spec"]["containers"]
-    return {each["name"]: each["value"] for each in container["env"] if "value" in each}
+@pytest.mark.parametrize(
+    ("name", "copies"), [("one node", ("1", "1")), ("as it is", ("3", "2")), ("five nodes", ("3", "2"))]
+)
+def test_records_have_as_many_copies_as_there_are_nodes_for(name: str, copies: tuple[str, str]) -> None:
+    settings = variables(only(name, "StatefulSet"))
+    assert (settings["MOLDAU_DEFAULT_REPLICATION_FACTOR"], settings["MOLDAU_MIN_INSYNC_REPLICAS"]) == copies
 
 
-def test_records_have_as_many_copies_as_there_are_nodes_for() -> None:
-    def copies(name: str) -> tuple[str, str]:
-        found = variables(name)
-        return found["MOLDAU_DEFAULT_REPLICATION_FACTOR"], found["MOLDAU_MIN_INSYNC_REPLICAS"]
-
-    assert copies("one node") == ("1", "1")
-    assert copies("as it is") == copies("brokers behind the controllers") == ("3", "2")
-
-
-def test_an_update_changes_nothing_that_kubernetes_or_the_volumes_keep() -> None:
-    """Kubernetes refuses other changes of a StatefulSet than these; a volume refuses another cluster's id."""
-    mutable = {"replicas", "template", "persistentVolumeClaimRetentionPolicy"}
-
-    def kept(name: str) -> dict[str, Any]:
-        return {key: value for key, value in only(name, "StatefulSet")["spec"].items() if key not in mutable}
-
-    assert kept("as it is") == kept("everything") == kept("without logins") == kept("a company's cluster")
-    assert variables("as it is")["CLUSTER_ID"] == variables("everything")["CLUSTER_ID"]
-    assert variables("a company's cluster")["CLUSTER_ID"] == "MkU3OEVBNTcwNTJENDM2Qk"
+def test_kubernetes_accepts_upgrades_and_they_keep_the_cluster_id(release: Release) -> None:
+    names = ("as it is", "without logins", "everything", "registry without https")
+    settings = [variables(release.apply(VALUES[name])) for name in names]
+    assert len({each["CLUSTER_ID"] for each in settings}) == 1
+    assert [each["MOLDAU_AUTO_FORMAT_ENABLE"] for each in settings] == ["true", "false", "false", "false"]
+    assert variables(release.apply(VALUES["a company's cluster"]))["CLUSTER_ID"] == "MkU3OEVBNTcwNTJENDM2Qk"
 
 
-def test_controllers_format_only_where_the_values_allow_it() -> None:
-    assert variables("as it is")["MOLDAU_AUTO_FORMAT_ENABLE"] == "true"
-    assert variables("a company's cluster")["MOLDAU_AUTO_FORMAT_ENABLE"] == "false"
+def test_the_balancer_is_on_for_a_new_installation_until_it_is_turned_off(release: Release) -> None:
+    steps = [{}, {}, {"config": {"moldau.balancer.enable": False}}]
+    assert [variables(release.apply(values))[BALANCER] for values in steps] == ["true", "true", "false"]
 
 
-def test_the_balancer_is_on_for_new_installations_and_an_upgrade_does_not_change_it() -> None:
-    def balancer(nodes: dict[str, Any]) -> list[str]:
-        return [
-            each["value"]
-            for each in nodes["spec"]["template"]["spec"]["containers"][0]["env"]
-            if each["name"] == BALANCER
-        ]
-
-    new, earlier = only("as it is", "StatefulSet"), only("a company's cluster", "StatefulSet")
-    assert (balancer(new), balancer(earlier)) == (["true"], [])
-    assert balancer(upgraded(new, {})["StatefulSet"]) == ["true"]
-    assert balancer(upgraded(earlier, {})["StatefulSet"]) == []
-    assert balancer(upgraded(earlier, {"config": {"moldau.balancer.enable": True}})["StatefulSet"]) == ["true"]
-    assert balancer(upgraded(new, {"config": {"moldau.balancer.enable": False}})["StatefulSet"]) == ["false"]
+def test_an_existing_cluster_neither_formats_nor_gets_the_balancer_by_itself(release: Release) -> None:
+    settings = variables(release.apply({"storage": {"format": "never"}}))
+    assert settings["MOLDAU_AUTO_FORMAT_ENABLE"] == "false"
+    assert BALANCER not in settings
+    assert BALANCER not in variables(release.apply({}))
+    assert variables(release.apply({"config": {"moldau.balancer.enable": True}}))[BALANCER] == "true"
 
 
-def test_only_an_upgrade_that_lowers_the_replicas_drains() -> None:
-    live = only("brokers behind the controllers", "StatefulSet")
-    assert "Job" not in {each["kind"] for each in manifests("as it is")}
-    assert "Job" not in upgraded(live, {"replicas": 5, "image": {"tag": "next"}})
-    assert "Job" not in upgraded(live, {"replicas": 6})
-    assert "lifecycle" not in live["spec"]["template"]["spec"]["containers"][0]
-    job = upgraded(live, {"replicas": 3})["Job"]
-    kubernetes_validate.validate(job, kubernetes_validate.latest_version(), strict=True)
+def test_only_an_upgrade_that_lowers_the_replicas_drains(api: ControlPlane, release: Release, tmp_path: Path) -> None:
+    assert "Job" not in {manifest["kind"] for manifest in manifests("as it is")}
+    (node,) = release.apply({"replicas": 5})["spec"]["template"]["spec"]["containers"]
+    assert "lifecycle" not in node
+    assert "export MOLDAU_REJOIN_ENABLE=true\n" in node["args"][0], "a node that was down may return with its pod"
+    assert release.hooks({"replicas": 5, "image": {"tag": "next"}}) == release.hooks({"replicas": 6}) == []
+    (job,) = release.hooks({"replicas": 3})
+    assert validate(api, [job]) == []
     assert job["metadata"]["annotations"]["helm.sh/hook"] == "pre-upgrade,post-upgrade"
-    assert "for id in 4 3; do\n    moldau cluster leave" in job["spec"]["template"]["spec"]["containers"][0]["args"][0]
 
-
-def test_a_node_that_returns_during_a_scale_down_is_removed_again(tmp_path: Path) -> None:
-    job = upgraded(only("brokers behind the controllers", "StatefulSet"), {"replicas": 3})["Job"]
+    # Node 4 returns once while the Job runs, and is removed again.
     script = job["spec"]["template"]["spec"]["containers"][0]["args"][0]
     fake = """moldau() {
       if [ "$2" = leave ]; then echo "$3"; fi
       if [ "$2" = brokers ]; then echo " 0  a  9092"; [ -e listed ] || echo " 4  e  9092"; touch listed; fi
     }
     """
-    command = ["sh", "-euc", fake + script[script.index("# So that") :]]
+    command = ["sh", "-euc", fake + script.replace("/tmp/", "")]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True, timeout=30)
     assert done.stdout.split() == ["4", "3", "4", "3"]
-
-
-def test_a_node_that_was_down_at_a_scale_down_may_return_with_its_pod() -> None:
-    (container,) = only("brokers behind the controllers", "StatefulSet")["spec"]["template"]["spec"]["containers"]
-    assert "export MOLDAU_REJOIN_ENABLE=true\n" in container["args"][0]
 
 
 def test_alerts_and_dashboards_are_those_of_the_folder() -> None:
@@ -255,8 +201,8 @@ def test_no_process_has_more_rights_than_it_needs() -> None:
     for manifest in manifests("everything") + manifests("logs and workers"):
         if manifest["kind"] in ("StatefulSet", "Deployment", "DaemonSet"):
             pod = manifest["spec"]["template"]["spec"]
-            assert pod["securityContext"]["runAsNonRoot"]
             assert not pod["automountServiceAccountToken"]
+            assert pod["securityContext"]["runAsNonRoot"]
             for each in pod["containers"]:
                 assert each["securityContext"]["readOnlyRootFilesystem"]
                 assert each["securityContext"]["capabilities"] == {"drop": ["ALL"]}
@@ -284,6 +230,18 @@ def test_workers_form_a_cluster_only_on_demand() -> None:
         assert ("config.storage.topic" in settings) == (replicas > 1)
 
 
+def test_a_change_of_the_connectors_restarts_their_worker() -> None:
+    """A worker reads its files only when it starts."""
+
+    def pod(connector: str) -> Object:
+        values = {"connect": {"enabled": True, "connectors": {"lines.json": connector}}}
+        text = helm("template", RELEASE, "--show-only=templates/connect.yaml", values=values).stdout
+        (worker,) = [manifest for manifest in yaml.safe_load_all(text) if manifest["kind"] == "Deployment"]
+        return dict(worker["spec"]["template"])
+
+    assert pod(CONNECTOR) == pod(CONNECTOR) != pod(CONNECTOR.replace("/etc/hosts", "/etc/group"))
+
+
 def test_an_ingress_speaks_to_the_registry_as_it_serves() -> None:
     for name, scheme in (("everything", "https"), ("a company's cluster", "http")):
         ingress = only(name, "Ingress", "-registry")
@@ -298,235 +256,3 @@ def test_an_ingress_speaks_to_the_registry_as_it_serves() -> None:
 def test_the_registry_serves_http_without_tls_or_on_demand(name: str) -> None:
     assert "--certificate" not in json.dumps(only(name, "Deployment", "-registry"))
     assert f"--registry http://{NAME}-registry:8081" in json.dumps(only(name, "Deployment", "-console"))
-
-
-class Pods:
-    """The pods of the chart, with secrets that somebody made, as a kubelet starts them."""
-
-    def __init__(self, network: Network, name: str, secrets: Mapping[str, Mapping[str, bytes]]) -> None:
-        self._network = network
-        self._name = name
-        self._secrets = secrets
-        self._folders: dict[str, Path] = {}
-        self._commands: dict[Container, tuple[list[str], dict[str, str]]] = {}
-
-    def nodes(self) -> list[Container]:
-        found = only(self._name, "StatefulSet")
-        made = []
-        for index in range(found["spec"]["replicas"]):
-            own = f"{NAME}-{index}"
-            # The service leads to any of them.
-            names = [
-                own,
-                f"{own}.{NODES}",
-                OUTSIDE.replace("{id}", str(index)),
-                *([NAME, f"{NAME}.{NAMESPACE}"] if index == 0 else []),
-            ]
-            made.append(self._start(found, names, str(index)))
-        return made
-
-    def registry(self) -> Container:
-        """The first one, if they serve https."""
-        found = only(self._name, "StatefulSet", "-registry")
-        service = only(self._name, "Service", found["spec"]["serviceName"].removeprefix(NAME))["metadata"]["name"]
-        own = f"{NAME}-registry-0"
-        return self._start(found, [own, f"{own}.{service}.{NAMESPACE}.svc", f"{NAME}-registry.{NAMESPACE}"])
-
-    def deployment(self, component: str, replica: str = "") -> Container:
-        found = only(self._name, "Deployment", f"-{component}")
-        return self._start(found, [f"{NAME}-{component}{replica}"])
-
-    def collector(self, machine: str) -> tuple[Container, Path]:
-        """The DaemonSet's pod, and its machine's /var/log/pods."""
-        own = f"{NAME}-logs-{machine}"
-        return self._start(only(self._name, "DaemonSet", "-logs"), [own], machine), self._folders[f"{own}-host-0"]
-
-    def _start(self, found: dict[str, Any], names: list[str], index: str = "") -> Container:
-        pod = found["spec"]["template"]["spec"]
-        (container,) = pod["containers"]
-        volumes = {each["name"]: each for each in pod["volumes"]}
-        mounts = {
-            each["mountPath"]: self._volume(f"{names[0]}-{each['name']}", volumes.get(each["name"], {}))
-            for each in container["volumeMounts"]
-        }
-        made = self._network.add(*names, mounts=mounts)
-        fields = {
-            "metadata.name": names[0],
-            "metadata.labels['apps.kubernetes.io/pod-index']": index,
-            "spec.nodeName": index,
-            "status.podIP": made.address,
-            "status.hostIP": made.address,
-        }
-        variables: dict[str, str] = {}
-        for each in container["env"]:
-            source = each.get("valueFrom", {})
-            if "fieldRef" in source:
-                value = fields[source["fieldRef"]["fieldPath"]]
-            elif "secretKeyRef" in source:
-                value = self._secrets[source["secretKeyRef"]["name"]][source["secretKeyRef"]["key"]].decode()
-            else:
-                value = re.sub(r"\$\((\w+)\)", lambda match: variables.get(match[1], match[0]), each["value"])
-            variables[each["name"]] = value
-        self._commands[made] = [*container["command"], *container["args"]], variables
-        self.restart(made)
-        return made
-
-    def restart(self, container: Container, *, in_new_pod: bool = False) -> None:
-        """Run its command. A new pod has an empty /tmp."""
-        if in_new_pod:
-            for path in self._folders[f"{container.names[0]}-tmp"].iterdir():
-                path.unlink()
-        container.start(*self._commands[container])
-
-    def job(self, found: dict[str, Any]) -> Container:
-        return self._start(found, [found["metadata"]["name"]])
-
-    def _volume(self, name: str, volume: dict[str, Any]) -> Path:
-        folder = self._folders[name] = self._network.folder(name)
-        files: Mapping[str, bytes] = {}
-        if "secret" in volume:
-            files = self._secrets[volume["secret"]["secretName"]]
-            if "items" in volume["secret"]:
-                files = {each["path"]: files[each["key"]] for each in volume["secret"]["items"]}
-        elif "configMap" in volume:
-            ending = volume["configMap"]["name"].removeprefix(NAME)
-            files = {key: value.encode() for key, value in only(self._name, "ConfigMap", ending)["data"].items()}
-        for key, value in files.items():
-            (folder / key).write_bytes(value)
-        return folder
-
-
-@pytest.mark.slow
-@pytest.mark.timeout(600)
-def test_three_nodes_form_a_cluster_with_logins_and_serve_the_rest(tmp_path: Path) -> None:
-    containers.need()
-    hosts = f"{NAME}.{NAMESPACE}", f"*.{NODES}", "*.example.org", f"{NAME}-registry.{NAMESPACE}", f"*.{REGISTRIES}"
-    made = issued("node", *hosts)
-    certificate = {"tls.key": made.key, "tls.crt": made.certificate, "ca.crt": authority("test authority").certificate}
-    with Network(tmp_path) as network:
-        pods = Pods(network, "everything", {"certificate": certificate, "users": {"password": b"a-secret"}})
-        nodes = pods.nodes()
-        for node in nodes:
-            wait_until(lambda node=node: _is_ready(node), "a node is ready", timeout_s=PATIENCE_S)  # type: ignore[misc]
-        found = variables("everything")
-        administrator = {name: found[name] for name in ("MOLDAU_BOOTSTRAP", "MOLDAU_COMMAND_CONFIG")}
-        said = nodes[1].call("moldau", "user", "create", "alice", "--generate", **administrator)
-        assert said.returncode == 0, said.stderr
-        registry = pods.registry()
-        console, connect = (pods.deployment(each) for each in ("console", "connect"))
-        trust = ["--cacert", "/etc/moldau/tls/ca.crt"]
-        schemas, login = f"https://{NAME}-registry.{NAMESPACE}:8081/subjects", ["-u", "admin:a-secret"]
-        wait_until(
-            lambda: get(console, schemas, *trust, *login) == "[]200", "the registry answers", timeout_s=PATIENCE_S
-        )
-        # Other registries reach it by the name that it advertises.
-        assert f"https://$POD_NAME.{REGISTRIES}:8081" in json.dumps(only("everything", "StatefulSet", "-registry"))
-        assert get(console, f"https://{registry.names[0]}.{REGISTRIES}:8081/subjects", *trust).endswith("401")
-        wait_until(
-            lambda: get(registry, f"http://{NAME}-console:8080/")[-3:] in ("200", "303"),
-            "the console answers",
-            timeout_s=PATIENCE_S,
-        )
-        status = f"http://{NAME}-connect:8083/connectors/lines/status"
-        wait_until(lambda: '"RUNNING"' in get(console, status), "the connector runs", timeout_s=PATIENCE_S)
-        assert connect.running
-        for path, shown in (("schemas", NO_SCHEMAS), ("connectors", ">lines<")):
-            page = console_page(registry, f"http://{NAME}-console:8080", path, "a-secret", f"/tmp/cookies-{path}")
-            assert shown in page, page
-        # The registry's login is the administrator's.
-        client = {"MOLDAU_BOOTSTRAP": f"{NAME}.{NAMESPACE}:9092", "MOLDAU_COMMAND_CONFIG": "/tmp/client.properties"}
-        said = registry.call("moldau", "cluster", "brokers", "--output", "json", **client)
-        assert len(json.loads(said.stdout)) == 3, said
-        # Who comes from outside is sent on to addresses outside.
-        client["MOLDAU_BOOTSTRAP"] = f"{OUTSIDE.replace('{id}', '2')}:9094"
-        said = registry.call("moldau", "cluster", "brokers", "--output", "json", **client)
-        assert {each["host"] for each in json.loads(said.stdout)} == {
-            OUTSIDE.replace("{id}", str(id)) for id in range(3)
-        }
-        assert [node.stop() for node in nodes] == [[0]] * 3
-
-
-@pytest.mark.slow
-@pytest.mark.timeout(600)
-def test_scaling_down_drains_and_removes_nodes_and_scaling_up_adds_them_again(tmp_path: Path) -> None:
-    containers.need()
-    made = issued("node", f"{NAME}.{NAMESPACE}", f"*.{NODES}")
-    certificate = {"tls.key": made.key, "tls.crt": made.certificate, "ca.crt": authority("test authority").certificate}
-    client = {name: variables("three secure nodes")[name] for name in ("MOLDAU_BOOTSTRAP", "MOLDAU_COMMAND_CONFIG")}
-    with Network(tmp_path) as network:
-        pods = Pods(network, "three secure nodes", {"certificate": certificate, "users": {"password": b"a-secret"}})
-        first, second, third = pods.nodes()
-
-        def moldau(*arguments: str) -> str:
-            said = first.call("moldau", *arguments, text="one\n", **client)
-            assert said.returncode == 0, said.stderr
-            return said.stdout
-
-        wait_until(lambda: all(map(_is_ready, (first, second, third))), "all are ready", timeout_s=PATIENCE_S)
-        moldau("topic", "create", "orders", "-p", "3", "-r", "1")
-        moldau("produce", "orders")
-        hook = upgraded(only("three secure nodes", "StatefulSet"), VALUES["scaled down"])["Job"]
-        assert [each.wait() for each in (pods.job(hook), second, third)] == [0, 0, 0]
-        assert pods.job(hook).wait() == 0  # after the upgrade
-        pods.restart(third)
-        assert third.wait() == 0
-        assert len(json.loads(moldau("cluster", "brokers", "--output", "json"))) == 1
-        assert "one" in moldau("consume", "orders", "--exit")
-        pods.restart(second, in_new_pod=True)
-        wait_until(lambda: _is_ready(second), "it has joined again", timeout_s=PATIENCE_S)
-        moldau("topic", "create", "both", "-r", "2")  # it is not cordoned
-
-
-@pytest.mark.slow
-def test_a_single_node_confirms_records(tmp_path: Path) -> None:
-    containers.need()
-    with Network(tmp_path) as network:
-        (node,) = Pods(network, "one node", {}).nodes()
-        wait_until(lambda: _is_ready(node), "the node is ready", timeout_s=PATIENCE_S)
-        client = {name: variables("one node")[name] for name in ("MOLDAU_BOOTSTRAP", "MOLDAU_COMMAND_CONFIG")}
-        for command in (["topic", "create", "orders"], ["produce", "orders"]):
-            said = node.call("moldau", *command, text="one\n", **client)
-            assert said.returncode == 0, said.stderr
-        assert "one" in node.call("moldau", "consume", "orders", "--exit", **client).stdout
-
-
-@pytest.mark.slow
-@pytest.mark.timeout(600)
-def test_collectors_send_all_logs_but_their_own_and_workers_share_connectors(tmp_path: Path) -> None:
-    containers.need()
-    secrets = {"users": {"password": b"a-secret"}, "collector": {"username": b"collector", "password": b"its-secret"}}
-    with Network(tmp_path) as network:
-        pods = Pods(network, "logs and workers", secrets)
-        (node,) = pods.nodes()
-        wait_until(lambda: _is_ready(node), "the node is ready", timeout_s=PATIENCE_S)
-        client = {name: variables("logs and workers")[name] for name in ("MOLDAU_BOOTSTRAP", "MOLDAU_COMMAND_CONFIG")}
-        for command in COLLECTOR_SETUP:
-            said = node.call("moldau", *command.split(), text="its-secret\n", **client)
-            assert said.returncode == 0, said.stderr
-        for machine in ("north", "south"):
-            collector, logs = pods.collector(machine)
-            for pod in (f"{NAME}-logs-{machine}", "web"):
-                (logs / f"{NAMESPACE}_{pod}_1/main").mkdir(parents=True)
-                (logs / f"{NAMESPACE}_{pod}_1/main/0.log").write_text("2026-12-26T10:15:00Z stdout F hello\n")
-
-        def origins() -> list[tuple[str, str]]:
-            assert collector.running, collector.log.read_text()
-            said = node.call("moldau", "consume", "container-logs", "--exit", **client).stdout
-            return sorted((each["node"], each["pod"]) for each in map(json.loads, re.findall(r"\{.*\}", said)))
-
-        wait_until(lambda: len(origins()) >= 2, "both machines' lines arrive", timeout_s=PATIENCE_S)
-        assert origins() == [("north", "web"), ("south", "web")]
-        workers = [pods.deployment("connect", replica) for replica in ("", "-2")]
-        post = ["-H", "Content-Type: application/json", "-X", "PUT", "-d", CONNECTOR]
-        url = "http://localhost:8083/connectors/lines"
-        wait_until(
-            lambda: get(workers[0], f"{url}/config", *post)[-3:] in ("200", "201"), "one takes it", timeout_s=PATIENCE_S
-        )
-        wait_until(lambda: '"RUNNING"' in get(workers[1], f"{url}/status"), "the other knows it", timeout_s=PATIENCE_S)
-
-
-def _is_ready(node: Container) -> bool:
-    """As the kubelet finds out."""
-    assert node.running, node.log.read_text()
-    (container,) = only("everything", "StatefulSet")["spec"]["template"]["spec"]["containers"]
-    return get(node, f"http://localhost:9644{container['readinessProbe']['httpGet']['path']}").endswith("200")

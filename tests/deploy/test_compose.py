@@ -1,46 +1,37 @@
-"""The compose files, as Docker Compose's own library reads them, and the processes that they describe."""
+"""The Compose files as Docker Compose resolves them, and their services in containers."""
 
 from __future__ import annotations
 
 import json
-import os
 import re
 from functools import cache
 from pathlib import Path
-from typing import Any
 
 import pytest
 import yaml
 
 from moldau.cli.broker import container
-from moldau.cli.main import run
-from moldau.core.server.config.broker_config import ListenerAddress
-from moldau.core.server.config.cluster_config import advertised_controllers, inter_broker_listener, is_multi_node
-from moldau.core.server.config.node_config import options, parse_node_config
+from moldau.core.server.config.node_config import options
 from moldau.core.server.config.sources import load
-from tests.support import foreign
-from tests.support.deploy import containers
-from tests.support.deploy.containers import PATIENCE_S, Container, Network
-from tests.support.deploy.deploy_files import DEPLOY, command, last_stage
+from tests.support.deploy.compose import PASSWORD, Project, resolve
+from tests.support.deploy.containers import PATIENCE_S, Mount, Network, Spec
+from tests.support.deploy.deploy_files import DEPLOY, last_stage
+from tests.support.deploy.image import Image
+from tests.support.deploy.visits import NO_SCHEMAS, console_page, has_record, wait_for_page, write_record
 from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.external
 
 FILES = ["apache-kafka.yaml", "cluster.yaml", "compose.yaml", "secure.yaml"]  # with monitoring
 DATA = "/var/lib/moldau"
-NO_SCHEMAS = "There are no schemas yet"  # the console says so only if the registry has answered
+CONSOLE = "http://localhost:8080"
 
-
-@cache
-def project(name: str) -> dict[str, Any]:
-    """The file with everything resolved, profiles included."""
-    os.environ.setdefault("ADMIN_PASSWORD", "secret")
-    os.environ.setdefault("COMPOSE_PROFILES", "*")
-    found: dict[str, Any] = json.loads(foreign.run("compose", str(DEPLOY / name)))
-    return found
+resolved = cache(resolve)
 
 
 @pytest.mark.parametrize("name", [*FILES, "platform.yaml"])
 def test_each_compose_file_refers_only_to_volumes_and_files_that_exist(name: str) -> None:
-    found = project(name)
+    found = resolved(name)
     for service in found["services"].values():
         for mount in service.get("volumes", []):
             there = mount["source"] in found["volumes"] if mount["type"] == "volume" else Path(mount["source"]).exists()
@@ -52,15 +43,13 @@ def test_each_compose_file_refers_only_to_volumes_and_files_that_exist(name: str
         )
 
 
-def test_a_file_with_variables_opens_the_brokers_only(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_file_with_variables_opens_the_brokers_only() -> None:
     """What `env.example` offers is what the files take."""
     offered = dict(line[1:].split("=", 1) for line in (DEPLOY / "env.example").read_text().splitlines() if "=" in line)
     taken = {name for path in DEPLOY.glob("*.yaml") for name in re.findall(r"(?<!\$)\$\{(\w+)", path.read_text())}
     assert set(offered) == taken
     given = {"KAFKA_HOST": "kafka.example.org", "LISTEN_IP": "0.0.0.0", "KAFKA_PORT": "19999", "MOLDAU_IMAGE": "a:1"}
-    for name, value in {**given, "ADMIN_PASSWORD": "secret"}.items():
-        monkeypatch.setenv(name, value)
-    services = json.loads(foreign.run("compose", str(DEPLOY / "compose.yaml")))["services"]
+    services = resolve("compose.yaml", **given)["services"]
     assert services["moldau"]["image"] == "a:1"
     assert "OUTSIDE://kafka.example.org:19999" in services["moldau"]["environment"]["KAFKA_ADVERTISED_LISTENERS"]
     assert [(port["host_ip"], port["published"]) for port in services["moldau"]["ports"]] == [("0.0.0.0", "19999")]
@@ -69,9 +58,9 @@ def test_a_file_with_variables_opens_the_brokers_only(monkeypatch: pytest.Monkey
 
 @pytest.mark.parametrize("name", ["cluster.yaml", "compose.yaml", "secure.yaml"])
 def test_the_brokers_variables_are_settings(name: str) -> None:
-    for service in project(name)["services"].values():
+    for service in resolved(name)["services"].values():
         environment = service.get("environment", {})
-        if service["image"] == "moldau" and service["entrypoint"] is None:
+        if service["image"] == "moldau" and not service.get("entrypoint"):
             settings = load(
                 options(), flags={}, environment=environment, files=[], mode=container.defaults(environment)
             )
@@ -81,7 +70,7 @@ def test_the_brokers_variables_are_settings(name: str) -> None:
 
 @pytest.mark.parametrize("name", ["cluster.yaml", "compose.yaml", "secure.yaml"])
 def test_a_node_remembers_on_another_volume_that_it_formatted(name: str) -> None:
-    nodes = [each for each in project(name)["services"].values() if "KAFKA_LISTENERS" in each.get("environment", {})]
+    nodes = [each for each in resolved(name)["services"].values() if "KAFKA_LISTENERS" in each.get("environment", {})]
     assert nodes
     for node in nodes:
         markers = Path(node["environment"]["MOLDAU_AUTO_FORMAT_MARKER_DIR"])
@@ -90,22 +79,9 @@ def test_a_node_remembers_on_another_volume_that_it_formatted(name: str) -> None
         assert any(target in each.rest.split() for each in last_stage() if each.word == "RUN"), "the user owns it"
 
 
-def test_the_nodes_of_the_cluster_find_each_other() -> None:
-    services = {name: each for name, each in project("cluster.yaml")["services"].items() if each["image"] == "moldau"}
-    assert len(services) == 3
-    for number, (name, service) in enumerate(sorted(services.items()), 1):
-        environment = service["environment"]
-        settings = load(options(), flags={}, environment=environment, files=[], mode=container.defaults(environment))
-        configs = parse_node_config(settings.values)
-        assert is_multi_node(configs.broker)
-        assert configs.broker.node_id == number
-        assert inter_broker_listener(configs.broker, configs.cluster) == "INSIDE"
-        assert advertised_controllers(configs.broker) == [ListenerAddress("CONTROLLER", name, 9093)]
-
-
 @pytest.mark.parametrize("name", FILES)
 def test_prometheus_scrapes_what_is_there(name: str) -> None:
-    services = project(name)["services"]
+    services = resolved(name)["services"]
     (list_of_targets,) = [
         mount["source"] for mount in services["prometheus"]["volumes"] if mount["target"].endswith("brokers.yml")
     ]
@@ -117,125 +93,100 @@ def test_prometheus_scrapes_what_is_there(name: str) -> None:
         assert port in exposed or services[host]["image"] != "moldau"
 
 
-def start(network: Network, name: str, service: dict[str, Any]) -> Container:
-    """A service as the engine would start it."""
-    mounts = {mount["target"]: network.folder(mount["source"]) for mount in service.get("volumes", [])}
-    made = network.add(name, mounts={DATA: network.folder(f"{name}-anonymous"), **mounts})
-    arguments = [*(service["entrypoint"] or command("ENTRYPOINT")), *(service["command"] or [])]
-    made.start([each.replace("$$", "$") for each in arguments], service.get("environment", {}))
-    return made
+def test_one_node_serves_its_console_and_prometheus_and_keeps_its_records(image: Image, network: Network) -> None:
+    project = Project(network, image, resolved("compose.yaml")["services"])
+    project.up("prometheus", "console")
+    write_record(project.client)
+    wait_for_page(project.client, CONSOLE, "Topics")
+    wait_for_page(project.client, "http://localhost:9090/api/v1/targets", '"health":"up"')
+    assert project.down() == {"console": 0, "moldau": 0, "prometheus": 0}
+    project.up("moldau")
+    assert has_record(project.client)
+    assert project.down() == {"moldau": 0}
 
 
-def get(made: Container, url: str, *options: str) -> str:
-    """A page, asked for inside: its content and status. `options` are curl's."""
-    return made.call("curl", "-sS", "-w", "%{http_code}", *options, url).stdout
+def test_three_nodes_form_a_cluster(image: Image, network: Network) -> None:
+    nodes = ["node-1", "node-2", "node-3"]
+    project = Project(network, image, resolved("cluster.yaml")["services"])
+    project.up(*nodes)
+    write_record(project.client, MOLDAU_BOOTSTRAP="localhost:9091")
+    topic = json.loads(project.client.output("moldau", "topic", "describe", "orders", "--output", "json"))
+    assert sorted(topic["partitions"][0]["replicas"]) == [1, 2, 3]
+    assert has_record(project.containers["node-1"], MOLDAU_BOOTSTRAP="node-2:19092")
+    assert project.down() == dict.fromkeys(nodes, 0)
 
 
-def console_page(made: Container, console: str, path: str, password: str, cookies: str) -> str:
-    """A page of the cluster as `admin` sees it after the login: its content and status. `cookies`: a new file."""
-    session = ["--location", "--cookie", cookies, "--cookie-jar", cookies]
-    form = get(made, console, *session)
-    found = re.search(r'action="(\S+)/login">\s*<input type="hidden" name="csrf" value="(\S+?)"', form)
-    assert found, form
-    cluster, csrf = found.groups()
-    fields = f"csrf={csrf}&user=admin&password={password}&next={cluster}/{path}"
-    return get(made, f"{console}{cluster}/login", *session, "-d", fields)
+def test_the_secure_broker_serves_clients_that_log_in(image: Image, network: Network, tmp_path: Path) -> None:
+    services = resolved("secure.yaml")["services"]
+    project = Project(network, image, services)
+    project.up("registry", "console")
+    broker, settings = project.containers["moldau"], network.volume("settings")
+    # The registry's login is the administrator's.
+    admin = {"MOLDAU_COMMAND_CONFIG": "/etc/moldau/registry.properties"}
+    outside = network.add("outside", Spec(image, admin, {"/etc/moldau": Mount(settings)}, host_network=True))
+    write_record(outside)
+    assert has_record(broker, MOLDAU_BOOTSTRAP="moldau:19092", **admin)
+    assert outside.call("moldau", "topic", "list", MOLDAU_COMMAND_CONFIG="/etc/moldau/console.properties").returncode
+    assert "moldau-backup.json" in broker.output("sh", "-c", f"moldau backup - --data-dir {DATA} | tar t")
+    assert 'topic="orders"' in broker.get("http://moldau:9644/metrics")
+    subjects, trust = "https://localhost:8081/subjects", ["--cacert", str(settings / "ca.pem")]
+    wait_for_page(outside, subjects, "[]", *trust, "-u", f"admin:{PASSWORD}")
+    assert outside.get(subjects, *trust).endswith("401")
+    assert NO_SCHEMAS in console_page(outside, CONSOLE, "schemas", PASSWORD, tmp_path)
+    certificate = (settings / "broker.pem").read_bytes()
+    broker.output("moldau", "cert", "rotate", "--dir", "/etc/moldau")
+    assert (settings / "broker.pem").read_bytes() != certificate
+    assert project.down() == {"console": 0, "registry": 0, "moldau": 0, "prepare": 0}
+
+    # `prepare` runs at every update, also on volumes from before the registry had a certificate.
+    (settings / "registry.pem").unlink()
+    before = {path: path.read_bytes() for path in settings.iterdir() if path.is_file()}
+    assert project.start("prepare").wait() == 0
+    assert (settings / "registry.pem").exists()
+    assert {path: path.read_bytes() for path in before} == before
+
+    network.volume("data").rename(tmp_path / "lost disk")
+    prepare = project.start("prepare")
+    assert prepare.wait() == 1
+    assert "/etc/moldau/formatted/node-" in prepare.log.read_text()
 
 
-def healthy(made: Container) -> bool:
-    assert made.running, made.log.read_text()
-    return made.call(*command("HEALTHCHECK")).returncode == 0
+def test_the_console_and_the_registry_serve_apache_kafka(image: Image, network: Network) -> None:
+    project = Project(network, image, resolved("apache-kafka.yaml")["services"])
+    project.up("registry", "console")
+    write_record(project.client)
+    assert has_record(project.client)
+    wait_for_page(project.client, "http://localhost:8081/subjects", "[]")
+    link = re.search(r'href="(\S+/schemas)"', wait_for_page(project.client, CONSOLE, "Topics"))
+    assert link
+    wait_for_page(project.client, CONSOLE + link[1], NO_SCHEMAS)
+    assert project.down() == {"console": 0, "registry": 0, "kafka": 143}  # Java's code after SIGTERM
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(600)
-def test_three_nodes_form_a_cluster(tmp_path: Path) -> None:
-    containers.need()
-    services = {name: each for name, each in project("cluster.yaml")["services"].items() if each["image"] == "moldau"}
-    with Network(tmp_path) as network:
-        nodes = [start(network, name, service) for name, service in services.items()]
-        for node in nodes:
-            wait_until(lambda node=node: healthy(node), f"{node.names[0]} is healthy", timeout_s=PATIENCE_S)  # type: ignore[misc]
-        client = {"MOLDAU_BOOTSTRAP": "node-2:19092"}
-        said = nodes[0].call("moldau", "topic", "create", "orders", **client)
-        assert said.returncode == 0, said.stderr
-        said = nodes[0].call("moldau", "topic", "describe", "orders", "--output", "json", **client)
-        assert len(json.loads(said.stdout)["partitions"][0]["replicas"]) == 3, said.stdout
-        assert nodes[2].call("moldau", "produce", "orders", text="one\n", **client).returncode == 0
-        said = nodes[1].call("moldau", "consume", "orders", "--exit", **client)
-        assert "one" in said.stdout
-        assert [node.stop() for node in nodes] == [[0]] * 3
+def test_a_read_only_project_runs_in_one_container(image: Image, network: Network) -> None:
+    folder = network.volume("project")
+    network.add("init", Spec(image, mounts={"/srv/project": Mount(folder)}, user="0:0")).output(
+        "moldau", "init", "events", "/srv/project"
+    )
+    project = Project(network, image, resolve("platform.yaml", PROJECT=str(folder))["services"])
+    project.up("platform")
+    platform = project.containers["platform"]
+    wait_until(lambda: not platform.running or "\nready" in platform.log.read_text(), timeout_s=PATIENCE_S)
+    wait_until(lambda: "customer-" in platform.call("python", "/srv/project/report.py").stdout, timeout_s=PATIENCE_S)
+    wait_for_page(project.client, CONSOLE, "Topics")
+    assert platform.call("touch", "/srv/project/file").returncode != 0
+    assert project.down() == {"platform": 0}
+    assert list(network.volume("formatted").iterdir())
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(600)
-def test_the_secure_broker_serves_clients_that_log_in(tmp_path: Path) -> None:
-    containers.need()
-    services = project("secure.yaml")["services"]
-    with Network(tmp_path) as network:
-        prepare = start(network, "prepare", services["prepare"])
-        wait_until(lambda: not prepare.running, "everything is prepared", timeout_s=PATIENCE_S)
-        assert prepare.stop() == [0], prepare.log.read_text()
-        # It runs again at every update, on volumes that may be older than the registry's certificate.
-        settings = network.folder("settings")
-        (settings / "registry.pem").unlink()
-        before = {path: path.read_bytes() for path in settings.iterdir()}
-        again = start(network, "prepare-again", services["prepare"])
-        wait_until(lambda: not again.running, "everything is prepared again", timeout_s=PATIENCE_S)
-        assert again.stop() == [0], again.log.read_text()
-        assert {path: path.read_bytes() for path in before} == before
-        broker = start(network, "moldau", services["moldau"])
-        wait_until(lambda: healthy(broker), "the broker is healthy", timeout_s=PATIENCE_S)
-        emptied = {**services["prepare"], "volumes": [{"source": "settings", "target": "/etc/moldau"}]}
-        refusing = start(network, "prepare-without-data", emptied)
-        wait_until(lambda: not refusing.running, "it has seen the empty volume", timeout_s=PATIENCE_S)
-        assert refusing.stop() == [1]
-        assert "this node had data" in refusing.log.read_text()
-        # What the registry is given is enough for every command.
-        admin = {key: services["registry"]["environment"][key] for key in ("MOLDAU_BOOTSTRAP", "MOLDAU_COMMAND_CONFIG")}
-        said = broker.call("moldau", "topic", "create", "orders", **admin)
-        assert said.returncode == 0, said.stderr
-        nobody = {**admin, "MOLDAU_COMMAND_CONFIG": "/etc/moldau/console.properties"}
-        assert broker.call("moldau", "topic", "list", **nobody).returncode != 0
-        archive = broker.call("sh", "-c", f"moldau backup - --data-dir {DATA} | tar t")
-        assert "moldau-backup.json" in archive.stdout, archive.stderr
-        assert 'topic="orders"' in get(broker, "http://moldau:9644/metrics")
-        start(network, "registry", services["registry"])
-        console = start(network, "console", services["console"])
-        registry, password = services["console"]["entrypoint"][-1], os.environ["ADMIN_PASSWORD"]
-        trust = ["--cacert", "/etc/moldau/ca.pem"]
-        login = [*trust, "-u", f"admin:{password}"]
-        wait_until(
-            lambda: get(broker, f"{registry}/subjects", *login) == "[]200", "the registry answers", timeout_s=PATIENCE_S
-        )
-        assert get(broker, f"{registry}/subjects", *trust).endswith("401")
-        wait_until(
-            lambda: get(console, "http://localhost:8080/")[-3:] in ("200", "303"),
-            "the console answers",
-            timeout_s=PATIENCE_S,
-        )
-        page = console_page(console, "http://localhost:8080", "schemas", password, f"{DATA}/cookies")
-        assert NO_SCHEMAS in page, page
-
-
-@pytest.mark.slow
-@pytest.mark.timeout(600)
-def test_a_read_only_project_runs_in_one_container(tmp_path: Path) -> None:
-    containers.need()
-    service = project("platform.yaml")["services"]["platform"]
-    (source,) = [mount for mount in service["volumes"] if mount["type"] == "bind"]
-    assert source["read_only"]
-    with Network(tmp_path) as network:
-        assert run(["init", "events", str(network.folder("project", user=0))]) == 0
-        volumes = [{**each, "source": "project"} if each is source else each for each in service["volumes"]]
-        made = start(network, "platform", {**service, "volumes": volumes})
-
-        def has_results() -> bool:
-            assert made.running
-            return "customer-" in made.call("python", f"{source['target']}/report.py", **service["environment"]).stdout
-
-        wait_until(lambda: not made.running or "\nready" in made.log.read_text(), "it is ready", timeout_s=PATIENCE_S)
-        wait_until(has_results, "the view has rows", timeout_s=PATIENCE_S)
-        assert get(made, "http://localhost:8080/", "--location").endswith("200")
-        assert made.stop() == [0]
-        assert list(network.folder("formatted").iterdir())
+@pytest.mark.prove
+@pytest.mark.timeout(1800)
+def test_the_default_project_runs_its_stream_program(built_image: Image, network: Network) -> None:
+    project = Project(network, built_image, resolved("platform.yaml")["services"])
+    project.up("platform")
+    platform = project.containers["platform"]
+    wait_until(lambda: not platform.running or "\nready" in platform.log.read_text(), timeout_s=PATIENCE_S)
+    bootstrap = json.loads((network.volume("data") / "addresses.json").read_text())["bootstrap"]
+    consume = ["moldau", "consume", "views-per-minute", "--exit", "-b", bootstrap]
+    wait_until(lambda: "/pricing" in project.client.output(*consume), timeout_s=PATIENCE_S)
+    assert project.down() == {"platform": 0}

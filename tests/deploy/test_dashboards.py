@@ -17,6 +17,7 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from tests.support import requirements
 from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
@@ -137,6 +138,7 @@ def make_topics(bootstrap: str) -> None:
 
 @pytest.fixture(scope="module")
 def monitored(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]:
+    requirements.need("prometheus")
     directory = tmp_path_factory.mktemp("monitored")
     site = Site(directory / "site")
     cluster = Cluster(directory, {"offsets.topic.num.partitions": "3", **tiered_settings(directory / "archive")})
@@ -186,16 +188,14 @@ def monitored(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]:
         yield stack.enter_context(prometheus.running(directory, targets))
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(300)
+@pytest.mark.external
 def test_every_expression_gives_a_value(monitored: Prometheus) -> None:
     expressions = [each for each in EXPRESSIONS if not each[0].startswith(TENANTS_BOARD)]
     assert len(expressions) > 60
     require_values(monitored, expressions)
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(300)
+@pytest.mark.external
 def test_every_expression_about_tenants_gives_a_value(tmp_path: Path) -> None:
     listener = f"127.0.0.1:{free_port()}"
     with tenant_process(tmp_path / "broker", {"moldau.metrics.listener": listener}, names=()) as site:
@@ -219,14 +219,10 @@ def require_values(monitored: Prometheus, expressions: list[tuple[str, str]]) ->
                 del left[each]
         return not left
 
-    try:
-        wait_until(all_have_values, "every panel shows something", timeout_s=200)
-    except AssertionError:
-        pytest.fail("\n".join(f"{where}: {expression}" for where, expression in left))
+    wait_until(all_have_values, "every panel shows something", state=lambda: list(left), timeout_s=200)
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(300)
+@pytest.mark.external
 def test_no_groups_lag_is_missing(monitored: Prometheus) -> None:
     """Each partition of `alone` has one replica, on another broker."""
     leaders = 'count by (instance) (kafka_topic_partition_leader{topic="alone"})'

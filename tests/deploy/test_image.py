@@ -1,11 +1,7 @@
-"""The image: linted, and built where a container engine runs."""
+"""The image: its Dockerfile, and what the built image does without a Compose file."""
 
 from __future__ import annotations
 
-import json
-import platform
-import re
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -13,16 +9,19 @@ from pathlib import Path
 import pytest
 
 from tests.support import requirements
-from tests.support.deploy.deploy_files import DEPLOY, ROOT, command, dockerfile, last_stage
+from tests.support.deploy.containers import Mount, Network, Spec, children_of
+from tests.support.deploy.deploy_files import DEPLOY, ROOT, dockerfile, last_stage
+from tests.support.deploy.image import Image
+from tests.support.deploy.visits import has_record, write_record
+from tests.support.waiting import wait_until
 
-WORDS = {"ARG", "COPY", "ENTRYPOINT", "ENV", "EXPOSE", "FROM", "HEALTHCHECK", "LABEL", "RUN", "STOPSIGNAL", "USER"}
-
-
-def test_the_dockerfile_has_valid_instructions_and_pinned_base_images() -> None:
-    every = dockerfile()
-    assert {each.word for each in every} <= WORDS | {"VOLUME", "WORKDIR"}
-    assert all(":" in each.rest for each in every if each.word == "FROM"), "a base image without a version"
-    assert command("ENTRYPOINT")[0] == command("HEALTHCHECK")[0] == "moldau"
+DATA = "/var/lib/moldau"
+IMPORT_EVERY_MODULE = """
+import importlib, pkgutil, moldau
+for module in pkgutil.walk_packages(moldau.__path__, "moldau."):
+    if not module.name.startswith("moldau.testing.plugin"):  # it needs pytest
+        importlib.import_module(module.name)
+"""
 
 
 def test_the_image_runs_as_a_non_root_user_and_stops_by_sigterm() -> None:
@@ -43,57 +42,50 @@ def test_files_that_the_dockerfile_copies_exist_and_are_not_ignored() -> None:
                 assert source in kept, source
 
 
+@pytest.mark.external  # pip installs hadolint only on x86
 def test_hadolint_has_nothing_to_say() -> None:
-    if (sys.platform, platform.machine()) != ("linux", "x86_64"):
-        pytest.skip("hadolint is for x86 only")
-    linter = Path(sys.executable).parent / "hadolint"
-    if not linter.exists():
-        requirements.unavailable("hadolint")
+    linter = requirements.need(str(Path(sys.executable).parent / "hadolint"))
     done = subprocess.run([linter, DEPLOY / "Dockerfile"], capture_output=True, text=True, timeout=100)
     assert (done.returncode, done.stdout) == (0, "")
 
 
-@pytest.mark.slow
-def test_the_build_stage_builds_a_wheel_from_the_files_that_it_copies(tmp_path: Path) -> None:
-    """Without a container: the files that the stage copies, and its command, in this environment."""
-    source = tmp_path / "source"
-    source.mkdir()
-    stage = dockerfile()[: len(dockerfile()) - len(last_stage())]
-    for each in stage:
-        if each.word == "COPY":
-            *names, target = each.rest.split()
-            for name in names:
-                if (ROOT / name).is_dir():
-                    shutil.copytree(ROOT / name, source / target, ignore=shutil.ignore_patterns("__pycache__"))
-                else:
-                    shutil.copy(ROOT / name, source / target)
-    (run,) = [json.loads(each.rest) for each in stage if each.word == "RUN"]
-    assert run[:4] == ["python", "-m", "pip", "wheel"]
-    command = [sys.executable, *run[1:], "--no-build-isolation", "-q"]
-    command[command.index("/dist")] = str(tmp_path / "dist")
-    done = subprocess.run(command, cwd=source, capture_output=True, text=True, timeout=200)
-    assert done.returncode == 0, done.stderr
-    (wheel,) = (tmp_path / "dist").iterdir()
-    assert wheel.name.startswith("moldau-")
+def test_process_1_waits_for_orphans(image: Image, network: Network) -> None:
+    data = network.volume("data", 10001)
+    container = network.add("moldau", Spec(image, mounts={DATA: Mount(data)}))
+    container.start(image.entrypoint)
+    container.wait_until_healthy()
+    (broker,) = children_of(container.pid)
+    container.output("sh", "-c", "mkfifo /tmp/orphan; cat /tmp/orphan >/dev/null 2>&1 &")
+    assert len(children_of(container.pid)) == 2
+    container.output("sh", "-c", ": >/tmp/orphan")
+    wait_until(lambda: children_of(container.pid) == [broker])
+    assert container.stop() == 0
+    assert (data / ".kafka_cleanshutdown").exists()
 
 
-def engine() -> str:
-    """A container engine that runs. Its absence is no missing tool: most places where tests run have none."""
-    for name in ("docker", "podman"):
-        path = shutil.which(name)
-        if path and subprocess.run([path, "info"], capture_output=True, timeout=60).returncode == 0:
-            return path
-    pytest.skip("no container engine runs here; the entry point is tested as a process")
+@pytest.mark.prove
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("user", ["", "1000680000:0"], ids=["its own user", "an assigned user"])
+def test_the_image_serves_without_any_settings(built_image: Image, network: Network, user: str) -> None:
+    """As `docker run -p 9092:9092`. The data stays in the image's own folder, so its permissions count."""
+    container = network.add("moldau", Spec(built_image, user=user))
+    container.publish("127.0.0.1", 9092, 9092)
+    container.start(built_image.entrypoint)
+    container.wait_until_healthy()
+    client = network.add("client", Spec(built_image, user=user, host_network=True))
+    write_record(client)
+    assert has_record(client)
+    assert container.stop() == 0
+    assert "Traceback" not in container.log.read_text()
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(900)
-def test_the_image_builds_and_serves() -> None:
-    path = engine()
-    build = [path, "build", "-q", "-f", str(DEPLOY / "Dockerfile"), "-t", "moldau-test", str(ROOT)]
-    done = subprocess.run(build, capture_output=True, text=True, timeout=800)
-    if re.search(r"(?i)no such host|connection refused|i/o timeout|toomanyrequests", done.stderr):
-        pytest.skip("the base image cannot be had here")
-    assert done.returncode == 0, done.stderr
-    said = subprocess.run([path, "run", "--rm", "moldau-test", "--help"], capture_output=True, text=True, timeout=100)
-    assert "--container" in said.stdout
+@pytest.mark.prove
+@pytest.mark.timeout(1800)
+def test_the_image_has_all_extras(built_image: Image, network: Network) -> None:
+    container = network.add("moldau", Spec(built_image))
+    container.output("python", "-m", "pip", "check")
+    container.output("python", "-c", IMPORT_EVERY_MODULE)
+    container.start(built_image.entrypoint)
+    container.wait_until_healthy()
+    write_record(container)
+    assert container.output("moldau", "sql", "SELECT count(*) AS n FROM orders", "--output=csv").split() == ["n", "1"]

@@ -16,13 +16,14 @@ import pytest
 from moldau.cli.common.errors import Exit
 from moldau.cli.common.notify_socket import VARIABLE, NotifyListener
 from moldau.cli.main import run
+from tests.support import requirements
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
 from tests.support.cli.projects import free_ports, running
-from tests.support.deploy import containers
-from tests.support.deploy.containers import PATIENCE_S, Container, Network
+from tests.support.deploy.containers import Container, Mount, Network, Spec
 from tests.support.deploy.deploy_files import DEPLOY
+from tests.support.deploy.image import checkout
 from tests.support.waiting import wait_until
 
 BROKER, BACKUP = DEPLOY / "moldau.service", DEPLOY / "moldau-backup.service"
@@ -64,12 +65,10 @@ def service(unit: Path) -> dict[str, list[str]]:
     return found
 
 
-@pytest.mark.slow
+@pytest.mark.external
 @pytest.mark.parametrize("unit", UNITS, ids=lambda unit: unit.name)
 def test_systemd_verifies_each_unit_without_complaint(tmp_path: Path, unit: Path) -> None:
-    analyze = shutil.which("systemd-analyze")
-    if analyze is None:
-        pytest.skip("no systemd here")
+    analyze = requirements.need("systemd-analyze")
     program = tmp_path / "moldau"
     program.write_text("#!/bin/sh\n")
     program.chmod(0o755)
@@ -167,15 +166,6 @@ def test_a_platform_notifies_systemd_and_writes_only_to_its_state_directories(tm
     assert list(markers.iterdir())
 
 
-def test_the_flags_of_the_unit_exist() -> None:
-    done = subprocess.run(
-        [sys.executable, "-m", "moldau", "serve", "--help"], capture_output=True, text=True, timeout=60
-    )
-    flags = [word for word in service(BROKER)["ExecStart"][0].split() if word.startswith("--")]
-    assert flags
-    assert all(flag in done.stdout for flag in flags)
-
-
 def test_the_backup_saves_the_brokers_directory(tmp_path: Path) -> None:
     (line,) = service(BACKUP)["ExecStart"]
     assert f"--data-dir /var/lib/{service(BROKER)['StateDirectory'][0]}" in line
@@ -187,69 +177,41 @@ def test_the_backup_saves_the_brokers_directory(tmp_path: Path) -> None:
     assert (made / "meta.properties").exists()
 
 
-class Host:
-    """A machine with units installed: what systemd makes for them, and the command that it runs."""
-
-    def __init__(self, network: Network, name: str, files: dict[str, str]) -> None:
-        self._folder = network.folder(name, user=0)
-        self._network = network
-        self._name = name
-        etc = self._folder / "etc"
-        etc.mkdir()
-        for path, text in files.items():
-            (etc / path).write_text(text)
-        (etc / "secrets.properties").chmod(0o600)
-        self.container: Container
-
-    def start(self, unit: Path) -> None:
-        found = service(unit)
-        own = "/run/credentials/" + unit.name
-        mounts = {"/etc/moldau": self._folder / "etc", own: self._credentials(found)}
-        for kind, place in (("StateDirectory", "/var/lib"), ("LogsDirectory", "/var/log")):
-            for each in found.get(kind, []):
-                mounts[f"{place}/{each}"] = self._network.folder(f"{self._name}-{kind}-{each}", DYNAMIC_USER)
-        self.container = self._network.add(self._name, mounts=mounts)
-        pairs = [shlex.split(each.replace("%d", own))[0].partition("=") for each in found.get("Environment", [])]
-        command = [word.replace("/opt/moldau/bin/", "") for word in shlex.split(found["ExecStart"][0])]
-        variables = {key: value for key, _, value in pairs} | {"CREDENTIALS_DIRECTORY": own}
-        self.container.start(command, variables, DYNAMIC_USER)
-
-    def _credentials(self, found: dict[str, list[str]]) -> Path:
-        """Copies that only the unit's user can read."""
-        folder = self._network.folder(f"{self._name}-credentials", DYNAMIC_USER)
-        for line in found["LoadCredential"]:
-            name, _, source = line.partition(":")
-            text = (self._folder / "etc" / Path(source).name).read_text()
-            copy = folder / name
-            copy.write_text(text)
-            copy.chmod(0o444)
-        folder.chmod(0o755)
-        return folder
+def start_unit(network: Network, unit: Path, host: str, files: dict[str, str]) -> Container:
+    """Run a unit's command on a machine with `files` in /etc/moldau, and with the folders that systemd creates."""
+    settings, credentials_path = service(unit), f"/run/credentials/{unit.name}"
+    etc, credentials = network.volume(f"{host}-etc"), network.volume(f"{host}-credentials", DYNAMIC_USER, mode=0o500)
+    for name, text in files.items():
+        (etc / name).write_text(text)
+    (etc / "secrets.properties").chmod(0o600)
+    for line in settings["LoadCredential"]:
+        name, _, source = line.partition(":")
+        (credentials / name).write_text(files[Path(source).name])
+    mounts = {"/etc/moldau": Mount(etc, read_only=True), credentials_path: Mount(credentials, read_only=True)}
+    for kind, place in (("StateDirectory", "/var/lib"), ("LogsDirectory", "/var/log")):
+        for name in settings[kind]:
+            mounts[f"{place}/{name}"] = Mount(network.volume(f"{host}-{kind}-{name}", DYNAMIC_USER))
+    variables = dict(shlex.split(line)[0].split("=", 1) for line in settings["Environment"])
+    variables["CREDENTIALS_DIRECTORY"] = credentials_path
+    user = f"{DYNAMIC_USER}:{DYNAMIC_USER}"
+    container = network.add(host, Spec(checkout(), variables, mounts, user, read_only=True))
+    container.start(shlex.split(settings["ExecStart"][0].replace("/opt/moldau/bin/", "")))
+    return container
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(600)
-def test_three_nodes_form_a_cluster(tmp_path: Path) -> None:
-    containers.need()
+@pytest.mark.external
+def test_three_nodes_form_a_cluster(network: Network) -> None:
     login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=node\nsasl.password=a secret\n"
-    with Network(tmp_path) as network:
-        hosts = []
-        for number in (1, 2, 3):
-            own = f'"node.id" = {number}\n"advertised.listeners" = "INSIDE://node-{number}:9092"\n'
-            files = {"moldau.toml": own + SETTINGS, "secrets.properties": "node=a secret\n", "client.properties": login}
-            hosts.append(Host(network, f"node-{number}", files))
-            hosts[-1].start(BROKER)
-        for host in hosts:
-            wait_until(lambda host=host: _is_ready(host), "a node is ready", timeout_s=PATIENCE_S)  # type: ignore[misc]
-        client = {"MOLDAU_COMMAND_CONFIG": "/etc/moldau/client.properties", "MOLDAU_BOOTSTRAP": "node-2:9092"}
-        said = hosts[0].container.call("moldau", "cluster", "brokers", "--output", "json", **client)
-        assert len(json.loads(said.stdout)) == 3, said
-        assert [host.container.stop() for host in hosts] == [[0]] * 3
-        assert (tmp_path / "volumes" / "node-1-StateDirectory-moldau.formatted" / "node-1").exists()
-        logs = tmp_path / "volumes" / "node-1-LogsDirectory-moldau"
-        assert any("User:node" in path.read_text() for path in logs.iterdir() if path.is_file())
-
-
-def _is_ready(host: Host) -> bool:
-    assert host.container.running, host.container.log.read_text()
-    return host.container.call("moldau", "check").returncode == 0
+    hosts = []
+    for number in (1, 2, 3):
+        own = f'"node.id" = {number}\n"advertised.listeners" = "INSIDE://node-{number}:9092"\n'
+        files = {"moldau.toml": own + SETTINGS, "secrets.properties": "node=a secret\n", "client.properties": login}
+        hosts.append(start_unit(network, BROKER, f"node-{number}", files))
+    for host in hosts:
+        host.wait_until_healthy()
+    client = {"MOLDAU_COMMAND_CONFIG": "/etc/moldau/client.properties", "MOLDAU_BOOTSTRAP": "node-2:9092"}
+    assert len(json.loads(hosts[0].output("moldau", "cluster", "brokers", "--output", "json", **client))) == 3
+    assert [host.stop() for host in hosts] == [0, 0, 0]
+    assert (network.volume("node-1-StateDirectory-moldau.formatted") / "node-1").exists()
+    logs = network.volume("node-1-LogsDirectory-moldau")
+    assert any("User:node" in path.read_text() for path in logs.iterdir() if path.is_file())

@@ -110,15 +110,12 @@ CLIENTS: dict[str, Foreign] = {
             # The heap of Kafka's own start script.
             ("java", "-Xms256M", "-Xmx2G", "-cp", "libs/*", "org.apache.kafka.connect.cli.ConnectStandalone"),
         ),
-        # No clients, but programs that read what is in `deploy/`.
-        Foreign("compose", "compose", ("go",), (("go", "build", "-o", "config", "."),), ("./config",)),
-        Foreign("helm", "helm", ("go",), (("go", "build", "-o", "helm", "."),), ("./helm",)),
     )
 }
 
 
 # Slow to build and rarely needed: only `make prove` and `make bench` build them. Their tests are marked `prove`.
-RARELY_NEEDED = {"rskafka", "helm", "kafka-connect", "schema-go", "schema-node"}
+RARELY_NEEDED = {"rskafka", "kafka-connect", "schema-go", "schema-node"}
 
 
 def home(client: Foreign) -> Path:
