@@ -45,6 +45,11 @@ def only_in_prove(*variants: object) -> list[object]:
     return [pytest.param(variant, marks=pytest.mark.prove) for variant in variants]
 
 
+def alone_in_prove() -> list[pytest.MarkDecorator]:
+    """Return the marks of a test that measures time only in `make prove`, and needs the whole machine only there."""
+    return [pytest.mark.alone] if proving() else []
+
+
 def slow_after_first(variants: Iterable[object]) -> list[object]:
     """Values of one parameter, of which `make check` runs only the first. `make test` runs them all."""
     first, *others = variants

@@ -25,6 +25,7 @@ from moldau.core.protocol.messages.produce import (
     TopicProduceData,
 )
 from tests.support.brokers.process import BrokerProcess
+from tests.support.scale import proving
 from tests.support.waiting import wait_until
 from tests.support.wire import batches
 from tests.support.wire.connection import Closed, Wire
@@ -33,6 +34,8 @@ from tests.support.workloads.log_history import ANYWHERE, Commit, Send
 
 PATIENCE_S = 90.0
 WAITING_MAX = 20_000
+# Between two records of a producer. Only `make prove` can afford producers that keep the broker busy.
+PAUSE_S, RAW_PAUSE_S = (0.0005, 0.0) if proving() else (0.005, 0.01)
 
 
 class Reachable(Protocol):
@@ -75,7 +78,7 @@ class Worker(ABC):
 class IdempotentProducer(Worker):
     """confluent-kafka with idempotence: it retries by itself, for as long as the broker is away."""
 
-    def __init__(self, broker: Reachable, topic: str, partitions: int, name: str, pause_s: float = 0.0005) -> None:
+    def __init__(self, broker: Reachable, topic: str, partitions: int, name: str, pause_s: float = PAUSE_S) -> None:
         super().__init__(name)
         self._broker, self._topic, self._partitions, self._pause_s = broker, topic, partitions, pause_s
         # In the order of sending; the place of the acknowledgement is filled in by delivery reports.
@@ -143,7 +146,7 @@ class RawProducer(Worker):
 
     def work(self) -> None:
         connection: Wire | None = None
-        while not self._stopping.is_set():
+        while not self._stopping.wait(RAW_PAUSE_S):
             if connection is None:
                 connection = self._connect()
                 continue
