@@ -19,8 +19,8 @@ from moldau.core.log.remote.manifest import Manifest, decode
 from moldau.eventstore import Conflict, Decider, Projection, Store, StoreError, StreamDeleted, SyncStore
 from moldau.eventstore.cluster_watch import watching_cluster
 from moldau.eventstore.reading.partition_reader import PartitionReader
-from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.threaded_broker import ThreadedBroker, ThreadedCluster
 from tests.support.cli.commands import Commands
 from tests.support.console.asgi_client import Web
 from tests.support.waiting import wait_until
@@ -106,10 +106,10 @@ def folder(tmp_path):
 
 
 @pytest.fixture
-def broker(tmp_path, folder):
+def broker(request, tmp_path, folder):
     """Its cache has room for two chunks, and a stream is spread over many more."""
     settings = {**tiered_settings(folder), "moldau.remote.cache.bytes": "4096", "log.cleaner.backoff.ms": "100"}
-    with MoldauBroker(tmp_path / "node", settings) as running:
+    with getattr(request, "param", ThreadedBroker)(tmp_path / "node", settings) as running:
         yield running
 
 
@@ -140,6 +140,7 @@ def lose_index(broker):
         path.unlink()
 
 
+@pytest.mark.parametrize("broker", [MoldauBroker], indirect=True)
 def test_remote_events_are_loaded_and_keep_their_versions_and_ids(broker, model):
     model.archive(90)
     model.check()
@@ -242,7 +243,7 @@ def test_old_copies_of_the_index_are_deleted_and_keys_are_rotated(tmp_path, fold
     old, new = (f"{name}:{base64.b64encode(name.encode() * 32).decode()}\n" for name in "ab")
     (keys := tmp_path / "keys").write_text(old)
     settings = {**tiered_settings(folder), **QUICK_STAMPS, "moldau.remote.storage.key.file": str(keys)}
-    with MoldauBroker(tmp_path / "node", settings) as broker:
+    with ThreadedBroker(tmp_path / "node", settings) as broker:
         make_topic(broker.bootstrap, "events", configs=CONFIGS)
         model = Model(broker.bootstrap)
         model.archive(90)
@@ -264,7 +265,7 @@ def test_old_copies_of_the_index_are_deleted_and_keys_are_rotated(tmp_path, fold
 
 
 def test_a_new_replica_downloads_the_index_and_a_deleted_stream_stays_hidden(tmp_path, folder, caplog):
-    with Cluster(tmp_path, {**tiered_settings(folder), "log.cleaner.backoff.ms": "100"}) as cluster:
+    with ThreadedCluster(tmp_path, {**tiered_settings(folder), "log.cleaner.backoff.ms": "100"}) as cluster:
         make_topic(cluster.bootstrap, "events", configs={**CONFIGS, "local.retention.bytes": "9000"}, replicas=[(1,)])
         model, connection = Model(cluster.bootstrap), Connection.build(cluster.bootstrap, "", timeout_s=60)
         model.write(60, [*STREAMS, "gone"])
@@ -332,7 +333,7 @@ def test_a_restored_topic_replays_its_chunks_and_ends_an_unfinished_transaction(
     uploaded = manifest_in(folder).end_offset - 30
     assert uploaded <= 100
     (original,) = folder.glob("topics/events/*")
-    with MoldauBroker(tmp_path / "other", tiered_settings(folder)) as other:
+    with ThreadedBroker(tmp_path / "other", tiered_settings(folder)) as other:
         make_topic(other.bootstrap, "events", configs={**CONFIGS, RESTORE_ID: original.name, RESTORE_EPOCH: "10"})
         model.bootstrap = other.bootstrap
         with model.store() as store:
@@ -355,7 +356,7 @@ def test_a_restored_topic_remembers_a_deleted_stream_whose_records_are_gone(tmp_
     wait_until(is_complete, "the bucket has the trim and the index")
     broker.stop()
     (original,) = folder.glob("topics/events/*")
-    with MoldauBroker(tmp_path / "other", tiered_settings(folder)) as other:
+    with ThreadedBroker(tmp_path / "other", tiered_settings(folder)) as other:
         make_topic(other.bootstrap, "events", configs={**CONFIGS, RESTORE_ID: original.name, RESTORE_EPOCH: "10"})
         with Model(other.bootstrap).store() as store, pytest.raises(StreamDeleted):
             store.load(NUMBERS, "gone")
@@ -387,14 +388,14 @@ def test_a_restore_asks_before_it_tears_transactions_apart(tmp_path, broker, fol
     wait_until(lambda: len(objects(folder, "manifest.json")) == 2, "both have a manifest")
     broker.stop()
     restore = f"remote restore events -X moldau.remote.storage.url=file://{folder}"
-    with MoldauBroker(tmp_path / "other", tiered_settings(folder)) as other:
+    with ThreadedBroker(tmp_path / "other", tiered_settings(folder)) as other:
         moldau = Commands(other.bootstrap, capsys)
         assert "`atomically` can be stored in some streams only" in moldau(restore, Exit.USAGE)
         assert "deletions of streams" in moldau(f"{restore} --yes")
 
 
 def test_without_the_cleaner_uploads_wait_for_an_earlier_deletion_and_say_so_once(tmp_path, folder, capsys):
-    with MoldauBroker(tmp_path / "node", tiered_settings(folder) | {"log.cleaner.enable": "false"}) as broker:
+    with ThreadedBroker(tmp_path / "node", tiered_settings(folder) | {"log.cleaner.enable": "false"}) as broker:
         make_topic(broker.bootstrap, "events", configs={"moldau.append.condition": "key-version", "retention.ms": "-1"})
         with Model(broker.bootstrap).store() as store:
             store.append("gone", [Noted(1)])

@@ -12,7 +12,7 @@ from moldau.cli.main import run
 from moldau.client.model import LATEST
 from tests.support.brokers.cluster import Cluster, segments
 from tests.support.brokers.earlier_releases import source_of
-from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.threaded_broker import ThreadedBroker, ThreadedCluster
 from tests.support.cli.commands import Commands
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
@@ -40,7 +40,7 @@ def folder(tmp_path):
 
 @pytest.fixture
 def broker(tmp_path, folder):
-    with MoldauBroker(tmp_path / "node", tiered_settings(folder)) as running:
+    with ThreadedBroker(tmp_path / "node", tiered_settings(folder)) as running:
         yield running
 
 
@@ -112,7 +112,7 @@ def test_a_partition_that_is_lost_before_its_first_upload_waits_for_acceptance_t
 
     # No regular round comes between the first record and the loss.
     settings = tiered_settings(folder) | {"remote.log.manager.task.interval.ms": "600000"}
-    with MoldauBroker(tmp_path / "node", settings) as broker:
+    with ThreadedBroker(tmp_path / "node", settings) as broker:
         # A local retention of 0 would close the segment at once, and its upload would race with the stop.
         make_topic(broker.bootstrap, "logs", configs={"remote.storage.enable": "true"})
         topic = TieredTopic(broker.bootstrap)
@@ -170,7 +170,7 @@ def test_a_partition_that_was_empty_at_the_backup_stays_empty(tmp_path, broker, 
 
 
 def test_a_node_with_a_copy_of_the_store_uploads_nothing(tmp_path, folder, capsys):
-    with Cluster(tmp_path, tiered_settings(folder) | {"moldau.remote.storage.purge.ms": "600000"}) as cluster:
+    with ThreadedCluster(tmp_path, tiered_settings(folder) | {"moldau.remote.storage.purge.ms": "600000"}) as cluster:
         moved = next(node for node in cluster.nodes if node != cluster.active_controller())
         make_topic(cluster.bootstrap, "logs", configs=TIERED, replicas=[(moved,)])
         topic, node = TieredTopic(cluster.bootstrap), cluster.nodes[moved]
@@ -193,6 +193,7 @@ def test_a_node_with_a_copy_of_the_store_uploads_nothing(tmp_path, folder, capsy
         assert topic.read() == list(range(300))
 
 
+@pytest.mark.large
 def test_a_leader_of_an_earlier_release_does_not_make_its_followers_delete_remote_records(tmp_path, folder, capsys):
     settings = tiered_settings(folder)
     with Cluster(tmp_path, settings) as cluster:
@@ -263,7 +264,7 @@ def test_a_disk_snapshot_leaves_the_objects_of_the_running_original_alone(tmp_pa
     def stamp():
         return json.loads((folder / "cluster.json").read_text())["content"]["stamp"]
 
-    with MoldauBroker(tmp_path / "node", settings) as original:
+    with ThreadedBroker(tmp_path / "node", settings) as original:
         make_topic(original.bootstrap, "logs", configs=TIERED)
         topic = TieredTopic(original.bootstrap)
         topic.write(range(200))
@@ -273,7 +274,7 @@ def test_a_disk_snapshot_leaves_the_objects_of_the_running_original_alone(tmp_pa
         original.start()
         for _ in range(2):
             wait_until(lambda before=stamp(): stamp() > before, "the claim is stamped")  # noqa: B008
-        with MoldauBroker(tmp_path / "copy", settings) as copy:
+        with ThreadedBroker(tmp_path / "copy", settings) as copy:
             assert "remote.storage.takeover=" in wait_for_problem(copy.bootstrap, "backup or snapshot").reason
             Commands(copy.bootstrap, capsys)("topic delete logs --yes")
             wait_until(lambda: "stay in the store" in copy.log_tail(50), "it leaves them")
@@ -284,7 +285,7 @@ def test_a_disk_snapshot_leaves_the_objects_of_the_running_original_alone(tmp_pa
 
 def test_a_disk_snapshot_deletes_nothing_before_it_can_know_that_it_is_one(tmp_path, folder, capsys):
     settings, names = tiered_settings(folder), ("deleted", "trimmed", "expired")
-    with MoldauBroker(tmp_path / "node", settings) as original:
+    with ThreadedBroker(tmp_path / "node", settings) as original:
         for name in names:
             make_topic(original.bootstrap, name, configs=TIERED)
             (topic := TieredTopic(original.bootstrap, name)).write(range(100))
@@ -294,7 +295,7 @@ def test_a_disk_snapshot_deletes_nothing_before_it_can_know_that_it_is_one(tmp_p
     claimed_s = json.loads((folder / "cluster.json").read_text())["content"]["generation"]
     wait_until(lambda: time.time() >= claimed_s + 1, "the claim is from an earlier second")
     before = set(objects(folder, "*.log"))
-    with MoldauBroker(tmp_path / "copy", settings) as copy:
+    with ThreadedBroker(tmp_path / "copy", settings) as copy:
         moldau, expired = Commands(copy.bootstrap, capsys), TieredTopic(copy.bootstrap, "expired")
         moldau("topic alter expired -X retention.bytes=1")
         moldau("topic trim trimmed --before 100 --yes")

@@ -9,9 +9,9 @@ from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.client.config import Connection
 from moldau.client.diagnostics.remote_health import remote_problems
-from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.tenant_broker import TenantBroker
+from tests.support.brokers.threaded_broker import ThreadedBroker
 from tests.support.cli.commands import Commands
 from tests.support.console.asgi_client import Web
 from tests.support.deploy.metrics_scrape import Samples, ask
@@ -36,7 +36,7 @@ def port():
 
 @pytest.fixture
 def broker(tmp_path, folder, port):
-    with MoldauBroker(
+    with ThreadedBroker(
         tmp_path / "node", {**tiered_settings(folder), "moldau.metrics.listener": f"127.0.0.1:{port}"}
     ) as node:
         yield node

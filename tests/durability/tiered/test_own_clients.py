@@ -19,7 +19,7 @@ from moldau.streams.editing.editor import OnEdit
 from moldau.streams.runtime.edits.edit_guard import EditPolicy
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
-from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.threaded_broker import ThreadedBroker
 from tests.support.cli.commands import Commands
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
@@ -85,7 +85,7 @@ class Archive:
 @pytest.fixture
 def archive(tmp_path, capsys):
     folder = tmp_path / "archive"
-    with MoldauBroker(tmp_path / "node", tiered_settings(folder)) as broker:
+    with ThreadedBroker(tmp_path / "node", tiered_settings(folder)) as broker:
         yield Archive(broker, folder, capsys)
 
 

@@ -13,9 +13,8 @@ from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.core.log.remote.manifest import IndexCopy, Manifest, RemoteRun, decode, encode, run_piece
 from moldau.core.offline.topic_reader import stored_layout
-from tests.support.brokers.cluster import Cluster
-from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import refusing_port
+from tests.support.brokers.threaded_broker import ThreadedBroker, ThreadedCluster
 from tests.support.cli.commands import Commands
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
@@ -30,7 +29,7 @@ KEYS = {"moldau.remote.storage.keys": f"first:{base64.b64encode(bytes(32)).decod
 def original(tmp_path_factory):
     """Offsets 50 to 299 of logs-0 are only remote, and logs-1 is empty."""
     home = tmp_path_factory.mktemp("original")
-    with MoldauBroker(home / "node", tiered_settings(home / "archive") | KEYS) as broker:
+    with ThreadedBroker(home / "node", tiered_settings(home / "archive") | KEYS) as broker:
         configs = {**TIERED, "leader.replication.throttled.replicas": "0:1", "max.message.bytes": "5000"}
         make_topic(broker.bootstrap, "logs", partitions=2, configs=configs)
         topic = TieredTopic(broker.bootstrap)
@@ -113,7 +112,7 @@ def test_verify_compares_an_incomplete_copy_with_the_logs_of_the_cluster(tmp_pat
     (path,) = copy.glob("topics/logs/*/0/manifest.json")
     stored, manifest = path.parent.parent, decode(path.read_bytes(), Manifest, "")
     *earlier, last = manifest.segments
-    with MoldauBroker(tmp_path / "node", tiered_settings(folder) | KEYS) as broker:
+    with ThreadedBroker(tmp_path / "node", tiered_settings(folder) | KEYS) as broker:
         moldau = Commands(broker.bootstrap, capsys)
         TieredTopic(broker.bootstrap).wait_remote(300)
         assert moldau(verify) == ""
@@ -129,7 +128,7 @@ def test_verify_compares_an_incomplete_copy_with_the_logs_of_the_cluster(tmp_pat
 
 def test_a_new_cluster_restores_a_topic_and_writes_only_after_a_takeover(tmp_path, folder, bucket, capsys):
     before = contents(folder)
-    with Cluster(tmp_path / "new", tiered_settings(folder) | KEYS) as cluster:
+    with ThreadedCluster(tmp_path / "new", tiered_settings(folder) | KEYS) as cluster:
         moldau, topic = Commands(cluster.bootstrap, capsys), TieredTopic(cluster.bootstrap)
         rows = moldau.json(f"remote restore logs -r 3 {bucket}")
         assert [(row["start"], row["end"]) for row in rows] == [(50, 300), (0, 0)]
@@ -152,7 +151,7 @@ def test_a_new_cluster_restores_a_topic_and_writes_only_after_a_takeover(tmp_pat
 def test_a_restore_stops_for_a_manifest_that_is_missing_or_an_ambiguous_name(tmp_path, folder, bucket, capsys):
     (stored,) = (folder / "topics" / "logs").iterdir()
     shutil.rmtree(shutil.copytree(stored, stored.with_name("A" * 22)) / "1")
-    with MoldauBroker(tmp_path / "new", tiered_settings(folder) | KEYS) as broker:
+    with ThreadedBroker(tmp_path / "new", tiered_settings(folder) | KEYS) as broker:
         moldau = Commands(broker.bootstrap, capsys)
         assert "--id" in moldau(f"remote restore logs {bucket}", Exit.USAGE)
         assert "1/manifest.json is missing" in moldau(f"remote restore logs --id {'A' * 22} {bucket}", Exit.ERROR)
@@ -164,7 +163,7 @@ def test_a_restore_stops_for_a_manifest_that_is_missing_or_an_ambiguous_name(tmp
 
 
 def test_a_restore_warns_of_the_new_clusters_retention_and_asks_if_it_applies_at_once(tmp_path, folder, bucket, capsys):
-    with MoldauBroker(tmp_path / "new", tiered_settings(folder) | KEYS | {"log.retention.ms": "60000"}) as broker:
+    with ThreadedBroker(tmp_path / "new", tiered_settings(folder) | KEYS | {"log.retention.ms": "60000"}) as broker:
         moldau = Commands(broker.bootstrap, capsys)
         warning = moldau(f"remote restore logs {bucket}")
         assert "delete up to 250 records right after a takeover" in warning
@@ -188,7 +187,7 @@ def test_a_restore_warns_of_the_new_clusters_retention_and_asks_if_it_applies_at
 
 @pytest.mark.parametrize("has_bucket", [False, True])
 def test_a_restore_fails_if_the_brokers_lack_the_bucket_or_its_keys(tmp_path, folder, bucket, capsys, has_bucket):
-    with MoldauBroker(tmp_path / "new", tiered_settings(folder if has_bucket else tmp_path / "other")) as broker:
+    with ThreadedBroker(tmp_path / "new", tiered_settings(folder if has_bucket else tmp_path / "other")) as broker:
         moldau, line = Commands(broker.bootstrap, capsys), f"remote restore logs --wait 3 --timeout 2 {bucket}"
         if has_bucket:
             assert "has no key first" in moldau(line, Exit.CHECK_FAILED)
@@ -220,7 +219,7 @@ def test_offline_tools_leave_the_files_of_tiered_storage_alone(tmp_path, origina
 def test_a_topic_that_was_encrypted_later_shows_plain_segments_and_needs_its_key(tmp_path, capsys, offline):
     settings = tiered_settings(tmp_path / "archive")
     bucket = f"-X moldau.remote.storage.url={settings['moldau.remote.storage.url']}"
-    with MoldauBroker(tmp_path / "old", settings) as broker:
+    with ThreadedBroker(tmp_path / "old", settings) as broker:
         make_topic(broker.bootstrap, "logs", configs=TIERED)
         topic = TieredTopic(broker.bootstrap)
         topic.write(range(100))
@@ -231,7 +230,7 @@ def test_a_topic_that_was_encrypted_later_shows_plain_segments_and_needs_its_key
         topic.wait_remote(200)
     (row,) = json.loads(offline(f"remote list {bucket} --output json").out)
     assert 0 < row["plain"] < row["segments"]
-    with MoldauBroker(tmp_path / "new", settings) as broker:
+    with ThreadedBroker(tmp_path / "new", settings) as broker:
         printed = Commands(broker.bootstrap, capsys)(f"remote restore logs {bucket} --timeout 3", Exit.CHECK_FAILED)
     assert "cannot read records that are encrypted with first" in printed
     assert "takeover=" not in printed.partition("error:")[2]
@@ -257,7 +256,7 @@ def test_records_are_printed_from_the_bucket_and_a_gap_is_an_error(folder, bucke
 def test_the_committed_records_that_a_takeover_keeps_aside_are_printed(tmp_path, capsys, offline, keys):
     settings = tiered_settings(tmp_path / "archive") | keys
     bucket = " ".join(f"-X {name}={value}" for name, value in settings.items())
-    with MoldauBroker(tmp_path / "node", settings) as broker:
+    with ThreadedBroker(tmp_path / "node", settings) as broker:
         moldau, topic = Commands(broker.bootstrap, capsys), TieredTopic(broker.bootstrap)
         make_topic(broker.bootstrap, "logs", configs=TIERED)
         topic.write(range(100))

@@ -10,8 +10,8 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.coordinators.share.in_flight import ACCEPT, REJECT
 from moldau.core.metadata.configs import dead_letters
 from moldau.core.protocol.batch import read_batches
-from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
+from tests.support.brokers.threaded_broker import ThreadedBroker
 from tests.support.coordinators.share_queue import SETTINGS
 from tests.support.deploy.metrics_scrape import Samples, ask
 from tests.support.waiting import wait_until
@@ -62,7 +62,7 @@ def folder(tmp_path):
 @pytest.fixture
 def queue(tmp_path, folder):
     settings = {**tiered_settings(folder), **SETTINGS, METRICS: f"127.0.0.1:{free_port()}"}
-    with MoldauBroker(tmp_path / "node", settings) as broker, Wire(broker.host, broker.port) as wire:
+    with ThreadedBroker(tmp_path / "node", settings) as broker, Wire(broker.host, broker.port) as wire:
         yield TieredQueue(broker, wire)
 
 

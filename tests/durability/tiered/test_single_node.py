@@ -10,6 +10,7 @@ from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.process import StartFailed
+from tests.support.brokers.threaded_broker import ThreadedBroker
 from tests.support.cli.commands import Commands
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
@@ -36,8 +37,8 @@ def folder(tmp_path):
 
 
 @pytest.fixture
-def broker(tmp_path, folder):
-    with MoldauBroker(tmp_path / "node", tiered_settings(folder)) as running:
+def broker(request, tmp_path, folder):
+    with getattr(request, "param", ThreadedBroker)(tmp_path / "node", tiered_settings(folder)) as running:
         yield running
 
 
@@ -61,6 +62,7 @@ def takeover_setting(broker):
     return broker.log_tail(200).rpartition("--set ")[2].partition("`")[0]
 
 
+@pytest.mark.parametrize("broker", [MoldauBroker], indirect=True)
 def test_records_are_read_by_offset_and_time_after_a_kill(broker, topic):
     topic.write(range(500))
     topic.wait_remote(500)
@@ -96,6 +98,7 @@ def test_aborted_records_stay_hidden_and_open_transactions_stay_local(topic):
     assert topic.read(**{"isolation.level": "read_uncommitted"}) == list(range(700))
 
 
+@pytest.mark.parametrize("broker", [MoldauBroker], indirect=True)
 def test_trimming_retention_and_deletion_remove_objects(broker, topic, folder, moldau):
     topic.write(range(600))
     topic.wait_remote(600)
@@ -244,7 +247,7 @@ def test_a_second_cluster_does_not_write_to_the_prefix(tmp_path, broker, topic, 
     topic.write(range(100))
     topic.wait_remote(100)
     before = sorted(objects(folder))
-    with MoldauBroker(tmp_path / "other", tiered_settings(folder)) as other:
+    with ThreadedBroker(tmp_path / "other", tiered_settings(folder)) as other:
         make_topic(other.bootstrap, "logs", configs=TIERED)
         TieredTopic(other.bootstrap).write(range(100))
         wait_for_log(other, "the prefix belongs to cluster")
@@ -277,7 +280,7 @@ def test_objects_are_encrypted_and_an_old_key_can_be_retired(tmp_path, folder):
     old, new = (f"{name}:{base64.b64encode(name.encode() * 32).decode()}\n" for name in "ab")
     (keys := tmp_path / "keys").write_text(old)
     settings = {**tiered_settings(folder), "moldau.remote.storage.key.file": str(keys)}
-    with MoldauBroker(tmp_path / "node", settings) as broker:
+    with ThreadedBroker(tmp_path / "node", settings) as broker:
         make_topic(broker.bootstrap, "logs", configs=TIERED)
         topic = TieredTopic(broker.bootstrap)
         topic.write(range(100))

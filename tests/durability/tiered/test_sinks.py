@@ -11,7 +11,7 @@ from moldau.connect.records import TopicPartition
 from moldau.connect.runtime.sink import remote_wait
 from moldau.connect.runtime.tasks import TaskState
 from tests.support.apps.connect_rig import ConnectRig
-from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.threaded_broker import ThreadedBroker
 from tests.support.cli.commands import Commands
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
@@ -25,7 +25,7 @@ COUNT = 50
 @pytest.fixture
 def broker(tmp_path):
     """All records of its topic `lines` are remote, and end with a transaction's marker."""
-    with MoldauBroker(tmp_path / "node", tiered_settings(tmp_path / "archive")) as broker:
+    with ThreadedBroker(tmp_path / "node", tiered_settings(tmp_path / "archive")) as broker:
         make_topic(broker.bootstrap, "lines", configs=TIERED)
         topic = TieredTopic(broker.bootstrap, "lines")
         producer = topic.producer(**{"transactional.id": "writer"})
@@ -77,7 +77,7 @@ def test_a_sql_sink_stops_for_a_restored_topic_until_its_offsets_are_set(broker,
 
     rig_of(broker, tmp_path).once(sink)
     broker.stop()
-    with MoldauBroker(tmp_path / "new", tiered_settings(tmp_path / "archive")) as new:
+    with ThreadedBroker(tmp_path / "new", tiered_settings(tmp_path / "archive")) as new:
         Commands(new.bootstrap, capsys)(f"remote restore lines -X moldau.remote.storage.url=file://{tmp_path}/archive")
         rig = rig_of(new, tmp_path)
         rig.produce(json.dumps({"number": COUNT}).encode())

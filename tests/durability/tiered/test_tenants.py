@@ -1,6 +1,7 @@
 """Tenants with tiered topics."""
 
 import shlex
+from contextlib import contextmanager
 
 import pytest
 
@@ -9,7 +10,9 @@ from moldau.cli.main import run
 from moldau.client.admin.tenants import describe_tenant
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.core.log.config import RESTORE_EPOCH, RESTORE_ID
-from tests.support.tenants import ROOT, tenant_cluster, tenant_process
+from tests.support.brokers.ports import free_port
+from tests.support.brokers.threaded_broker import ThreadedBroker, ThreadedCluster
+from tests.support.tenants import OF_PROCESSES, ROOT, TENANTS, Site
 from tests.support.waiting import wait_until
 from tests.support.wire import batches
 from tests.support.wire.simple_requests import Topic, produce
@@ -46,6 +49,20 @@ class Tenants:
             return [int(record.value[:6]) for _, record in reader.whole_topic(topic, PATIENCE_S)]
 
 
+@contextmanager
+def tenant_site(directory, folder, names=TENANTS, *, is_cluster=False):
+    """Run a broker or a cluster with SASL listeners and the named tenants."""
+    server = (ThreadedCluster if is_cluster else ThreadedBroker)(directory, OF_PROCESSES | tiered_settings(folder))
+    nodes = {free_port(): node for node in (server.nodes.values() if is_cluster else [server])}
+    for port, node in nodes.items():
+        node.more_listeners.append(f"SASL_PLAINTEXT://127.0.0.1:{port}")
+    with server:
+        site = Site(server, list(nodes))
+        for name in names:
+            site.add_tenant(name)
+        yield site
+
+
 @pytest.fixture
 def folder(tmp_path):
     return tmp_path / "archive"
@@ -53,7 +70,7 @@ def folder(tmp_path):
 
 @pytest.fixture
 def tenants(tmp_path, folder, capsys):
-    with tenant_process(tmp_path / "node", tiered_settings(folder)) as site:
+    with tenant_site(tmp_path / "node", folder) as site:
         yield Tenants(site, tmp_path, capsys)
 
 
@@ -62,7 +79,7 @@ def record_bytes(folder):
 
 
 def test_remote_bytes_count_once_for_all_replicas(tmp_path, folder, capsys):
-    with tenant_cluster(tmp_path / "nodes", tiered_settings(folder), ["red"]) as site:
+    with tenant_site(tmp_path / "nodes", folder, ["red"], is_cluster=True) as site:
         tenants = Tenants(site, tmp_path, capsys, replicas=3)
         wait_until(lambda: tenants.remote_bytes() == record_bytes(folder) > 0, "the objects are counted")
 
@@ -127,7 +144,7 @@ def test_deleting_a_tenant_removes_its_objects_unless_its_data_is_kept(tenants, 
 def test_a_restore_needs_the_tenant_and_an_operator(tenants, tmp_path, folder):
     tenants.site.server.stop()
     restore = f"remote restore red.logs --wait 30 -X moldau.remote.storage.url=file://{folder}"
-    with tenant_process(tmp_path / "new", tiered_settings(folder), []) as tenants.site:
+    with tenant_site(tmp_path / "new", folder, []) as tenants.site:
         assert "`moldau tenant create red`" in tenants.moldau(restore, expected=Exit.NOT_FOUND)
         tenants.site.add_tenant("red")
         assert "an operator's login" in tenants.moldau(restore, "red/admin", Exit.DENIED)
