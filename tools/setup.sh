@@ -112,13 +112,16 @@ system_packages() {
         strace:strace logrotate:logrotate pgbouncer:pgbouncer promtool:prometheus \
         chromium-headless-shell:chromium-headless-shell \
         amtool:prometheus-alertmanager mariadb-install-db:mariadb-server-core my_print_defaults:mariadb-client-core \
-        curl:curl rsyslogd:rsyslog journalctl:systemd; do
+        curl:curl socat:socat rsyslogd:rsyslog journalctl:systemd; do
         command -v "${pair%%:*}" >/dev/null 2>&1 || missing="$missing ${pair##*:}"
     done
     # Debian keeps the server's programs off the PATH.
     command -v postgres >/dev/null 2>&1 || ls /usr/lib/postgresql/*/bin/postgres >/dev/null 2>&1 || missing="$missing postgresql"
     [ -x /lib/systemd/systemd-journal-remote ] || missing="$missing systemd-journal-remote"
     [ "$what" != prove ] || ls /usr/lib/*/rsyslog/omkafka.so >/dev/null 2>&1 || missing="$missing rsyslog-kafka"
+    for program in buildah debootstrap; do
+        [ "$what" != prove ] || command -v $program >/dev/null 2>&1 || missing="$missing $program"
+    done
     for pair in stdio.h:libc6-dev openssl/ssl.h:libssl-dev; do
         echo "#include <${pair%%:*}>" | cc -E -x c -o /dev/null - 2>/dev/null || missing="$missing ${pair##*:}"
     done
@@ -187,7 +190,9 @@ if command -v mvn >/dev/null 2>&1 && command -v java >/dev/null 2>&1; then
 fi
 # Clients in other languages go into the user's cache. One whose toolchain is missing is reported and skipped.
 "$venv/bin/python" -m tests.support.foreign "$what"
+with_progress Kubernetes "$venv/bin/python" -m tests.support.deploy.programs fetch || say "Helm, Compose and Kubernetes could not be fetched: what needs them will be skipped"
 if [ "$what" = prove ]; then
+    with_progress "base image" "$venv/bin/python" -m tests.support.deploy.image fetch || say "the base image could not be built, which needs root: the image's tests will be skipped"
     for server in debezium mysql opensearch postgresql s3_server; do
         with_progress "$server" "$venv/bin/python" -m "tests.support.apps.$server" fetch || say "$server could not be fetched: what needs it will be skipped"
     done

@@ -73,6 +73,7 @@ jobs:
         with:
           go-version-file: tests/interop/clients/franz_go/go.mod
           cache-dependency-path: tests/interop/clients/*/go.sum
+      - uses: mamba-org/setup-micromamba@v2
       - uses: actions/setup-node@v5
         with:
           node-version: 20
