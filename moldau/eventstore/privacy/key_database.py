@@ -26,6 +26,7 @@ import logging
 import math
 import os
 import secrets
+import weakref
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
@@ -124,6 +125,9 @@ class KeyDatabase:
             raise ValueError(f"keys: {parsed.drivername} is not supported. Use {backend}://, which runs in threads")
         if self.is_sqlite:  # without this, a new key is not durable on macOS
             sql.event.listen(self._engine, "connect", lambda driver, _: driver.execute("PRAGMA fullfsync = ON"))
+        if self.in_memory:
+            # The keys live in the connection, so it outlasts `disconnect`. At exit, other threads may still use it.
+            weakref.finalize(self, self._engine.pool.dispose).atexit = False
 
     def create_tables(self) -> None:
         if self._file is not None:
