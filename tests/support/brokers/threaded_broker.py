@@ -180,7 +180,7 @@ class _RemoteThreads:
     def _work(self, line: bytes) -> object:
         if self._is_closed:
             return None
-        job = msgspec.json.decode(line, type=Request).job
+        job = msgspec.json.decode(line, type=prepared(Request)).job
         result = msgspec.json.encode(job.run(self._bucket(job.writes), self._files))
         return msgspec.json.decode(result, type=prepared(job.result))
 
