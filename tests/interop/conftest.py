@@ -28,14 +28,19 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.filterwarnings("default"))
 
 
-# Some records are years old: retention, which first looks half a minute after a start, would delete them.
-NO_RETENTION = {"log.initial.task.delay.ms": "86400000"}
+SETTINGS = {
+    # Some records are years old: retention, which first looks half a minute after a start, would delete them.
+    "log.initial.task.delay.ms": "86400000",
+    "offsets.topic.num.partitions": "3",
+    "transaction.state.log.num.partitions": "3",
+    "share.coordinator.state.topic.num.partitions": "3",
+}
 
 
 @pytest.fixture(scope="session")
 def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
     """One broker for all tests that do not stop it. A second listener has SASL (`sasl_of`)."""
-    running = chosen(tmp_path_factory.mktemp("broker"), NO_RETENTION)
+    running = chosen(tmp_path_factory.mktemp("broker"), SETTINGS)
     add_sasl(running)
     with running:
         yield running
@@ -45,7 +50,7 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
 def apache_kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
     """One Apache Kafka for all tests that do not stop it, with the same listeners."""
     requirements.need_peer()
-    running = ApacheKafka(tmp_path_factory.mktemp("apache-kafka"), NO_RETENTION)
+    running = ApacheKafka(tmp_path_factory.mktemp("apache-kafka"), SETTINGS)
     add_sasl(running)
     with running:
         yield running

@@ -1,4 +1,4 @@
-"""Reassignments as plain values, and plans as files; against brokers: tests/interop/commands/test_reassign.py."""
+"""Reassignments as plain values, and plans as files; against brokers: tests/interop/commands."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ import pytest
 
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import BrokerProcess
-from tests.support.cli.in_process import ADMIN_COMMANDS, run_in_process
+from tests.support.cli.in_process import run_with_files
 from tests.support.scale import only_in_prove
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import wait_until_served
@@ -30,7 +30,7 @@ def cluster(request: pytest.FixtureRequest) -> BrokerProcess:
 
 
 class Shell:
-    """Runs `moldau` commands against one broker."""
+    """Runs `moldau` commands against one broker, in the test process."""
 
     def __init__(self, bootstrap: str) -> None:
         environment = {key: value for key, value in os.environ.items() if not key.startswith(("MOLDAU_", "KAFKA_"))}
@@ -45,12 +45,14 @@ class Shell:
         return out
 
     def any(self, *arguments: str, stdin: bytes = b"") -> bytes:
-        if arguments[0] in ADMIN_COMMANDS:
-            self.code, out, self.err = run_in_process(arguments, self.environment, stdin)
-            return out.encode()
+        self.code, out, self.err = run_with_files(arguments, self.environment, stdin)
+        return out
+
+    def piped(self, *arguments: str) -> bytes:
+        """Run the command as a process that writes to a pipe, and return its output. The exit code must be 0."""
         command = [sys.executable, "-m", "moldau", *arguments]
-        done = subprocess.run(command, input=stdin, capture_output=True, env=self.environment, timeout=60)
-        self.code, self.err = done.returncode, done.stderr.decode()
+        done = subprocess.run(command, input=b"", capture_output=True, env=self.environment, timeout=60)
+        assert done.returncode == 0, done.stderr.decode()
         return done.stdout
 
     def json(self, *arguments: str) -> Any:
@@ -129,7 +131,7 @@ def test_consume_starts_at_a_given_time(moldau: Shell, topic: str) -> None:
 def test_a_group_goes_on_where_it_stopped_and_shows_its_lag(moldau: Shell, topic: str) -> None:
     group = f"g-{topic}"
     moldau("produce", topic, stdin=b"".join(b"%d\n" % number for number in range(10)))
-    first = moldau("consume", topic, "-g", group, "-n", "4").splitlines()
+    first = moldau.piped("consume", topic, "-g", group, "-n", "4").splitlines()
     described = moldau.json("group", "describe", group)
     assert described["lag"] <= 6
     assert described["state"] in ("empty", "stable")

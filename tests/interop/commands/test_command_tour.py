@@ -19,10 +19,11 @@ import pytest
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
-from tests.support.cli.in_process import ADMIN_COMMANDS, run_in_process
+from tests.support.cli.in_process import run_with_files
 
 TOUR = Path(__file__).with_name("command_tour.txt")
-PLAIN = re.compile(r"\$ moldau [\w =:,./@-]+")  # nothing that a shell would interpret
+# A command in which a shell would interpret only quotes, and perhaps the redirection of its output.
+PLAIN = re.compile(r"\$ moldau ((?:[\w =:,./@-]|'[^']*')+)(?: > ([\w.]+))?")
 FOLLOWS = "$ moldau consume orders"  # goes on until Ctrl-C
 
 
@@ -68,9 +69,12 @@ class Terminal:
 
     def run(self, command: str) -> tuple[int, str, str]:
         """Exit code, output and messages of a command."""
-        if PLAIN.fullmatch(command) and (words := shlex.split(command)[2:])[0] in ADMIN_COMMANDS:
+        if plain := PLAIN.fullmatch(command):
             with chdir(self.directory):
-                return run_in_process(words, self.environment)
+                code, output, messages = run_with_files(shlex.split(plain[1]), self.environment)
+            if plain[2]:
+                (self.directory / plain[2]).write_bytes(output)
+            return code, output.decode(), messages
         done = subprocess.run(
             ["bash", "-o", "pipefail", "-c", command.removeprefix("$ ")],
             cwd=self.directory,
@@ -98,6 +102,8 @@ def test_the_commands_of_the_tour_run_as_shown(tmp_path: Path) -> None:
         tmp_path,
         {
             "MOLDAU_AUTHORIZER_CLASS_NAME": STANDARD_AUTHORIZER,
+            "MOLDAU_OFFSETS_TOPIC_NUM_PARTITIONS": "1",
+            "MOLDAU_GROUP_INITIAL_REBALANCE_DELAY_MS": "0",
             "MOLDAU_SUPER_USERS": "User:ANONYMOUS",
             "MOLDAU_AUDIT_DIR": str(tmp_path / "audit"),
             "MOLDAU_METRICS_LISTENER": f"127.0.0.1:{metrics}",

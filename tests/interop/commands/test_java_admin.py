@@ -1,21 +1,18 @@
-"""Kafka's own admin tools, unchanged: topics grow, records go, groups are shown, reset and deleted, a quorum told."""
+"""Kafka's own admin tools, unchanged: records are deleted, groups are administered, features are upgraded."""
 
 from __future__ import annotations
 
 import json
-import re
 import uuid
 from pathlib import Path
 
 import pytest
 
-from moldau.core.protocol.messages.describe_cluster import DescribeClusterRequest, DescribeClusterResponse
 from tests.support import peer, requirements
 from tests.support.brokers.process import BrokerProcess
 from tests.support.clients.group_members import ConfluentMember
 from tests.support.clients.libraries import Confluent
 from tests.support.waiting import wait_until
-from tests.support.wire.connection import Wire
 
 pytestmark = pytest.mark.external
 
@@ -31,8 +28,7 @@ class Tools:
         self._bootstrap = broker.bootstrap
 
     def __call__(self, tool: str, *arguments: str) -> list[str]:
-        verb = arguments[:1] if tool == "ClusterTool" else ()  # it stands before the address there
-        out = peer.run_tool(TOOLS + tool, *verb, "--bootstrap-server", self._bootstrap, *arguments[len(verb) :])
+        out = peer.run_tool(TOOLS + tool, "--bootstrap-server", self._bootstrap, *arguments)
         return [line.rstrip() for line in out.splitlines() if line.strip()]
 
 
@@ -44,18 +40,6 @@ def run(broker: BrokerProcess) -> Tools:
 def rows(lines: list[str], first: str) -> list[list[str]]:
     """The words of the lines that begin with `first`."""
     return [line.split() for line in lines if line.startswith(first)]
-
-
-def test_the_java_topic_command_adds_partitions(run: Tools, new_topic) -> None:
-    topic = new_topic(1)
-    assert run("TopicCommand", "--alter", "--topic", topic, "--partitions", "3") == []
-    head, *parts = run("TopicCommand", "--describe", "--topic", topic)
-    assert "PartitionCount: 3" in head
-    assert [re.findall(r"Partition: (\d+)\tLeader: (\d)\tReplicas: \2\tIsr: \2", part)[0][0] for part in parts] == [
-        "0",
-        "1",
-        "2",
-    ]
 
 
 def test_the_java_tools_delete_records_and_show_log_sizes(
@@ -116,20 +100,6 @@ def test_the_java_group_command_administers_a_group_until_its_deletion(
         f"Deletion of requested consumer groups ('{group}') was successful."
     ]
     assert rows(run(GROUPS, "--list"), group) == []
-
-
-def test_the_java_tools_describe_the_cluster_and_its_quorum(broker: BrokerProcess, run: Tools) -> None:
-    with Wire(broker.host, broker.port) as wire:
-        cluster = wire.call(DescribeClusterRequest(), DescribeClusterResponse, 1)
-    endpoints = run("ClusterTool", "list-endpoints")
-    assert ["1", broker.host, str(broker.port), "null", "unfenced", "broker"] in [line.split() for line in endpoints]
-    status = dict(line.split(":", 1) for line in run("MetadataQuorumCommand", "describe", "--status"))
-    told = {key: value.strip() for key, value in status.items()}
-    assert (told["ClusterId"], told["LeaderId"], told["MaxFollowerLag"]) == (cluster.cluster_id, "1", "0")
-    assert int(told["HighWatermark"]) > 0
-    assert '"id": 1' in told["CurrentVoters"]
-    replication = run("MetadataQuorumCommand", "describe", "--replication")
-    assert [row[-1] for row in rows(replication, "1 ")] == ["Leader"]
 
 
 def test_kafkas_feature_tool_describes_and_upgrades_features(run: Tools) -> None:

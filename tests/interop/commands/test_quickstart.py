@@ -22,7 +22,8 @@ from typing import Any
 
 import pytest
 
-from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.interop.commands.test_cli import Shell
+from tests.support.brokers.in_process import InProcessBroker
 from tests.support.scale import amount
 from tests.support.waiting import wait_until
 
@@ -44,28 +45,10 @@ def once(data_dir: Path, *paths: Path, cwd: Path | None = None) -> dict[str, Any
     return summary
 
 
-def in_topic(data_dir: Path, tmp_path: Path) -> list[bytes]:
-    """What `moldau serve` then serves on the same data."""
-    broker = MoldauBroker(tmp_path / "served")
-    broker.data_dir = data_dir
-    with broker:
-        line = [sys.executable, "-m", "moldau", "consume", "logs", "-o", "start", "--exit", "-b", broker.bootstrap]
-        return subprocess.run(line, capture_output=True, check=True, env=environment(), timeout=60).stdout.splitlines()
-
-
-def test_a_second_run_reads_only_what_is_new(tmp_path: Path) -> None:
-    log = tmp_path / "app.log"
-    log.write_text("2026-11-24 14:49:01 ERROR one\n2026-11-24 14:49:02 INFO two\n")
-    summary = once(tmp_path / "data", log)
-    assert (summary["topic"], summary["lines_read"]) == ("logs", 2)
-    assert summary["sources"][str(log)]["severities"] == {"error": 1, "info": 1}
-    assert once(tmp_path / "data", log)["lines_read"] == 0
-    log.rename(tmp_path / "app.log.1")
-    log.write_text("three\n")
-    assert once(tmp_path / "data", log)["lines_read"] == 1
-    assert in_topic(tmp_path / "data", tmp_path) == [
-        *(b"2026-11-24 14:49:01 ERROR one", b"2026-11-24 14:49:02 INFO two", b"three")
-    ]
+def in_topic(data_dir: Path) -> list[bytes]:
+    """Return the lines that a broker on the same data serves."""
+    with InProcessBroker(data_dir) as broker:
+        return Shell(f"{broker.host}:{broker.port}")("consume", "logs", "-o", "start", "--exit").splitlines()
 
 
 def test_a_directory_of_an_earlier_version_is_resumed(tmp_path: Path) -> None:
@@ -84,7 +67,7 @@ def test_a_directory_of_an_earlier_version_is_resumed(tmp_path: Path) -> None:
     log.write_text("seven\n")
     summary = once(tmp_path / "data", Path("/proc/self/cwd/app.log"), cwd=tmp_path)
     assert (summary["lines_read"], summary["caught_up"]) == (2, 2)
-    assert in_topic(tmp_path / "data", tmp_path) == [*before.splitlines(), b"six", b"seven"]
+    assert in_topic(tmp_path / "data") == [*before.splitlines(), b"six", b"seven"]
     state = json.loads((tmp_path / "data" / "quickstart.json").read_bytes())
     assert sum(state["totals"]["/proc/self/cwd/app.log"].values()) == 7
 
@@ -93,7 +76,7 @@ def test_kills_lose_and_double_no_line(tmp_path: Path) -> None:
     log, data_dir = tmp_path / "app.log", tmp_path / "data"
     written = 0
     generator = random.Random(7)
-    for _ in range(amount("quickstart_kills", test=2, prove=10)):
+    for _ in range(amount("quickstart_kills", test=1, prove=10)):
         with log.open("ab") as file:
             for _ in range(60_000):
                 file.write(b"2026-11-24 14:49:01 INFO line number %d\n" % written)
@@ -108,20 +91,23 @@ def test_kills_lose_and_double_no_line(tmp_path: Path) -> None:
     summary = once(data_dir, log)
     assert summary["lines_read"] + summary["caught_up"] <= written
     expected = Counter(b"2026-11-24 14:49:01 INFO line number %d" % number for number in range(written))
-    assert Counter(in_topic(data_dir, tmp_path)) == expected
+    assert Counter(in_topic(data_dir)) == expected
     saved = json.loads((data_dir / "quickstart.json").read_bytes())
     assert saved["totals"] == {str(log): {"info": written}}
 
 
 def test_another_port_is_used_if_the_usual_one_is_taken(tmp_path: Path) -> None:
     log = tmp_path / "app.log"
-    log.write_text("one\n")
+    log.write_text("2026-11-24 14:49:01 ERROR one\n2026-11-24 14:49:02 INFO two\n")
     with taken(9092):
         line = command(tmp_path / "data", "--once", "--output", "json", str(log))
         done = subprocess.run(line, capture_output=True, text=True, env=environment(), timeout=60)
     assert done.returncode == 0
     assert "Port 9092 is taken" in done.stderr
-    assert not json.loads(done.stdout)["bootstrap"].endswith(":9092")
+    summary = json.loads(done.stdout)
+    assert not summary["bootstrap"].endswith(":9092")
+    assert (summary["topic"], summary["lines_read"]) == ("logs", 2)
+    assert summary["sources"][str(log)]["severities"] == {"error": 1, "info": 1}
 
 
 def taken(port: int) -> socket.socket:

@@ -21,7 +21,7 @@ def test_a_share_group_is_declared_reset_consumed_and_deleted(moldau, topic, tmp
     moldau("group", "reset", group, "--share", "-t", topic, "--to", "earliest", "--yes")
     assert {"name": group, "state": "empty", "type": "share"} in moldau.json("group", "list")
     assert offsets() == [(0, 3), (0, 0), (0, 0)]
-    assert moldau("consume", topic, "--share-group", group, "-n", "2") == b"a\nb\n"
+    assert moldau.piped("consume", topic, "--share-group", group, "-n", "2") == b"a\nb\n"
     assert offsets()[0][1] == 1
 
     moldau("group", "reset", group, "--to", "latest", "--yes")

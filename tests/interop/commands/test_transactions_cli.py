@@ -16,6 +16,7 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
 from tests.interop.commands.test_cli import Shell, cluster, moldau, topic
 from tests.support import peer, requirements
 from tests.support.brokers.process import BrokerProcess
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import Topic, fetch_one, new_topic
 from tests.support.wire.transactional_producer import Producer, errors
@@ -48,7 +49,7 @@ def hang(wire: Wire, topic: Topic, name: str) -> Producer:
     lost = Producer(wire.call, name)
     lost.begin()
     with unverified(wire):
-        lost._until(lambda: lost.produce(topic, b"lost", version=9).error_code == 0)
+        wait_until(lambda: lost.produce(topic, b"lost", version=9).error_code == 0)
     return lost
 
 
@@ -56,7 +57,7 @@ def test_transactions_are_shown_and_aborted(moldau: Shell, cluster: BrokerProces
     with Wire(cluster.host, cluster.port) as wire:
         me = Producer(wire.call, f"id-{topic}")
         me.begin()
-        me._until(lambda: errors(me.add(topic, 0, 2)) == [0, 0])  # Apache Kafka may not have heard of a new topic
+        wait_until(lambda: errors(me.add(topic, 0, 2)) == [0, 0])  # Apache Kafka may not have heard of a new topic
         rows = {row["transactional_id"]: row for row in moldau.json("txn", "list", "--state", "Ongoing")}
         assert rows[me.name]["producer_id"] == me.id
         shown = moldau.json("txn", "describe", me.name)

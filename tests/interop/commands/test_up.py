@@ -100,6 +100,7 @@ def test_a_module_whose_import_blocks_is_reported(tmp_path):
     assert project.processes() == {}
 
 
+@pytest.mark.large
 def test_once_runs_all_stages_in_the_order_of_the_flow(tmp_path):
     # The last program is the first in the file, and reads a topic that it writes itself.
     relay = PROGRAM.replace('App("errors")', 'App("relay")').replace('"logs"', '"found"').replace('"errors"', '"again"')
@@ -134,9 +135,8 @@ def stop_first_run():
 """
 
 
-@pytest.mark.parametrize(
-    ("processes", "stopped"), [(1, "part_main"), pytest.param(2, "stream_child", marks=pytest.mark.prove)]
-)
+@pytest.mark.prove  # the next test stops another kind of stage
+@pytest.mark.parametrize(("processes", "stopped"), [(1, "part_main"), (2, "stream_child")])
 def test_once_runs_a_stage_again_that_a_signal_has_stopped(tmp_path, processes, stopped):
     program = PROGRAM.replace(".filter(", ".filter(lambda _: stop_first_run()).filter(")
     pipeline = PIPELINE.replace('"jobs:app"', f'"jobs:app"\nprocesses = {processes}')
@@ -147,6 +147,7 @@ def test_once_runs_a_stage_again_that_a_signal_has_stopped(tmp_path, processes, 
     assert project.stored() == list(range(1500))
 
 
+@pytest.mark.large
 def test_once_runs_a_sink_again_that_a_signal_has_stopped(tmp_path):
     project = Project(tmp_path, BROKER + PIPELINE, jobs=PROGRAM)
     project.append(10)
@@ -168,6 +169,7 @@ def test_once_fails_with_the_error_of_its_stage(tmp_path):
     assert "error: streams.errors failed: topic logs does not exist" in project.output
 
 
+@pytest.mark.large
 def test_ctrl_c_stops_the_sources_and_drains_the_rest(tmp_path):
     # Until the file exists, the program is too slow to finish before the sink has started.
     sleep = 'time.sleep(0.002 if os.path.exists("faster") else 0.05)'
@@ -217,6 +219,7 @@ def test_a_comma_in_the_project_s_path_does_not_split_the_data_directory(tmp_pat
     assert found == ["one, two/data", "one, two/data-2"]
 
 
+@pytest.mark.large
 def test_watch_restarts_what_has_changed_and_survives_mistakes(tmp_path):
     program = "from rules import WANTED\n" + PROGRAM.replace('"error"', "WANTED")
     project = Project(tmp_path, BROKER + PIPELINE, jobs=program, rules='WANTED = "other"')
@@ -241,6 +244,7 @@ def test_watch_restarts_what_has_changed_and_survives_mistakes(tmp_path):
         assert project.stop(signal.SIGTERM) == 0
 
 
+@pytest.mark.large
 def test_a_terminal_shows_states_and_the_error_of_a_program_that_keeps_failing(tmp_path):
     program = PROGRAM.replace("severity: str", "severity: int").replace('"error"', "1")
     project = Project(tmp_path, f"{BROKER}[console]\nlistener = 0\n{PIPELINE}", jobs=program)
