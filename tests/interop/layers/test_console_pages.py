@@ -117,16 +117,23 @@ def test_every_page_route_has_a_view_in_this_test() -> None:
     assert routes - NO_PAGES - PROGRAM_PAGES - EVENT_PAGES - TENANT_PAGES - SQL_PAGES == VIEWS.keys()
 
 
-@pytest.mark.parametrize("looks", LOOK_PAIRS)
-@pytest.mark.parametrize("address", VIEWS.values())
-def test_every_page_renders_cleanly_in_every_look(
-    world: World, window: Tab, address: str, looks: Sequence[Look]
-) -> None:
-    page = window.look_at(f"{world.url}/{address}", looks)
+@pytest.mark.external
+@pytest.mark.parametrize(
+    ("address", "look"),
+    [
+        # The pages take turns in the first two looks.
+        pytest.param(address, look, id=f"{address}-{number}", marks=() if number == turn % 2 else pytest.mark.prove)
+        for turn, address in enumerate(VIEWS.values())
+        for number, look in enumerate(LOOKS)
+    ],
+)
+def test_every_page_renders_cleanly_in_every_look(world: World, window: Tab, address: str, look: Look) -> None:
+    page = window.look_at(f"{world.url}/{address}", [look])
     expect(page.get_by_role("heading", level=1)).to_have_count(1)
     window.assert_quiet()
 
 
+@pytest.mark.external
 @pytest.mark.parametrize("looks", LOOK_PAIRS)
 @pytest.mark.parametrize(("path", "button"), [("topics/orders", "Delete records"), ("acls", "Create an ACL")])
 def test_dialogs_open_and_close_by_keyboard_in_every_look(
@@ -146,6 +153,7 @@ def user(world: World, request: pytest.FixtureRequest) -> Iterator[Visitor]:
         yield Visitor(tab, request.param, world.url)
 
 
+@pytest.mark.external
 def test_the_map_is_refreshed_in_place(world: World, user: Visitor) -> None:
     page, topic = user.page, f"live-{user.suffix}"
     connection = Connection.build(world.bootstrap, "")
@@ -169,6 +177,7 @@ def test_the_map_is_refreshed_in_place(world: World, user: Visitor) -> None:
     expect(card).to_be_focused()
 
 
+@pytest.mark.external
 def test_the_map_is_filtered_focused_and_read_as_a_table(world: World, user: Visitor) -> None:
     page = user.page
     user.open("map")
@@ -193,7 +202,7 @@ def test_the_map_is_filtered_focused_and_read_as_a_table(world: World, user: Vis
     expect(page.get_by_role("row", name="broken Sink connector")).to_contain_text("failed")
 
 
-@pytest.mark.prove
+@pytest.mark.external
 def test_a_map_that_is_not_refreshed_says_so(world: World) -> None:
     with world.browser.tab() as tab:
         page = tab.page
@@ -206,6 +215,7 @@ def test_a_map_that_is_not_refreshed_says_so(world: World) -> None:
         expect(page.get_by_text("The map is out of date")).to_be_hidden()
 
 
+@pytest.mark.external
 def test_a_click_on_an_error_opens_the_record_that_caused_it(world: World, user: Visitor, tmp_path: Path) -> None:
     with skipping_sink(world.around, f"picky-{user.suffix}", tmp_path) as name:
         user.open(f"map?q={name}")
@@ -213,6 +223,7 @@ def test_a_click_on_an_error_opens_the_record_that_caused_it(world: World, user:
         expect(user.page.locator("#record")).to_contain_text("secret, not JSON")
 
 
+@pytest.mark.external
 def test_several_problems_above_the_map_are_far_enough_apart_to_be_tapped(world: World, window: Tab) -> None:
     """Which nodes have problems depends on the other tests, so the page gets its own."""
     window.page.goto(f"{world.url}/map")
@@ -240,6 +251,7 @@ def test_the_map_of_an_apache_kafka_cluster_links_to_working_pages(apache_kafka:
         assert [web.client.get(html.unescape(link)).status_code for link in links] == [200] * 4
 
 
+@pytest.mark.external
 def test_a_group_is_reset_after_its_difference_was_shown_and_deleted(world: World, user: Visitor) -> None:
     name = f"old {user.suffix}"
     with BrokerPool(Connection.build(world.bootstrap, "")) as brokers:
@@ -256,6 +268,7 @@ def test_a_group_is_reset_after_its_difference_was_shown_and_deleted(world: Worl
     user.act("Delete group", "Delete the group", "was deleted")
 
 
+@pytest.mark.external
 def test_a_connector_is_paused_changed_and_deleted(world: World, user: Visitor) -> None:
     user.open("connectors/edit?class=FileStreamSource")
     form = user.page.locator("form.panel")
@@ -277,6 +290,7 @@ def test_a_connector_is_paused_changed_and_deleted(world: World, user: Visitor) 
     user.act("Delete", "Delete the connector", "was deleted")
 
 
+@pytest.mark.external
 def test_a_schema_is_registered_changed_and_deleted_in_the_browser(world: World, user: Visitor) -> None:
     user.open("schemas")
     subject = f"{user.suffix}-value"
@@ -296,6 +310,7 @@ def test_a_schema_is_registered_changed_and_deleted_in_the_browser(world: World,
     user.act("Delete subject", "Delete the subject", "was deleted")
 
 
+@pytest.mark.external
 def test_a_user_gets_a_password_rights_and_a_quota(world: World, user: Visitor) -> None:
     name = f"eve-{user.suffix}"
     user.open("users")
@@ -322,6 +337,7 @@ def test_a_user_gets_a_password_rights_and_a_quota(world: World, user: Visitor) 
     expect(user.page.get_by_role("row").filter(has_text="CreateAcls").first).to_be_visible()
 
 
+@pytest.mark.external
 def test_a_broker_gets_a_setting_and_loses_it(world: World, user: Visitor) -> None:
     user.open("brokers")
     user.press(user.page.get_by_role("link", name="Broker 1"))
@@ -332,6 +348,7 @@ def test_a_broker_gets_a_setting_and_loses_it(world: World, user: Visitor) -> No
     expect(row).to_have_count(0)
 
 
+@pytest.mark.external
 def test_the_console_works_below_the_path_of_a_proxy(world: World, tmp_path: Path) -> None:
     port = free_port()
     url = f"http://127.0.0.1:{port}/kafka/ui"

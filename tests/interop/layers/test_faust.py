@@ -5,6 +5,7 @@ import subprocess
 import sys
 import urllib.request
 
+import pytest
 from confluent_kafka import Consumer, Producer
 
 from tests.support.apps.platform_project import BROKER, Project
@@ -46,6 +47,7 @@ app.faust_table("shop", "hourly", value=int, windowed=True).to("copies")
 HOUR_MS = 1_700_002_800_000
 
 
+@pytest.mark.large
 def test_a_faust_app_runs_with_our_settings_and_its_tables_are_ours_too(tmp_path):
     site = Site(tmp_path / "tls")
     login = {"ssl.ca.location": site.ca, "sasl.mechanism": "PLAIN", "sasl.username": "ann", "sasl.password": "s3cret"}

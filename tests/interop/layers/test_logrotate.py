@@ -16,11 +16,12 @@ import pytest
 
 from moldau.connect.files.source import FileSource
 from moldau.connect.testing import MemoryTopics
+from tests.support import requirements
 
 LOGROTATE = shutil.which("logrotate", path=f"{os.environ['PATH']}:/usr/sbin:/sbin")
 ROTATIONS = 12
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(LOGROTATE is None, reason="needs logrotate")]
+pytestmark = pytest.mark.external
 
 
 class Program:
@@ -60,6 +61,8 @@ class Program:
 
 @pytest.fixture
 def log(tmp_path: Path) -> Iterator[Path]:
+    if LOGROTATE is None:
+        requirements.unavailable("logrotate")
     folder = tmp_path / "log"
     folder.mkdir(mode=0o755)
     yield folder / "app.log"

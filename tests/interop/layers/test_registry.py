@@ -6,8 +6,6 @@ TEST_BROKER=apache-kafka runs all of it on the oracle.
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
 import threading
 import uuid
 from collections.abc import Iterator
@@ -28,6 +26,7 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from moldau.core.base.errors import MoldauError
 from moldau.serialization.registry_client import RegistryClient
 from moldau.serialization.schema_decoder import SchemaDecoder
+from tests.interop.commands.test_cli import Shell
 from tests.interop.conftest import NewTopic
 from tests.support import foreign
 from tests.support.brokers.process import BrokerProcess
@@ -144,13 +143,9 @@ def test_the_command_line_speaks_with_serializers(
     peer = Confluent(broker.bootstrap)
 
     def moldau(*arguments: str, lines: str = "") -> str:
-        places = ("-b", broker.bootstrap, "--registry", registry.url)
-        command = [sys.executable, "-m", "moldau", *arguments, *places]
-        done = subprocess.run(command, input=lines, capture_output=True, text=True, cwd=tmp_path, timeout=60)
-        assert done.returncode == 0, done.stderr
-        return done.stdout
+        return Shell(broker.bootstrap)(*arguments, "--registry", registry.url, stdin=lines.encode()).decode()
 
-    moldau("produce", topic, "--schema", "user.avsc", lines=json.dumps(USER))
+    moldau("produce", topic, "--schema", str(tmp_path / "user.avsc"), lines=json.dumps(USER))
     (written,) = peer.consume(topic, 1)
     assert AvroDeserializer(client)(written, context) == USER
     written = AvroSerializer(client, AVRO, conf={"auto.register.schemas": False})({**USER, "id": 8}, context)

@@ -32,6 +32,7 @@ from tests.support.apps.connect_rig import ConnectRig
 from tests.support.brokers.cluster import CLUSTER_ID
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
+from tests.support.scale import only_in_prove
 from tests.support.security.certificates import Site, authority, issued
 from tests.support.waiting import wait_until
 
@@ -105,6 +106,8 @@ def broker_tls(directory: Path) -> dict[str, str]:
         "ssl.truststore.location": str(directory / "ca.pem"),
         "ssl.client.auth": "required",
         "moldau.tls.look.interval.ms": "100",
+        "offsets.topic.num.partitions": "1",
+        "transaction.state.log.num.partitions": "1",
     }
 
 
@@ -147,6 +150,7 @@ def wait_while_running(processes: list[subprocess.Popen[bytes]], condition: Call
     wait_until(holds, timeout_s=150)  # groups form again after the broker's restart
 
 
+@pytest.mark.large
 def test_programs_outlive_a_new_ca_and_new_client_certificates(tmp_path: Path) -> None:
     port, registry_port, console_port = free_port(), free_port(), free_port()
     issue(tmp_path, by="old", trusted=["old"])
@@ -300,7 +304,7 @@ app.stream("lines", value=str).to("copied")
 """
 
 
-@pytest.mark.parametrize("waiting", ["first", "child"])
+@pytest.mark.parametrize("waiting", [*only_in_prove("first"), "child"])
 def test_a_stream_process_that_is_still_starting_waits_for_its_ca(tmp_path: Path, waiting: str) -> None:
     """The first process waits for its input, or the child for its import. The settings have worked by then."""
     port = free_port()

@@ -22,6 +22,8 @@ from tests.support.security.sasl_listener import ALICE, sasl_of
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
+pytestmark = pytest.mark.external
+
 WORDS = ["whale", "sea", "whale", "ship", "whale", "sea"]
 COUNTED = {"whale 1", "whale 2", "whale 3", "sea 1", "sea 2", "ship 1"}
 STOP_S = 30.0
@@ -71,7 +73,6 @@ def send(broker: BrokerProcess, topic: str, words: list[str]) -> None:
     assert producer.flush(30) == 0
 
 
-@pytest.mark.timeout(400)
 def test_a_worker_counts_and_goes_on_after_a_restart(broker: BrokerProcess, tmp_path: Path) -> None:
     prefix = f"faust-{uuid.uuid4().hex[:8]}"
     consumer = confluent_kafka.Consumer(

@@ -15,6 +15,8 @@ from tests.support.brokers.process import BrokerProcess
 from tests.support.clients.libraries import Confluent
 from tests.support.scale import only_in_prove
 
+pytestmark = pytest.mark.external
+
 COUNT = 200
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 # What a client says about a time behind the last record: nothing, or the end.

@@ -5,22 +5,33 @@ from __future__ import annotations
 import pytest
 
 from tests.support.brokers.process import BrokerProcess
-from tests.support.clients.libraries import CLIENTS, CODECS, Client, Confluent, Java, monotonic
+from tests.support.clients.libraries import (
+    CLIENTS,
+    CODECS,
+    Aiokafka,
+    Client,
+    Confluent,
+    Java,
+    KafkaPython,
+    Kcat,
+    monotonic,
+)
 
 # Printable and without line ends, so that kcat can carry them; compressible; from nothing to several KB.
 VALUES = [b"record %d " % number + b"abcdefgh" * (number % 600) for number in range(300)]
 
 
-# Each run of Java's tools starts two JVMs. test_clients_foreign.py has its client use every codec in one.
+def marks_of(client: type[Client], codec: str) -> list[pytest.MarkDecorator]:
+    # Each run of Java's tools starts two JVMs. test_clients_foreign.py has its client use every codec in one.
+    if client is Java and codec != "lz4":
+        return [pytest.mark.prove]
+    return [pytest.mark.external] if client in (Java, Kcat) else []
+
+
 @pytest.mark.parametrize(
     ("client_class", "codec"),
     [
-        pytest.param(
-            client,
-            codec,
-            id=f"{client.name}-{codec}",
-            marks=pytest.mark.prove if client is Java and codec != "lz4" else (),
-        )
+        pytest.param(client, codec, id=f"{client.name}-{codec}", marks=marks_of(client, codec))
         for client in CLIENTS
         for codec in CODECS
     ],
@@ -39,7 +50,7 @@ def test_a_client_reads_what_it_wrote_and_so_does_another(
 
 
 @pytest.mark.parametrize("codec", CODECS)
-@pytest.mark.parametrize("reader", [client for client in CLIENTS if client not in (Confluent, Java)])
+@pytest.mark.parametrize("reader", [Aiokafka, KafkaPython, pytest.param(Kcat, marks=pytest.mark.external)])
 def test_every_client_reads_what_librdkafka_wrote(
     reader: type[Client], codec: str, broker: BrokerProcess, new_topic
 ) -> None:

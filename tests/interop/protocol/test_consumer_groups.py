@@ -21,6 +21,7 @@ PARTITIONS = 6
 PATIENCE_S = 60
 # Who is killed is missed after ten seconds; a shorter session could end while the machine is busy.
 QUICK = {
+    "offsets.topic.num.partitions": "3",
     "group.consumer.min.session.timeout.ms": "10000",
     "group.consumer.session.timeout.ms": "10000",
     "group.consumer.min.heartbeat.interval.ms": "300",

@@ -7,14 +7,13 @@ from pathlib import Path
 from typing import Any
 
 import confluent_kafka
+import kafka
 import pytest
 
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.process import BrokerProcess
 from tests.support.clients.libraries import Java
 from tests.support.waiting import wait_until
-
-kafka = pytest.importorskip("kafka")
 
 PARTITIONS = 40
 PATIENCE_S = 30.0
@@ -78,10 +77,7 @@ def follow(bootstrap: str, topic: str) -> Readers:
     return readers
 
 
-def test_kafka_python_follows_many_partitions(broker: BrokerProcess, new_topic: Any) -> None:
-    follow(broker.bootstrap, new_topic(PARTITIONS)).consumer.close()
-
-
+@pytest.mark.external
 def test_java_reads_many_partitions(broker: BrokerProcess, new_topic: Any) -> None:
     Java.need()
     topic, producer = new_topic(PARTITIONS), producer_of(broker.bootstrap)

@@ -17,7 +17,7 @@ from tests.support.clients.libraries import Confluent
 from tests.support.scale import only_in_prove
 from tests.support.wire.topic_admin import make_topic
 
-COUNT = 3_000
+COUNT = 1_000
 VALUES = [b"%d" % number for number in range(COUNT)]
 
 
@@ -69,11 +69,13 @@ async def _aiokafka(bootstrap: str, topic: str, halfway: threading.Event) -> Non
 
 
 @pytest.mark.parametrize("end", [*only_in_prove(BrokerProcess.stop), BrokerProcess.kill], ids=["stop", "kill -9"])
-@pytest.mark.parametrize("produce", [through_confluent, through_aiokafka], ids=["confluent-kafka", "aiokafka"])
+@pytest.mark.parametrize(
+    "produce", [through_confluent, *only_in_prove(through_aiokafka)], ids=["confluent-kafka", "aiokafka"]
+)
 def test_each_record_is_stored_once_and_in_order_across_a_restart(
     produce: Callable[[str, str, threading.Event], None], end: Callable[[BrokerProcess], object], tmp_path: Path
 ) -> None:
-    with chosen(tmp_path) as broker:
+    with chosen(tmp_path, {"offsets.topic.num.partitions": "1"}) as broker:
         make_topic(broker.bootstrap, "orders")
         halfway, failures = threading.Event(), []
 

@@ -14,6 +14,7 @@ from confluent_kafka.admin import OffsetSpec
 from tests.support import peer, requirements
 from tests.support.brokers.process import BrokerProcess
 from tests.support.clients.libraries import run
+from tests.support.scale import only_in_prove
 from tests.support.wire.topic_admin import admin_client
 
 START_MS = 1_700_000_000_000
@@ -82,7 +83,14 @@ def by_java(bootstrap: str, topic: str, moment: int) -> int | None:
     return int(answer.rpartition(":")[2]) if answer.rpartition(":")[2] else None
 
 
-CLIENTS: list[Callable[[str, str, int], int | None]] = [by_confluent, by_aiokafka, by_kafka_python, by_kcat, by_java]
+# Java's tool starts a JVM for each question. Its client also asks in test_clients_foreign.py.
+CLIENTS = [
+    by_confluent,
+    by_aiokafka,
+    by_kafka_python,
+    pytest.param(by_kcat, marks=pytest.mark.external),
+    *only_in_prove(by_java),
+]
 
 
 @pytest.mark.parametrize("ask", CLIENTS, ids=lambda ask: ask.__name__)

@@ -82,7 +82,12 @@ WORKERS: dict[str, Callable[[str, str], list[str]]] = {
 
 @pytest.mark.parametrize(
     "client",
-    ["confluent-kafka", "franz-go", pytest.param("java", marks=pytest.mark.external), *only_in_prove("java-batches")],
+    [
+        "confluent-kafka",
+        pytest.param("franz-go", marks=pytest.mark.external),
+        pytest.param("java", marks=pytest.mark.external),
+        *only_in_prove("java-batches"),
+    ],
 )
 def test_only_released_records_come_again(client: str, broker: BrokerProcess, wire: Wire, queue: str) -> None:
     assert sorted(WORKERS[client](broker.bootstrap, queue)) == sorted(DELIVERIES)

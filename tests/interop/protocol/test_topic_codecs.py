@@ -40,6 +40,7 @@ def test_every_topic_keeps_its_codec(codec: str, broker: BrokerProcess, new_topi
     assert KafkaPython(broker.bootstrap).consume(topic, len(VALUES)) == VALUES
 
 
+@pytest.mark.external
 def test_java_writes_and_reads(broker: BrokerProcess, new_topic: Any) -> None:
     Java.need()
     topic, values = new_topic(1, **{"compression.type": "lz4"}), monotonic(2000)

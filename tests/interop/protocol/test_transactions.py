@@ -81,6 +81,7 @@ def test_python_clients_commit_and_abort_transactions(name: str, broker: BrokerP
     check(tell(TRANSACTORS[name], broker.bootstrap, prefix, lambda: committed(broker, prefix)))
 
 
+@pytest.mark.external
 @pytest.mark.parametrize("name", ["kafkajs/transactions", "franz-go/transactions", "java-exactly-once"])
 def test_clients_of_other_languages_commit_and_abort_transactions(
     name: str, broker: BrokerProcess, prefix: str
@@ -88,6 +89,7 @@ def test_clients_of_other_languages_commit_and_abort_transactions(
     check(json.loads(foreign.run(name, broker.bootstrap, prefix)))
 
 
+@pytest.mark.external
 @pytest.mark.timeout(EPOCHS_TIMEOUT_S)
 @pytest.mark.parametrize(
     ("version", "epochs_left"), [("4.3.1", None), pytest.param("4.4.0", None, marks=pytest.mark.prove), ("4.4.0", 20)]
@@ -107,6 +109,7 @@ def test_consecutive_transactions_work_also_when_epochs_run_out(
     assert read == [str(number) for number in range(1, 40, 2)]
 
 
+@pytest.mark.prove  # tests/core/coordinators/transaction has these rules without 32,767 requests
 @pytest.mark.timeout(EPOCHS_TIMEOUT_S)
 def test_an_older_client_begins_where_epochs_have_run_out(broker: BrokerProcess) -> None:
     with Wire(broker.host, broker.port) as wire:

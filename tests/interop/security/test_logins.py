@@ -231,13 +231,18 @@ CLIENTS: dict[str, Callable[[Way, str, Path], list[str]]] = {
 }
 # kcat gets tokens from a token endpoint only; rskafka is built without TLS.
 CANNOT = {("kcat", "OAUTHBEARER"), *(("rskafka", mechanism) for mechanism in LISTENERS if mechanism != "PLAIN")}
-# `make test` has one client of each language, and all of Python.
+# `make test` has the clients of Python, and `make test-all` one of each other language.
+IN_PYTHON = {"confluent-kafka", "kafka-python", "aiokafka"}
 ONLY_IN_PROVE = {*foreign.RARELY_NEEDED, "java-4.3.1", "platformatic", "kafka-go"}
 
 
-@pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=pytest.mark.prove if name in ONLY_IN_PROVE else ()) for name in CLIENTS]
-)
+def tier_mark(name: str) -> pytest.MarkDecorator:
+    if name in ONLY_IN_PROVE:
+        return pytest.mark.prove
+    return pytest.mark.slow if name in IN_PYTHON else pytest.mark.external
+
+
+@pytest.mark.parametrize("name", [pytest.param(name, marks=tier_mark(name)) for name in CLIENTS])
 def test_each_client_logs_in_with_every_mechanism_that_it_supports(
     name: str, ways: dict[str, Way], tmp_path: Path
 ) -> None:

@@ -14,6 +14,7 @@ from moldau.core.protocol.messages.alter_replica_log_dirs import (
     AlterReplicaLogDirsResponse,
     AlterReplicaLogDirTopic,
 )
+from tests.support import requirements
 from tests.support.brokers.earlier_releases import source_of
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.process import BrokerProcess
@@ -87,6 +88,7 @@ def test_an_earlier_release_takes_turns_on_a_directory(tmp_path: Path) -> None:
 @pytest.mark.prove
 @pytest.mark.external
 def test_apache_kafka_takes_a_turn_on_a_directory(tmp_path: Path) -> None:
+    requirements.need_peer()
     settings = {"node.id": "1", "log.dirs": f"{tmp_path}/data"}
     kafka = ApacheKafka(tmp_path, settings)
     broker = MoldauBroker(tmp_path, settings, port=kafka.port)

@@ -17,6 +17,7 @@ from moldau.core.protocol.messages.create_topics import (
     CreateTopicsRequest,
     CreateTopicsResponse,
 )
+from tests.support import requirements
 from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.process import BrokerProcess
@@ -103,9 +104,9 @@ def test_every_replica_removes_deleted_events_and_remembers_trimmed_streams(tmp_
         expect_version(cluster.leader(TOPIC.name), "gone", DELETED_VERSION)
 
 
-@pytest.mark.prove
 @pytest.mark.external
 def test_a_cleaned_log_is_backed_up_and_opened_by_apache_kafka(tmp_path: Path) -> None:
+    requirements.need_peer()
     settings = {"node.id": "1", "log.dirs": f"{tmp_path}/data"}
     kafka = ApacheKafka(tmp_path, settings)
     broker = MoldauBroker(tmp_path, settings | SETTINGS, port=kafka.port)

@@ -98,14 +98,15 @@ def wait_for_more(producer: IdempotentProducer) -> None:
     wait_until(lambda: any(each.offset is not None for each in producer.sends()[before:]), "producing goes on")
 
 
+@pytest.mark.large
 def test_a_cluster_changes_version_node_by_node_and_back(tmp_path: Path) -> None:
     old = source_of(CLUSTER, tmp_path)
-    cluster = Cluster(tmp_path, {"min.insync.replicas": "2"})
+    cluster = Cluster(tmp_path, {"min.insync.replicas": "2", "offsets.topic.num.partitions": "3"})
     for node in cluster.nodes.values():
         node.source = old
     with cluster:
         make_topic(cluster.bootstrap, "orders", 2, replicas=[(1, 2, 3), (2, 3, 1)])
-        producer = IdempotentProducer(cluster, "orders", 2, "producer", 0.01)
+        producer = IdempotentProducer(cluster, "orders", 2, "producer", 0.05)
         member = CommittingConsumer(cluster, "orders", "billing", "member")
         for worker in (producer, member):
             worker.start()
