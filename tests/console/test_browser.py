@@ -26,7 +26,7 @@ from tests.support.security.sasl_listener import add_sasl
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 EVIL = "<img src=x onerror=alert(1)>"
 PASSWORD = "correct horse"

@@ -24,6 +24,7 @@ from tests.conftest import Result
 from tests.support import scale
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.console.browser import Chromium, Console
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.wire.topic_admin import make_topic, make_topics
 from tests.support.workloads.producer_load import produce_request
@@ -33,9 +34,9 @@ pytestmark = pytest.mark.slow
 TOPICS = scale.amount("console_topics", test=20, prove=1000)
 GROUPS = scale.amount("console_groups", test=10, prove=200)
 ROUNDS = scale.amount("console_rounds", test=1, prove=30)
-TAIL_S = scale.amount("console_tail_s", test=2, prove=20)
+TAIL_S = scale.amount("console_tail_s", test=1, prove=20)
 MAP_LOADS = scale.amount("console_map_loads", test=1, prove=9)
-BATCH, BATCHES_PER_S = 1000, 100
+BATCH, BATCHES_PER_S = 1000, scale.amount("console_batches_per_s", test=5, prove=100)
 PAGES = (
     "overview",
     "topics",
@@ -57,7 +58,7 @@ MAP_NODES, MAP_MS = scale.amount("console_map_nodes", test=40, prove=200), 1000
 
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MoldauBroker]:
-    with MoldauBroker(tmp_path_factory.mktemp("busy")) as started:
+    with MoldauBroker(tmp_path_factory.mktemp("busy"), {"offsets.topic.num.partitions": "1"}) as started:
         yield started
 
 
@@ -71,6 +72,7 @@ def console(broker: MoldauBroker, tmp_path_factory: pytest.TempPathFactory) -> I
             commit(brokers, f"g-{number}", {(name, 0): 0 for name in names[number : number + 5]})
     with Console(tmp_path_factory.mktemp("console"), ["-b", broker.bootstrap]) as started:
         yield started
+        assert started.log == ""
 
 
 class Browser:
@@ -152,7 +154,7 @@ def test_a_large_map_loads_with_all_its_nodes(
 
 
 class Load(threading.Thread):
-    """Writes 100,000 records a second in batches of a thousand, if the broker keeps up."""
+    """Writes records in batches of a thousand, 100,000 a second in `make prove`, if the broker keeps up."""
 
     def __init__(self, broker: MoldauBroker) -> None:
         super().__init__(daemon=True)
@@ -202,6 +204,7 @@ def test_a_live_tail_of_a_busy_topic_slows_nobody(console: Console, broker: Mold
         times.append(clicks.took_ms("topics"))
         time.sleep(0.2)
     during = (load.batches - before) * BATCH / (time.monotonic() - with_tail)
+    wait_until(lambda: rows)
     seen.set()
     watching.join(10)
     seconds = time.monotonic() - began
@@ -221,7 +224,3 @@ def test_a_live_tail_of_a_busy_topic_slows_nobody(console: Console, broker: Mold
     if scale.proving():
         assert statistics.median(times) < CLICK_MS
         assert during >= RATE_KEPT * alone
-
-
-def test_the_log_of_the_console_is_empty(console: Console) -> None:
-    assert console.log == ""

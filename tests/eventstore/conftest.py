@@ -15,10 +15,16 @@ from tests.support.apps.event_store_connections import Case, Run, connection_to
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.process import BrokerProcess
 
+SETTINGS = {
+    "moldau.durability": "page-cache",
+    "offsets.topic.num.partitions": "1",
+    "transaction.state.log.num.partitions": "1",
+}
+
 
 @pytest.fixture(scope="session")
 def store_broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessBroker]:
-    with InProcessBroker(tmp_path_factory.mktemp("broker")) as running:
+    with InProcessBroker(tmp_path_factory.mktemp("broker"), SETTINGS) as running:
         yield running
 
 

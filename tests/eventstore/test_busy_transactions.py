@@ -47,7 +47,7 @@ def test_two_busy_stores_keep_a_serial_order(run: Run) -> None:
     run(case, partitions=1)
 
 
-@pytest.mark.parametrize("backend", ["native", pytest.param("kafka", marks=[pytest.mark.external, pytest.mark.prove])])
+@pytest.mark.parametrize("backend", ["native", pytest.param("kafka", marks=pytest.mark.external)])
 def test_a_guess_does_not_outlive_its_events(run: Run, backend: str) -> None:
     totals = Decider[int, int](int, lambda amount, total: [Deposited(total + amount)], lambda _, event: event.amount)
 

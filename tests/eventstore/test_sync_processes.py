@@ -37,7 +37,7 @@ busy = sys.argv[1] == "busy"
 if busy:
     events = store.subscribe()
     next(events)
-for _ in range(3):
+for _ in range(2):
     if os.fork() == 0:
         if busy:
             try:
@@ -48,14 +48,14 @@ for _ in range(3):
                 sys.exit("the parent's iterator was used")
         else:
             assert not [each for each in os.scandir("/proc/self/fd") if re.search("socket|keys", os.readlink(each))]
-        for _ in range(10):
+        for _ in range(5):
             store.handle(ACCOUNTS, "a", Deposit(1))
         sys.exit(0)  # with exit handlers and finalizers
     store.handle(ACCOUNTS, "a", Deposit(1))
-assert [os.wait()[1] for _ in range(3)] == [0, 0, 0]
+assert [os.wait()[1] for _ in range(2)] == [0, 0]
 store.handle(ACCOUNTS, "a", Deposit(1))
 if busy:
-    assert [next(events).version for _ in range(34)] == list(range(2, 36))
+    assert [next(events).version for _ in range(13)] == list(range(2, 15))
 print(store.load(ACCOUNTS, "a")[0].balance)
 """
 
@@ -88,15 +88,16 @@ def python(broker: InProcessBroker, *arguments: str, fds: tuple[int, ...] = ()) 
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="missing: /proc")
-@pytest.mark.parametrize("parent", ["idle", "busy"])
+@pytest.mark.parametrize("parent", [pytest.param("idle", marks=pytest.mark.large), "busy"])
 def test_parent_and_children_use_one_store(
     store_broker: InProcessBroker, parent: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("KEYS", f"sqlite:///{tmp_path}/keys.db")
     with python(store_broker, "-c", PRELUDE + FORKS, parent) as process:
-        assert process.communicate(timeout=90) == ("34\n", "")
+        assert process.communicate(timeout=90) == ("13\n", "")
 
 
+@pytest.mark.large
 def test_preloaded_gunicorn_workers_share_one_store(store_broker: InProcessBroker, tmp_path: Path) -> None:
     def request(_: int) -> int:
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=60) as response:

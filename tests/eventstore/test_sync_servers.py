@@ -72,7 +72,7 @@ def serving(broker: InProcessBroker, directory: Path, kind: str, at_import: str)
     ("kind", "at_import"),
     [
         ("gevent-late", "used"),
-        ("gevent-early", "busy"),
+        pytest.param("gevent-early", "busy", marks=pytest.mark.large),
         ("uwsgi-threads", "used"),
         *(
             pytest.param(*case, marks=pytest.mark.prove)

@@ -8,7 +8,9 @@ from typing import NamedTuple
 import pytest
 
 from moldau.console.site import ConsoleOptions
+from tests.support import peer, requirements
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.brokers.process import BrokerProcess
 from tests.support.console.asgi_client import Web
 from tests.support.console.full_stack import BROKER, Surroundings, fill, surroundings
 
@@ -36,3 +38,10 @@ def full(around: Surroundings) -> Iterator[Full]:
     options = ConsoleOptions(registry=around.registry, connect=around.connect)
     with Web({"here": around.bootstrap}, options) as web:
         yield Full(web, around)
+
+
+@pytest.fixture(scope="package")
+def apache_kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
+    requirements.need_peer()
+    with peer.ApacheKafka(tmp_path_factory.mktemp("apache-kafka")) as running:
+        yield running

@@ -21,9 +21,9 @@ from moldau.console.events import timelines
 from moldau.console.records import masking
 from moldau.console.site import ConsoleOptions
 from moldau.eventstore import MemoryLog, Personal, Recorded, Store, Subscription, event_context
-from tests.support import peer, requirements
 from tests.support.apps.event_store_connections import connection_to
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.brokers.process import BrokerProcess
 from tests.support.console.asgi_client import Answer, Web
 from tests.support.console.browser import DESKTOP, LOOKS, Chromium, Console
 from tests.support.console.browser_user import Visitor
@@ -236,23 +236,19 @@ def test_a_scan_is_bounded_and_can_be_continued(monkeypatch: pytest.MonkeyPatch)
     run(main())
 
 
-@pytest.mark.prove
-@pytest.mark.external
-def test_event_store_pages_work_on_apache_kafka(tmp_path: Path) -> None:
-    requirements.need_peer()
-    with peer.ApacheKafka(tmp_path) as kafka:
-        connection = connection_to(kafka.port)
-        Admin(connection).create_topic("plain", 1, 1, {"retention.ms": "-1"})
-        producer = connection.producer({})
-        producer.produce("plain", b"no event")
-        assert producer.flush(60) == 0
-        with_store(connection, "notes", fill)
-        with Web({"here": connection}) as web:
-            check_browsing(web)
-            assert run_query(web, "SELECT min(_version) FROM events('notes')")["rows"] == [["1"]]
-            assert "This is an event topic" in web.post("/topics/notes/trim", {}).text
-            replay = {"subscription": "mailer", "action": "replay", "event": "all"}
-            assert "will replay 2 events" in web.post("/topics/notes/parked", replay).text
+def test_event_store_pages_work_on_apache_kafka(apache_kafka: BrokerProcess) -> None:
+    connection = connection_to(apache_kafka.port)
+    Admin(connection).create_topic("plain", 1, 1, {"retention.ms": "-1"})
+    producer = connection.producer({})
+    producer.produce("plain", b"no event")
+    assert producer.flush(60) == 0
+    with_store(connection, "notes", fill)
+    with Web({"here": connection}) as web:
+        check_browsing(web)
+        assert run_query(web, "SELECT min(_version) FROM events('notes')")["rows"] == [["1"]]
+        assert "This is an event topic" in web.post("/topics/notes/trim", {}).text
+        replay = {"subscription": "mailer", "action": "replay", "event": "all"}
+        assert "will replay 2 events" in web.post("/topics/notes/parked", replay).text
 
 
 @pytest.mark.slow

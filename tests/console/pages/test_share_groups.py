@@ -11,11 +11,9 @@ from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.coordinators.share.in_flight import ACCEPT, REJECT
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from moldau.security import acl_text
-from tests.support import requirements
 from tests.support.console.asgi_client import Web
 from tests.support.console.browser import Console
 from tests.support.coordinators.share_queue import SETTINGS, Queue, share_broker
-from tests.support.peer import ApacheKafka
 from tests.support.tenants import PASSWORD, tenant_broker
 from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
@@ -101,14 +99,10 @@ def test_an_empty_group_is_reset_and_deleted(queue, web):
     reset_and_delete(web, queue, work(queue))
 
 
-@pytest.mark.external
-@pytest.mark.prove
-def test_apache_kafka_has_everything_but_records_in_flight(tmp_path):
-    requirements.need_peer()
+def test_apache_kafka_has_everything_but_records_in_flight(apache_kafka):
     with (
-        ApacheKafka(tmp_path) as kafka,
-        Queue(SimpleNamespace(connect=lambda: Wire(kafka.host, kafka.port))) as queue,
-        Web({"here": kafka.bootstrap}) as web,
+        Queue(SimpleNamespace(connect=lambda: Wire(apache_kafka.host, apache_kafka.port))) as queue,
+        Web({"here": apache_kafka.bootstrap}) as web,
     ):
         member = work(queue)
         assert "Lag 8 In flight unknown Dead letters not kept" in web.get(f"/groups/show?group={queue.group}").text

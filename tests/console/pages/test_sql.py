@@ -1,4 +1,4 @@
-"""The SQL page for two tenants, with masking rules. Only the browser's queries pay for a process."""
+"""The SQL page for two tenants, with masking rules. Most queries run in the test's own process."""
 
 from __future__ import annotations
 
@@ -108,6 +108,12 @@ def test_sql_never_sees_masked_data(console: Web) -> None:
     assert "secret" not in red.get("/topics/odd/export").source
 
 
+def test_a_query_in_a_child_process_sees_masked_records(site: Site, rules: str) -> None:
+    with Web({"here": site.root}, ConsoleOptions(masking=masking.read(rules))) as web:
+        response = log_in(web, "red/admin").post("/sql/run", {"q": "SELECT email, count(*) FROM orders GROUP BY 1"})
+    assert json.loads(response.source.splitlines()[-1])["rows"] == [["•••", "120"]]
+
+
 def test_a_rule_for_a_tenants_name_applies_to_operators(console: Web) -> None:
     assert run_query(log_in(console, "root"), "SELECT amount FROM events('red.accounts')")["rows"] == [["•••"]]
 
@@ -167,7 +173,6 @@ def submit(page: Page, text: str) -> None:
     page.keyboard.press("Control+Enter")
 
 
-@pytest.mark.slow
 def test_a_tenant_queries_masked_records_in_a_browser(
     site: Site, rules: str, chromium: Chromium, tmp_path: Path
 ) -> None:

@@ -22,6 +22,7 @@ from moldau.security.acl import AclBinding, AclFilter, AclOperation, AclPermissi
 from moldau.security.sasl.scram import ScramMechanism
 from moldau.serialization.registry_client import RegistryClient
 from tests.console.pages.conftest import Full
+from tests.support.scale import proving
 from tests.support.wire.topic_admin import make_topic
 
 MARK = "<img src=x onerror=alert(1)>"
@@ -30,6 +31,7 @@ NAME = f"{MARK}'\""  # where control characters are refused
 SCHEMA = '{"type":"record","name":"R","doc":"<img src=x onerror=alert(1)>\u202e","fields":[]}'
 # Without the links from a record to its neighbours, which lead through the whole topic.
 _LINK = re.compile(r'(?<!rel="prev" )(?<!rel="next" )(?:href|data-stream|data-chart)="([^"]+)"')
+_NUMBERS = re.compile(r"(?<==)\d+")
 _MARKUP = re.compile(r"<img src=x")
 _CONTROLS = re.compile(r"[\u202e\x1b]")
 _FIELDS = re.compile(r"<textarea.*?</textarea>|<[^>]*>", re.S)  # what is sent back has to stay as it is
@@ -76,9 +78,10 @@ def test_user_input_stays_text_on_every_linked_page(evil: Full) -> None:
     while left:
         address = left.pop()
         parts = urlsplit(address)
-        if parts.path.startswith("/static") or "sort=" in parts.query or address in seen or "live" in parts.query:
+        kind = address if proving() else _NUMBERS.sub("", address)  # one record of a topic stands for the others
+        if parts.path.startswith("/static") or "sort=" in parts.query or kind in seen or "live" in parts.query:
             continue
-        seen.add(address)
+        seen.add(kind)
         answer = evil.web.client.get(address)
         assert answer.status_code < 500, address
         if answer.headers["content-type"] == "application/octet-stream":  # a record's bytes, which no browser renders

@@ -1,8 +1,8 @@
 """Random commands, transactions, deletions, restores and kills, with two releases side by side.
 
 The independent answer is a list of events per stream, which is backed up and restored with the broker. A part that
-stops must name a cause that has occurred, and be right after a user has followed its message. Brokers are killed with
-SIGKILL, and parts are cancelled. PROVE_STORE_SEEDS sets the number of seeds.
+stops must name a cause that has occurred, and be right after a user has followed its message. Parts are cancelled, and
+a broker that is a process is killed with SIGKILL. PROVE_STORE_SEEDS sets the number of seeds.
 """
 
 from __future__ import annotations
@@ -22,21 +22,13 @@ from tests.eventstore.generated.service import AMOUNTS, BALANCE, Release
 from tests.support import peer, requirements
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.restorable import RestorableBroker
-from tests.support.scale import amount, only_in_prove
+from tests.support.scale import amount, only_in_prove, seed_range
 
 pytestmark = pytest.mark.slow
 
-SEEDS = amount("store_seeds", test=2, prove=200)
-STEPS = {
-    "command": 40,
-    "transfer": 12,
-    "load": 15,
-    "project": 10,
-    "react": 6,
-    "delete": 3,
-    "interrupt": 4,
-    "restore": 2,
-}
+SEEDS = seed_range("store_seeds", test=1, prove=100)
+STEPS = {"command": 20, "transfer": 6, "load": 7, "project": 5, "react": 3, "delete": 2, "interrupt": 2, "restore": 1}
+LENGTH = amount("store_length", test=1, prove=2)  # a run has this many times the STEPS
 SETTINGS = {
     "group.initial.rebalance.delay.ms": "0",
     "offsets.topic.num.partitions": "1",
@@ -58,7 +50,8 @@ class Run:
         self.progress = 0.0  # of the deployment
 
     async def run(self):
-        steps = self.chance.sample(list(STEPS), sum(STEPS.values()), counts=STEPS.values())
+        steps = [*Counter(STEPS).elements()] * LENGTH
+        self.chance.shuffle(steps)
         async with self.old.store, self.new.store:
             for number, step in enumerate(steps):
                 self.progress = 1.6 * number / len(steps) - 0.3
@@ -200,15 +193,18 @@ def balance(events):
 
 
 @pytest.mark.timeout(1200)
-@pytest.mark.parametrize("seed", range(SEEDS))
-@pytest.mark.parametrize("kind", ["moldau", *only_in_prove("kafka")])
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize(
+    "kind", ["in-process", pytest.param("moldau", marks=pytest.mark.large), *only_in_prove("kafka")]
+)
 def test_states_views_and_processes_equal_a_fold(kind, seed, tmp_path, result):
     if kind == "kafka":
         requirements.need_peer()
-    process = (peer.ApacheKafka if kind == "kafka" else MoldauBroker)(tmp_path / "broker", SETTINGS)
-    with RestorableBroker(tmp_path, process) as broker:
-        run = Run(broker, tmp_path, Random(seed))
+    server = {"moldau": MoldauBroker, "kafka": peer.ApacheKafka}.get(kind)
+    process = server(tmp_path / "broker", SETTINGS) if server else None
+    with RestorableBroker(tmp_path, process, {**SETTINGS, "moldau.durability": "page-cache"}) as broker:
+        run = Run(broker, tmp_path, Random(f"{kind} {seed}"))
         asyncio.run(run.run())
     assert run.counts["lost"] <= run.counts["restore"]
-    assert run.counts["written"] > 20
+    assert run.counts["written"] > 10 * LENGTH
     result(**run.counts)

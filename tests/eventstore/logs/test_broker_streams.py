@@ -237,7 +237,7 @@ def test_an_earlier_release_is_read_through_a_local_copy_until_it_is_upgraded(tm
         asyncio.run(case())
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_reads_have_everything_acknowledged_when_the_leader_freezes(tmp_path: Path) -> None:
     async def case(cluster: Cluster) -> None:
         connection = Connection.build(cluster.bootstrap, "")

@@ -30,7 +30,7 @@ def empty_database(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[[
     return lambda: server.emptied().replace("postgresql:", "postgresql+psycopg:")
 
 
-@pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.slow)])
+@pytest.fixture(params=["sqlite", "postgresql"])
 def database(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Engine]:
     """An empty database. Idle views look at it often."""
     monkeypatch.setattr(runner, "_IDLE_CHECK_S", 0.02)

@@ -8,7 +8,7 @@ from moldau.eventstore.projections import runner
 from moldau.eventstore.projections.database import DatabaseUnavailable
 from tests.eventstore.projections.journal import Paid, in_loop, shop
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 SECURE = "ALTER TABLE codes ENABLE ROW LEVEL SECURITY"
 IS_SECURE = "SELECT relrowsecurity FROM pg_class WHERE relname = 'codes'"

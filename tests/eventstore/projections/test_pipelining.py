@@ -21,7 +21,7 @@ from tests.eventstore.projections.journal import ENTRIES, Paid, Sent, in_loop, j
 from tests.support.apps.pgbouncer import pgbouncer
 from tests.support.apps.postgresql import PostgreSQL
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 Step = Callable[[Connection, int], object]
 

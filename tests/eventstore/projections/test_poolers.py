@@ -16,7 +16,7 @@ from tests.eventstore.projections.journal import in_loop
 from tests.support.apps.pgbouncer import pgbouncer
 from tests.support.apps.postgresql import PostgreSQL
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 
 def url_of(address: str, driver: str = "psycopg") -> str:

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from sqlalchemy import Connection, create_engine, event, select
+from sqlalchemy import Connection, Engine, create_engine, event, inspect, select
 
 from moldau.client.errors import Unreachable
 from moldau.eventstore import EventsDeleted, MemoryLog, Position, Progress, Projection, Recorded, Store
@@ -20,7 +20,7 @@ from moldau.eventstore.logs.log import EncodedEvent, EventPage
 from moldau.eventstore.projections import runner
 from moldau.eventstore.projections.database import DatabaseUnavailable
 from moldau.eventstore.projections.view_database import ViewDatabase
-from tests.eventstore.projections.test_view_database import advance, open_view
+from tests.eventstore.projections.test_view_database import advance, balances_view, open_view
 from tests.support.apps.account_views import BALANCES, balances
 from tests.support.apps.accounts import EVENTS, Deposited, Opened
 
@@ -233,39 +233,45 @@ def test_unknown_events_are_skipped_unless_they_have_a_handler(tmp_path: Path) -
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("rebuild", [False, True])
-def test_a_second_process_may_run_before_any_statement(empty_database: Callable[[], str], rebuild: bool) -> None:
+@pytest.mark.parametrize("rebuild", [pytest.param(False, marks=pytest.mark.large), True])
+def test_a_second_process_may_run_before_any_statement(database: Engine, rebuild: bool) -> None:
+    # The engines serve all rounds, because a new one compiles each statement again.
+    is_sqlite = database.dialect.name == "sqlite"
+    impatient = create_engine(
+        database.url.update_query_dict({"timeout": "0"} if is_sqlite else {"options": "-clock_timeout=10"})
+    )
+
+    def take_rows() -> dict[str, int]:
+        """Return the view's rows, and drop all tables."""
+        with impatient.begin() as connection:
+            found = {row.account: row.balance for row in connection.execute(select(balances))}
+            for table in inspect(connection).get_table_names():
+                connection.exec_driver_sql(f"DROP TABLE {table}")
+        return found
+
     async def case(store: Store) -> None:
         events = [each async for each in store.read_all()]
 
-        def overtake(url: str) -> None:
-            other = ViewDatabase(
-                BALANCES.name,
-                BALANCES.tables,
-                BALANCES.apply,
-                url + ("?timeout=0" if url.startswith("sqlite") else "?options=-clock_timeout=10"),
-            )
-            with suppress(DatabaseUnavailable):  # the first one holds the lock
-                at = open_view(other, store.identity, 1, rebuild=rebuild)
-                advance(other, events[-1].position, events[at.offsets[0] :])
-            other.close()
+        @event.listens_for(database, "before_cursor_execute")
+        def overtake(*_: Any) -> None:
+            if next(statements) == moment:
+                other = balances_view(impatient)
+                with suppress(DatabaseUnavailable):  # the first one holds the lock
+                    at = open_view(other, store.identity, 1, rebuild=rebuild)
+                    advance(other, events[-1].position, events[at.offsets[0] :])
+                other.close()
 
         for moment in count():
-            url, statements = empty_database(), count()
-            engine = create_engine(url)
-
-            def before(*_: Any, url: str = url, statements: Any = statements, moment: int = moment) -> None:
-                if next(statements) == moment:
-                    overtake(url)
-
-            event.listen(engine, "before_cursor_execute", before)
-            await BALANCES.run(store, engine, once=True)
-            engine.dispose()
-            assert rows(url) == {"a": 5, "b": 5, "c": 5}
+            statements = count()
+            await BALANCES.run(store, database, once=True)
+            assert take_rows() == {"a": 5, "b": 5, "c": 5}, moment
             if next(statements) <= moment:
                 return
 
-    run(case)
+    try:
+        run(case)
+    finally:
+        impatient.dispose()
 
 
 def test_a_failed_handler_loses_no_event_on_an_autocommit_engine(empty_database: Callable[[], str]) -> None:

@@ -322,7 +322,7 @@ def test_a_long_reader_delays_the_switch_but_not_other_readers(
     run(case)
 
 
-@pytest.mark.prove
+@pytest.mark.external
 def test_mariadb_replaces_a_version_only_in_place() -> None:
     mariadb = MariaDB()
     engine = create_engine(mariadb.emptied().replace("mysql:", "mysql+pymysql:"))

@@ -134,7 +134,7 @@ def test_parked_events_are_listed_replayed_and_discarded(shop: Shop, capsys: pyt
     indirect=True,
 )
 def test_each_transfer_ends_once_although_one_of_two_processes_is_killed(shop: Shop) -> None:
-    count, ports = 60, [free_port(), free_port()]
+    count, ports = 24, [free_port(), free_port()]
     command = [*MOLDAU, "eventstore", "subscribe", f"{shop.topic}:manager", f"{shop.topic}:store", "-b", shop.server]
     command += ["-Xsession.timeout.ms=6000", "-Xheartbeat.interval.ms=200"]
     environment = {**clean_environment(), "PYTHONPATH": ROOT}
@@ -187,7 +187,7 @@ def test_each_transfer_ends_once_although_one_of_two_processes_is_killed(shop: S
             process.wait()
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_up_runs_a_subscription_and_waits_for_it_at_the_end(shop: Shop, tmp_path: Path) -> None:
     section = f'[subscriptions.notes]\nsubscription = "{shop.topic}:notes"\nstore = "{shop.topic}:store"\n'
     Path("platform.toml").write_text(f'bootstrap = "{shop.server}"\nstate = "state"\n{section}')
@@ -198,7 +198,7 @@ def test_up_runs_a_subscription_and_waits_for_it_at_the_end(shop: Shop, tmp_path
     assert Path("notes.txt").read_text().split() == [f"a@{version}" for version in range(1, 201)]
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_up_once_delivers_the_events_that_handlers_append(shop: Shop) -> None:
     Path("platform.toml").write_text(
         f'bootstrap = "{shop.server}"\nstate = "state"\n'

@@ -21,6 +21,7 @@ from moldau.eventstore.subscriptions.groups import LocalGroup, local_state
 from moldau.eventstore.subscriptions.overview import subscriptions_of
 from moldau.eventstore.subscriptions.parking import OWNER_KEY, Owner, ledger_of, parked_in
 from moldau.eventstore.subscriptions.status import SubscriptionStatus
+from tests.eventstore.conftest import SETTINGS
 from tests.support.apps.event_store_connections import connection_to
 from tests.support.apps.subscription_shop import EVENTS, Changed, Noted, running
 from tests.support.brokers.in_process import InProcessBroker
@@ -422,13 +423,15 @@ def test_members_share_partitions_although_a_handler_hangs(new_store: Any) -> No
     asyncio.run(main())
 
 
-@pytest.mark.prove
+@pytest.mark.slow
 def test_it_outlasts_a_broker_outage_and_stops_when_its_topic_is_deleted(tmp_path: Path) -> None:
     port, notes, status = free_port(), Notes(), SubscriptionStatus("notes", "shop")
-    brokers = [InProcessBroker(tmp_path, {"listeners": f"PLAINTEXT://127.0.0.1:{port}"}) for _ in range(2)]
+    settings = {**SETTINGS, "listeners": f"PLAINTEXT://127.0.0.1:{port}", "group.min.session.timeout.ms": "2000"}
+    brokers = [InProcessBroker(tmp_path, settings) for _ in range(2)]
+    short_session = {"session.timeout.ms": "2000", "heartbeat.interval.ms": "200"}
 
     async def main() -> None:
-        async with Store("shop", EVENTS, bootstrap_servers=f"127.0.0.1:{port}") as store:
+        async with Store("shop", EVENTS, bootstrap_servers=f"127.0.0.1:{port}", settings=short_session) as store:
             task = asyncio.create_task(notes.it.run(store, status=status))
             await write(store, "a1")
             await async_wait_until(lambda: notes.handled and status.partitions)

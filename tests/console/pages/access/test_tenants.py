@@ -157,11 +157,10 @@ def test_a_suspended_tenants_user_is_told_why_the_login_fails(site: Site) -> Non
         BrokerAuthenticator(site.root).log_in(f"Basic {b64encode(f'paused/admin:{PASSWORD}'.encode()).decode()}")
 
 
-@pytest.mark.prove
-def test_the_header_fits_a_phone_with_the_longest_tenant_name(site: Site, tmp_path: Path) -> None:
+def test_the_header_fits_a_phone_with_the_longest_tenant_name(site: Site, chromium: Chromium, tmp_path: Path) -> None:
     name = "w" * 32
     site.add_tenant(name, {"max.partitions": "5"})
-    with Console(tmp_path, ["-b", site.bootstrap]) as served, Chromium() as chromium, chromium.tab() as tab:
+    with Console(tmp_path, ["-b", site.bootstrap]) as served, chromium.tab() as tab:
         tab.page.goto(served.url)
         tab.page.get_by_label("Name").fill(f"{name}/admin")
         tab.page.get_by_label("Password").fill(PASSWORD)

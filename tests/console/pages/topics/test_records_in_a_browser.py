@@ -17,7 +17,7 @@ from tests.support.console.browser_user import Visitor
 from tests.support.console.full_stack import ORDER, Surroundings
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 NAME, TEXT = 'a "b".c', "<img src=x onerror=alert(1)> \\ \n"
 

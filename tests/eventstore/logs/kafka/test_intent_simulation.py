@@ -9,6 +9,7 @@ import pytest
 from moldau.eventstore.logs.kafka.intent_writer import IntentWriter
 from moldau.eventstore.logs.kafka.planning import Plan, plan_group
 from moldau.eventstore.logs.log import EventPage
+from tests.support.scale import only_in_prove
 from tests.support.simulation.kafka_store import Scenario, UncheckedWriter, Violation, simulate
 from tests.support.simulation.kafka_transactions import FencingModelTransactions, ModelSource, ModelTransactions
 
@@ -26,7 +27,7 @@ def test_the_invariants_hold_under_faults(scenario: Scenario, seeds: int) -> Non
     assert sum(sum(simulate(scenario, seed).successes()) for seed in range(seeds)) > seeds
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 def test_taking_turns_gives_every_process_its_share() -> None:
     """The reason for the choice: without turns, processes abort each other."""
     contended = {
@@ -81,20 +82,22 @@ class StopsAtTheStableOffset(ModelSource):
         return page._replace(end_offset=page.next_offset)
 
 
+BUGS = {
+    "acknowledges early": (replace(QUEUED, writer=AcknowledgesBeforeCommit), "lost write|stale"),
+    "offsets are not compared": (replace(UNQUEUED, writer=UncheckedWriter), "versions"),
+    "reads are not checked": (replace(SKEWED, writer=ReadsAreNotChecked), "write skew"),
+    "checks before writing": (replace(SKEWED, writer=ChecksBeforeWriting), "write skew"),
+    "forgets what it sent": (replace(QUEUED, writer=ForgetsWhatItSent), "false conflict"),
+    "ignores its own group": (replace(QUEUED, writer=IgnoresItsOwnGroup), "versions|false"),
+    "stops at the LSO": (replace(UNQUEUED, source=StopsAtTheStableOffset), "stale|skew|false"),
+}
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("scenario", "violation"),
-    [
-        pytest.param(replace(UNQUEUED, writer=UncheckedWriter), "versions", id="offsets are not compared"),
-        pytest.param(replace(SKEWED, writer=ReadsAreNotChecked), "write skew", id="reads are not checked"),
-        pytest.param(replace(SKEWED, writer=ChecksBeforeWriting), "write skew", id="checks before writing"),
-        pytest.param(replace(QUEUED, writer=AcknowledgesBeforeCommit), "lost write|stale", id="acknowledges early"),
-        pytest.param(replace(QUEUED, writer=ForgetsWhatItSent), "false conflict", id="forgets what it sent"),
-        pytest.param(replace(QUEUED, writer=IgnoresItsOwnGroup), "versions|false", id="ignores its own group"),
-        pytest.param(replace(UNQUEUED, source=StopsAtTheStableOffset), "stale|skew|false", id="stops at the LSO"),
-    ],
-)
-def test_a_planted_bug_is_caught(scenario: Scenario, violation: str) -> None:
+@pytest.mark.parametrize("bug", [*list(BUGS)[:1], *only_in_prove(*list(BUGS)[1:])])
+def test_a_planted_bug_is_caught(bug: str) -> None:
+    scenario, violation = BUGS[bug]
+
     def search() -> None:
         for seed in range(300):
             simulate(scenario, seed)

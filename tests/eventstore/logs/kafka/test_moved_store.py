@@ -11,7 +11,7 @@ import pytest
 from moldau.core.base.errors import KafkaError
 from moldau.eventstore import Conflict, Store
 from moldau.eventstore.logs.topic_log import TopicLog
-from tests.support import peer
+from tests.support import peer, requirements
 from tests.support.apps import bank
 from tests.support.apps.event_store_connections import connection_to
 from tests.support.brokers.moldau_broker import MoldauBroker
@@ -42,12 +42,10 @@ def test_missing_rights_are_named(tmp_path: Path) -> None:
         asyncio.run(case())
 
 
-@pytest.mark.prove
 @pytest.mark.external
 @pytest.mark.timeout(600)
 def test_open_stores_follow_a_data_directory_to_apache_kafka_and_back(tmp_path: Path) -> None:
-    if (missing := peer.missing()) is not None:
-        pytest.skip(f"missing: {missing}")
+    requirements.need_peer()
     configs = {"node.id": "1", "transaction.state.log.num.partitions": "3"}
     moldau = MoldauBroker(tmp_path, configs)
     kafka = peer.ApacheKafka(tmp_path, configs, port=moldau.port)
