@@ -16,10 +16,17 @@ from tests.support.registry.memory_registry import MemoryTopic
 from tests.support.registry.registry_api import Api
 from tests.support.wire.topic_admin import make_topic
 
+# No test crashes this broker, so it needs neither syncs nor large internal topics.
+BROKER_SETTINGS = {
+    "moldau.durability": "page-cache",
+    "offsets.topic.num.partitions": "1",
+    "transaction.state.log.num.partitions": "1",
+}
+
 
 @pytest.fixture(scope="session")
 def connection(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Connection]:
-    with InProcessBroker(tmp_path_factory.mktemp("broker")) as broker:
+    with InProcessBroker(tmp_path_factory.mktemp("broker"), BROKER_SETTINGS) as broker:
         yield Connection.build(f"127.0.0.1:{broker.port}", "")
 
 

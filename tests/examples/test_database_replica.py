@@ -16,7 +16,7 @@ from tests.support.apps.postgresql import PostgreSQL
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "database_replica" / "platform.toml"
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 
 def run(folder: Path, server: PostgreSQL) -> dict[str, list[tuple[object, ...]]]:

@@ -64,6 +64,7 @@ def test_its_own_tests_pass() -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.large
 @pytest.mark.timeout(300)
 def test_orders_are_reserved_confirmed_forgotten_and_expired(tmp_path: Path) -> None:
     data, key = tmp_path / "data", str(uuid.uuid4())

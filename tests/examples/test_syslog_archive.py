@@ -29,7 +29,7 @@ def is_open(port: int) -> bool:
 
 @pytest.mark.timeout(420)
 @pytest.mark.parametrize(
-    "kind", [pytest.param("fake", marks=pytest.mark.slow), pytest.param("real", marks=pytest.mark.prove)]
+    "kind", [pytest.param("fake", marks=pytest.mark.external), pytest.param("real", marks=pytest.mark.prove)]
 )
 def test_messages_are_stored_redacted(tmp_path: Path, kind: str) -> None:
     project, port = copy_of("syslog_archive", tmp_path / "project"), free_port()

@@ -7,7 +7,6 @@ import fcntl
 import os
 import re
 import resource
-import shutil
 import socket
 import sys
 from contextlib import closing
@@ -21,6 +20,7 @@ from moldau.cli.platform import ports
 from moldau.cli.quickstart.lock_owner import listening_holder
 from moldau.core.base import file_descriptors, macos, syncs
 from moldau.core.base.files import OsFiles
+from tests.support.requirements import need
 
 
 @pytest.fixture
@@ -91,14 +91,15 @@ def test_ports_are_reserved_without_abstract_sockets(monkeypatch: pytest.MonkeyP
             others.reserve("console", ports.LOOPBACK, first + 1)
 
 
-@pytest.mark.slow
-@pytest.mark.skipif(not shutil.which("lsof"), reason="lsof is not installed")
+@pytest.mark.external
 def test_the_holder_of_a_lock_is_found_without_proc(tmp_path: Path) -> None:
+    need("lsof")
     assert listening_holder(tmp_path, tmp_path / "no-proc") == []
     with (tmp_path / ".lock").open("w"), socket.create_server(("127.0.0.1", 0)) as listener:
         assert f"127.0.0.1:{listener.getsockname()[1]}" in listening_holder(tmp_path, tmp_path / "no-proc")
 
 
+@pytest.mark.external
 @pytest.mark.skipif(sys.platform != "darwin", reason="needs the kernel of macOS")
 class TestOnARealMac:
     def test_the_kernel_reports_on_the_process(self) -> None:

@@ -15,6 +15,8 @@ from tests.support.apps.platform_project import BROKER, PIPELINE, PROGRAM, Proje
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
 from tests.support.macos import macos_variables
+from tests.support.requirements import need
+from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
 
@@ -64,7 +66,7 @@ def python(*arguments: str | Path, stdin: str = "") -> str:
 
 def live_processes() -> dict[int, int]:
     """Return the parent of each process."""
-    listing = subprocess.check_output(["ps", "-A", "-o", "pid=", "-o", "ppid=", "-o", "stat="], text=True)
+    listing = subprocess.check_output([need("ps"), "-A", "-o", "pid=", "-o", "ppid=", "-o", "stat="], text=True)
     return {int(pid): int(parent) for pid, parent, state in map(str.split, listing.splitlines()) if state[0] != "Z"}
 
 
@@ -80,7 +82,7 @@ def test_records_survive_a_kill_and_a_backup_of_the_running_broker(tmp_path: Pat
     monitoring = f"127.0.0.1:{free_port()}"
     settings = {"num.partitions": "1", "moldau.metrics.listener": monitoring}
     with MoldauBroker(Path(os.environ["TMPDIR"]), settings) as broker:
-        python("-m", "moldau", "topic", "create", "orders", "-b", broker.bootstrap)
+        make_topic(broker.bootstrap, "orders", 1)
         python("-m", "moldau", "produce", "orders", "-b", broker.bootstrap, stdin=records)
         broker.kill()
         broker.start()
@@ -97,11 +99,13 @@ def test_records_survive_a_kill_and_a_backup_of_the_running_broker(tmp_path: Pat
     assert "Traceback" not in broker.log_path.read_text()
 
 
+@pytest.mark.large
 def test_the_fixtures_serve_a_users_test(tmp_path: Path) -> None:
     (tmp_path / "test_user.py").write_text(USERS_TEST)
     assert "2 passed" in python("-m", "pytest", tmp_path / "test_user.py")
 
 
+@pytest.mark.external
 def test_a_killed_platform_leaves_no_process_and_continues_without_loss(tmp_path: Path) -> None:
     durable = BROKER.replace("page-cache", "synced")
     project = Project(
@@ -120,6 +124,7 @@ def test_a_killed_platform_leaves_no_process_and_continues_without_loss(tmp_path
     assert project.stored() == list(range(60))
 
 
+@pytest.mark.large
 def test_ctrl_c_stops_several_brokers_and_waits_for_the_children_of_a_service(tmp_path: Path) -> None:
     project = Project(tmp_path, BROKER + "brokers = 2" + WRAPPED_SERVICE, child=SLOW_TO_STOP)
     with project.cleaned_up():

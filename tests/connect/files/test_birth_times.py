@@ -12,6 +12,7 @@ from moldau.connect.files import generations
 from moldau.connect.files.birth_times import birth_time_us
 from moldau.connect.files.source import FileSource
 from moldau.connect.testing import MemoryTopics
+from tests.support.requirements import unavailable
 
 LINES = ["backup started", "backup ok"]
 TEXT = "backup started\nbackup ok\n"
@@ -23,11 +24,12 @@ def run(topics: MemoryTopics, folder: Path) -> list[str]:
     return [record.value for record in topics.records[before:]]
 
 
+@pytest.mark.external
 def test_the_birth_time_outlasts_changes_to_a_file(tmp_path: Path) -> None:
     path = tmp_path / "a"
     path.touch()
     if (birth_us := birth_time_us(str(path))) is None:
-        pytest.skip("the file system has no birth times")
+        unavailable("a file system with birth times")
     assert abs(birth_us - path.stat().st_mtime_ns // 1000) < 60_000_000
     os.utime(path, (1, 1))
     with path.rename(tmp_path / "b").open() as file:

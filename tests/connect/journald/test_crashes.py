@@ -10,13 +10,15 @@ from pathlib import Path
 import pytest
 
 from tests.connect.files.records.test_containers import Node, cri
-from tests.connect.journald.test_source import REMOTE, Journal
+from tests.connect.journald.test_source import Journal
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.brokers.ports import free_port
+from tests.support.scale import amount
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.prove, pytest.mark.skipif(not REMOTE, reason="needs systemd-journal-remote")]
-ROUNDS, EACH = 3, 3000
+pytestmark = pytest.mark.external
+
+ROUNDS, EACH = amount("journal_kills", test=1, prove=3), 3000
 
 
 @pytest.mark.timeout(600)

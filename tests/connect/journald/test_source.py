@@ -20,13 +20,12 @@ from moldau.connect.journald import source as journald
 from moldau.connect.journald.journalctl import JournalError
 from moldau.connect.journald.source import JournaldSource
 from moldau.connect.testing import MemoryTopics, SourceContract
+from tests.support.requirements import need, unavailable
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.external
+
 REMOTE = shutil.which("systemd-journal-remote", path="/lib/systemd:/usr/lib/systemd")
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(not (REMOTE and shutil.which("journalctl")), reason="needs systemd-journal-remote"),
-]
 BEGIN_US = 1_795_000_000_000_000
 Entry = Sequence[tuple[str, bytes | str]]
 
@@ -35,6 +34,9 @@ class Journal:
     """A folder of journal files. Each call of `write` is a boot of its own."""
 
     def __init__(self, folder: Path) -> None:
+        need("journalctl")
+        if REMOTE is None:
+            unavailable("systemd-journal-remote")
         self.folder = folder
         self.count = self.boots = 0
         self.topics = MemoryTopics()

@@ -21,6 +21,7 @@ from moldau.connect.listeners.syslog import SyslogSource
 from moldau.connect.listeners.syslog_framing import SyslogFramer
 from moldau.connect.listeners.syslog_values import SyslogValues
 from tests.support.apps.listener_rig import listening, rest_of
+from tests.support.requirements import need, unavailable
 from tests.support.security.certificates import Site
 from tests.support.waiting import wait_until
 
@@ -144,21 +145,23 @@ def test_the_parser_reads_the_text_after_the_header() -> None:
     assert (value["severity"], value["message"], value["host"], value["host_"]) == ("warning", "low", "db", "x")
 
 
-@pytest.mark.skipif(sys.platform != "linux" or not shutil.which("logger"), reason="needs util-linux's logger")
+@pytest.mark.external
+@pytest.mark.skipif(sys.platform != "linux", reason="needs util-linux's logger")
 def test_messages_from_the_logger_command_are_received() -> None:
     ways = ["--udp --rfc3164", "--udp --rfc5424", "--tcp --rfc3164", "--tcp --rfc5424 --octet-count"]
     with listening(SyslogSource, "tcp", "udp") as listener:
         for way in ways:
-            command = ["logger", "-n", "127.0.0.1", "-P", str(listener.port), "-t", "shop", "-p", "local0.err"]
+            command = [need("logger"), "-n", "127.0.0.1", "-P", str(listener.port), "-t", "shop", "-p", "local0.err"]
             subprocess.run([*command, *way.split(), "--", way], check=True)
         assert sorted(listener.messages(4)) == sorted(ways)
     assert {(each["app"], each["severity"], each["facility"]) for each in listener.values} == {("shop", "error", 16)}
     assert not any("timestamp_missing" in each for each in listener.values)
 
 
-@pytest.mark.slow
-@pytest.mark.skipif(not shutil.which("rsyslogd", path="/usr/sbin"), reason="needs rsyslog")
+@pytest.mark.external
 def test_messages_from_rsyslog_are_received(tmp_path: Path) -> None:
+    if not shutil.which("rsyslogd", path="/usr/sbin"):
+        unavailable("rsyslogd")
     lines = [f"line {number} ž" for number in range(100)]
     (tmp_path / "in").write_text("".join(f"{line}\n" for line in lines), encoding="utf-8")
     ways = [

@@ -14,7 +14,7 @@ from moldau.core.base.errors import ConfigError
 from tests.support.apps.postgres_capture import SERVER_SETTINGS, Database, Run, summary
 from tests.support.apps.postgresql import VERSIONS, PostgreSQL
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 TABLE = "CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 1)"
 GENERATED = "CREATE TABLE {0} (id int PRIMARY KEY, v int, twice int GENERATED ALWAYS AS (v * 2) {1})"

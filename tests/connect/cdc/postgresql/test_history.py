@@ -14,7 +14,7 @@ from tests.support.apps.postgres_capture import SERVER_SETTINGS, Database, Run, 
 from tests.support.apps.postgresql import VERSIONS, PostgreSQL
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 TABLES = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1); CREATE TABLE filler (n int)"
 ONLY_T = {"table.include.list": "public.t"}

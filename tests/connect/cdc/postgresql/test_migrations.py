@@ -19,7 +19,7 @@ from tests.support.apps.postgresql import PostgreSQL
 from tests.support.apps.record_copy import comparable, copied_rows, rename_steps
 from tests.support.scale import seed_range
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 LARGE = "(SELECT string_agg(md5(n::text), '') FROM generate_series(1, 500) n)"
 PLAIN = "CREATE TABLE t (id int PRIMARY KEY, a int, b int); INSERT INTO t VALUES (1, 10, 11), (2, 20, 21)"

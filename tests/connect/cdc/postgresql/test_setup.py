@@ -12,7 +12,7 @@ from tests.support.apps.postgres_capture import Database, Run, summary
 from tests.support.apps.postgresql import PostgreSQL
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 TABLE = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)"
 CONFIRMED = "SELECT (confirmed_flush_lsn - '0/0')::bigint FROM pg_replication_slots"

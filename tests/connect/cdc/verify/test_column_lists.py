@@ -11,7 +11,7 @@ from tests.support.apps.mariadb import MariaDB
 from tests.support.apps.postgres_capture import Database, Run, summary
 from tests.support.apps.postgresql import PostgreSQL
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 TABLES = (
     *(f"CREATE TABLE {table} (id int PRIMARY KEY, a int, b int)" for table in "tu"),

@@ -9,7 +9,7 @@ import pytest
 
 from tests.connect.cdc.verify.rig import Pair
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 
 @pytest.mark.parametrize(("target", "stored"), [("postgresql", [Decimal("1.5"), 2]), ("sqlite", "[1.5,2]")])

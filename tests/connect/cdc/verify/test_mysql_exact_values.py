@@ -10,7 +10,7 @@ import pytest
 from moldau.connect.connector import BadRecords
 from tests.connect.cdc.verify.rig import Pair
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 PairOf = Callable[[str, str], Pair]
 COLUMNS = "n bigint unsigned, a date, b datetime(3) NOT NULL, c timestamp NOT NULL DEFAULT '2020-01-02', d datetime"

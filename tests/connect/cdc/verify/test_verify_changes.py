@@ -8,7 +8,7 @@ import pytest
 
 from tests.connect.cdc.verify.rig import Pair
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 
 @pytest.fixture

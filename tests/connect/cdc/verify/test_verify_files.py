@@ -12,7 +12,7 @@ from moldau.cli.main import run
 from tests.connect.cdc.verify.rig import Pair
 from tests.support.brokers.ports import free_port
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 KAFKA = "org.apache.kafka.connect.transforms."
 UNWRAP = {"transforms.unwrap.type": "io.debezium.transforms.ExtractNewRecordState"}

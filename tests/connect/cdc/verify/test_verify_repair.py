@@ -13,7 +13,7 @@ from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.postgres_capture import CONNECTOR_CLASS, Database
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from moldau.connect.verify.reader import TableReader
 from tests.connect.cdc.verify.rig import Pair
 from tests.support.apps.postgres_capture import TYPES, TYPES_SETUP, column_name, create_types_table, insert_all_types
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 PairOf = Callable[[str, str], Pair]
 TARGETS = ["postgresql", *(pytest.param(kind, marks=pytest.mark.prove) for kind in ("mariadb", "sqlite"))]

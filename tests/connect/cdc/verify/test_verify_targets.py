@@ -10,7 +10,7 @@ from moldau.cli.main import run
 from moldau.connect.transforms.base import Record
 from tests.connect.cdc.verify.rig import Pair
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 UNWRAP = {
     "transforms": "unwrap",

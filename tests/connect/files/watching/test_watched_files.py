@@ -20,6 +20,7 @@ from moldau.connect.files.source import FileSource
 from moldau.connect.files.watching import discovery, inotify
 from moldau.connect.files.watching.watched_files import WatchedFiles
 from tests.support.apps.followers import follower_of
+from tests.support.requirements import unavailable
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="inotify is Linux's")
 
@@ -131,11 +132,12 @@ def test_partial_scans_return_every_line_once_and_in_order(tmp_path: Path, watch
     assert {name: [line for line in found if line.startswith(name)] for name in written} == written
 
 
+@pytest.mark.external
 def test_lost_events_cause_a_full_scan(tmp_path: Path, watch: Watch) -> None:
     watching = watch(pattern=f"{tmp_path}/*.log")
     queued = int(Path("/proc/sys/fs/inotify/max_queued_events").read_text())
     if queued > 100_000:
-        pytest.skip("the kernel's queue is too long to fill")
+        unavailable("an inotify queue that is short enough to fill")
     with (tmp_path / "a").open("wb", 0) as one, (tmp_path / "b").open("wb", 0) as other:
         for _ in range(queued // 2 + 1):
             one.write(b".")

@@ -7,7 +7,7 @@ import io
 import json
 import string
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
 from random import Random
@@ -29,7 +29,7 @@ from moldau.connect.transforms.logs.parse import Parse
 from tests.support.apps.listener_rig import Listening
 from tests.support.apps.log_transforms import batches_of, chain_of_steps
 from tests.support.brokers.ports import free_port
-from tests.support.scale import amount, slow_after_first
+from tests.support.scale import amount
 
 LINES = amount("planted_lines", test=4, prove=40)
 ODD = ["", "", "-", " ", '"', "\\", "é", "😀", "/", "&", "'", ",", "%41", "=", "\t"]
@@ -173,9 +173,16 @@ def word(random: Random) -> str:
     return "Q" + "".join(random.choices(string.ascii_letters + string.digits, k=7))
 
 
+def sources_and_formats() -> Iterator[Any]:
+    """Yield every format from a file, and two from each other source. The other pairs are for `make prove`."""
+    for row, source in enumerate(SOURCES):
+        for column, format_name in enumerate(FORMATS):
+            is_representative = source is from_file or (column - 2 * row) % len(FORMATS) < 2
+            yield pytest.param(source, format_name, marks=() if is_representative else pytest.mark.prove)
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("format_name", FORMATS)
-@pytest.mark.parametrize("source", slow_after_first(SOURCES))
+@pytest.mark.parametrize(("source", "format_name"), list(sources_and_formats()))
 def test_a_removed_value_is_nowhere_in_the_record(source: Any, format_name: str, tmp_path: Path) -> None:
     random, form = Random(f"{source.__name__} {format_name}"), FORMATS[format_name]
     words = [(word(random), word(random), word(random)) for _ in range(LINES)]

@@ -282,7 +282,7 @@ def test_the_prefilter_misses_nothing(name: str, monkeypatch: pytest.MonkeyPatch
     assert fast.counts[f"transforms.t.{name}"] > 30
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_long_and_malformed_values_end_in_linear_time() -> None:
     """With quadratic time, each would take minutes."""
     chain = chain_of("Redact", {"patterns": ",".join(BUILT_IN)})
