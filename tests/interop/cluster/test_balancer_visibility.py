@@ -20,7 +20,7 @@ from tests.support.console.browser import Chromium, Console
 from tests.support.deploy.metrics_scrape import Samples, ask
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 SETTINGS = {"broker.heartbeat.interval.ms": "200", "moldau.balancer.interval.ms": "300", THROTTLE: "1000"}
 SETTINGS |= {"moldau.balancer.traffic.window.ms": "1000"}

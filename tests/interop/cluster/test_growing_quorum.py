@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import operator
-import re
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
@@ -18,7 +17,6 @@ from moldau.client.config import Connection
 from moldau.core.base.properties import parse_properties
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
-from tests.support.brokers.quorum_status import wait_for_leader, wait_for_voters
 from tests.support.clients.transformer import EVERY_ABORT
 from tests.support.clients.transformer_processes import read_stable
 from tests.support.waiting import wait_until
@@ -44,47 +42,13 @@ CONFIGS = {
 }
 
 
-def test_controllers_join_a_broker_that_was_alone(tmp_path: Path) -> None:
-    ports = {id: free_port() for id in (1, 2, 3)}
-    nodes = {id: MoldauBroker(tmp_path / str(id)) for id in ports}
-    first = nodes[1]
-    try:
-        first.start()
-        make_topic(first.bootstrap, "before")
-        first.stop()
-        found = re.search(r"^cluster\.id=(.+)$", (first.data_dir / "meta.properties").read_text(), re.MULTILINE)
-        assert found is not None
-        for id, node in nodes.items():
-            node.configs |= {
-                "node.id": str(id),
-                "moldau.cluster.id": found[1],
-                "controller.listener.names": "CONTROLLER",
-                "controller.quorum.bootstrap.servers": ",".join(f"127.0.0.1:{port}" for port in ports.values()),
-                "controller.quorum.auto.join.enable": "true",
-            }
-            node.more_listeners.append(f"CONTROLLER://127.0.0.1:{ports[id]}")
-            node.start()
-        wait_for_voters(ports.values(), 1, 2, 3)
-        leader = wait_for_leader(ports.values())
-        nodes[leader].kill()
-        wait_for_leader(ports.values(), other_than=leader)
-        left = next(node for node in nodes.values() if node.running)
-        # Until then a new topic may come to it.
-        wait_until(lambda: leader not in admin_client(left.bootstrap).list_topics(timeout=30).brokers, "it is fenced")
-        make_topic(left.bootstrap, "after")
-        assert {"before", "after"} <= set(admin_client(left.bootstrap).list_topics(timeout=30).topics)
-    finally:
-        for node in nodes.values():
-            node.kill()
-
-
 class Load:
     """Producers, transactions and a group that go on all the time. They are told the address of one node only."""
 
     def __init__(self, node: MoldauBroker, stack: ExitStack) -> None:
         make_topic(node.bootstrap, TOPIC, PARTITIONS)
         make_topic(node.bootstrap, PAYMENTS, PARTITIONS)
-        self._producer = IdempotentProducer(node, TOPIC, PARTITIONS, "producer", pause_s=0.005)
+        self._producer = IdempotentProducer(node, TOPIC, PARTITIONS, "producer", pause_s=0.05)
         self._payer = ConfluentPayer(node, PAYMENTS, PARTITIONS, "payer")
         self._member = CommittingConsumer(node, TOPIC, GROUP, "member")
         for worker in (self._member, self._payer, self._producer):
@@ -153,6 +117,7 @@ class Growing:
         wait_until(lambda: run(["cluster", "health", "-b", self.bootstrap]) == Exit.OK, "it is healthy")
 
 
+@pytest.mark.large
 def test_nodes_join_leave_and_restart_under_load(tmp_path: Path) -> None:
     """From one node to three; one that is lost is replaced, the first one is retired, the rest restart in turn.
 

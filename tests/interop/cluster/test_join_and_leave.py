@@ -17,6 +17,7 @@ from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.server.cluster.departure import LEFT_FILE, NOTICED_FILE
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
+from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
 from tests.support.security.certificates import Site
@@ -51,6 +52,17 @@ def first_node(directory: Path, stack: ExitStack, **configs: str) -> Node:
     stack.callback(node.kill)
     node.start()
     return node
+
+
+class EmbeddedNode(InProcessBroker):
+    """A first node in the test process, for the tests that never stop it."""
+
+    def __init__(self, directory: Path, **configs: str) -> None:
+        port = free_port()
+        self.bootstrap = f"127.0.0.1:{port}"
+        listeners = f"PLAINTEXT://{self.bootstrap},CONTROLLER://127.0.0.1:{free_port()}"
+        own = {"listeners": listeners, "controller.listener.names": "CONTROLLER"}
+        super().__init__(directory, {**FAST, **own, **configs})
 
 
 def voters(connection: Connection) -> set[int]:
@@ -101,7 +113,7 @@ def test_two_voters_join_at_once_and_the_active_controller_leaves_for_good(
 def test_a_node_whose_id_is_taken_before_it_registers_chooses_the_next(
     tmp_path: Path, stack: ExitStack, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    first = first_node(tmp_path / "a", stack)
+    first = stack.enter_context(EmbeddedNode(tmp_path / "a"))
     slow, fast = (Node(tmp_path / name, "--join", first.bootstrap) for name in "bc")
     # The slow node has derived its settings, and is suspended before it uses them.
     slow.directory.mkdir()
@@ -152,7 +164,7 @@ def test_a_voter_joins_and_leaves_a_cluster_with_tls_and_logins(
         "listener.name.plaintext.plain.sasl.jaas.config": jaas,
         "listener.name.controller.plain.sasl.jaas.config": jaas.replace(' user_admin="other"', ""),
     }
-    first = first_node(tmp_path / "a", stack, **security)
+    first = stack.enter_context(EmbeddedNode(tmp_path / "a", **security))
     client, tls = tmp_path / "client.properties", f"security.protocol=SASL_SSL\nssl.ca.location={site.ca}\n"
     node = Node(tmp_path / "b", "--join", first.bootstrap, "--command-config", str(client), voter=True)
     stack.callback(node.kill)
@@ -184,7 +196,7 @@ def test_a_node_takes_over_the_clusters_settings_and_keeps_them(
     tmp_path: Path, stack: ExitStack, capsys: pytest.CaptureFixture[str]
 ) -> None:
     shared = {"log.retention.ms": "-1", "auto.create.topics.enable": "false"}
-    first = first_node(tmp_path / "a", stack, **shared, **{"broker.rack": "a", "num.partitions": "2"})
+    first = stack.enter_context(EmbeddedNode(tmp_path / "a", **shared, **{"broker.rack": "a", "num.partitions": "2"}))
     connection = Connection.build(first.bootstrap, "")
     hidden = ["cluster", "alter", "--default", "--set", "log.retention.ms=5000000", "-b", first.bootstrap]
     assert run(hidden) == Exit.OK
@@ -205,7 +217,7 @@ def test_a_node_takes_over_the_clusters_settings_and_keeps_them(
 def test_a_node_that_was_removed_while_down_stays_out_and_its_id_is_not_reused(
     tmp_path: Path, stack: ExitStack, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    first = first_node(tmp_path / "a", stack)
+    first = stack.enter_context(EmbeddedNode(tmp_path / "a"))
     connection = Connection.build(first.bootstrap, "")
     lost, new = (Node(tmp_path / name, "--join", first.bootstrap) for name in "bc")
     stack.callback(lost.kill)
@@ -229,7 +241,7 @@ def test_a_node_that_was_removed_while_down_stays_out_and_its_id_is_not_reused(
 
 def test_a_node_stays_if_it_has_the_only_replica_of_a_hidden_topic(tmp_path: Path, stack: ExitStack, capsys) -> None:
     open_unless_denied = {"authorizer.class.name": STANDARD_AUTHORIZER, "allow.everyone.if.no.acl.found": "true"}
-    first = first_node(tmp_path / "a", stack, **open_unless_denied)
+    first = stack.enter_context(EmbeddedNode(tmp_path / "a", **open_unless_denied))
     connection = Connection.build(first.bootstrap, "")
     lost = Node(tmp_path / "b", "--join", first.bootstrap)
     stack.callback(lost.kill)
@@ -301,7 +313,7 @@ def test_a_new_static_quorum_logs_in_with_the_scram_user_from_formatting(tmp_pat
 
 
 def test_a_joining_node_names_the_dynamic_configs_that_it_inherits(tmp_path: Path, stack: ExitStack) -> None:
-    first = first_node(tmp_path / "a", stack)
+    first = stack.enter_context(EmbeddedNode(tmp_path / "a"))
     lost, new = (Node(tmp_path / name, "--join", first.bootstrap, "-X", "node.id=2") for name in "bc")
     stack.callback(lost.kill)
     stack.callback(new.kill)

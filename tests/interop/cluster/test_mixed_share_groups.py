@@ -13,7 +13,7 @@ from moldau.core.metadata.topics.topic_names import CONSUMER_OFFSETS
 from moldau.core.protocol.messages.share_group_describe import ShareGroupDescribeRequest
 from tests.support import requirements
 from tests.support.brokers.cluster import CLUSTER_ID, SHARED_FEATURES, Cluster, Nodes
-from tests.support.brokers.earlier_releases import RELEASES, source_of
+from tests.support.brokers.earlier_releases import source_of
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.share_cluster import PATIENCE_S, ROLES, SETTINGS, ask, configure, lags, move_leader
 from tests.support.peer import ApacheKafka
@@ -29,6 +29,7 @@ from tests.support.workloads.share_workers import ACCEPTING, DELIVERED, GROUP, T
 pytestmark = pytest.mark.slow
 
 MOLDAU, KAFKA = 1, 2
+WITHOUT_SHARE_GROUPS = "bfc23334"
 MOVES = (0, 1, 0, 2, 0, 1, 0, 2)  # the role that changes sides: a cycle through all eight placements
 EARLIEST = {"share.auto.offset.reset": "earliest"}
 
@@ -173,7 +174,7 @@ def test_an_earlier_release_gets_share_groups_once_all_nodes_are_upgraded(tmp_pa
     def set_level(command, level):
         return run(["cluster", command, "--feature", f"share.version={level}", "-b", cluster.bootstrap]) == Exit.OK
 
-    cluster, earlier = Cluster(tmp_path, SETTINGS, nodes=nodes), source_of(RELEASES[-1], tmp_path)
+    cluster, earlier = Cluster(tmp_path, SETTINGS, nodes=nodes), source_of(WITHOUT_SHARE_GROUPS, tmp_path)
     for node in cluster.nodes.values():
         node.source = earlier
     with cluster:

@@ -19,9 +19,10 @@ from tests.support.brokers.earlier_releases import source_of
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.quorum_status import wait_for_voters
 from tests.support.peer import run_tool
+from tests.support.scale import only_in_prove
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.external, pytest.mark.prove]
+pytestmark = pytest.mark.slow
 
 WITHOUT_TENANTS = "e7dcdba1"
 SECURED = {"authorizer.class.name": STANDARD_AUTHORIZER, "super.users": "User:ANONYMOUS"}
@@ -35,7 +36,8 @@ def second_moldau_node(directory: Path, nodes: Nodes) -> MoldauBroker:
     return node
 
 
-@pytest.mark.parametrize("kind", ["apache-kafka", "earlier-release"])
+@pytest.mark.external
+@pytest.mark.parametrize("kind", ["apache-kafka", *only_in_prove("earlier-release")])
 def test_a_node_without_tenants_joins_only_after_the_last_is_deleted(tmp_path: Path, kind: str) -> None:
     requirements.need_peer()
     nodes = Nodes(tmp_path, to_moldau=False)
