@@ -45,6 +45,13 @@ def only_in_prove(*variants: object) -> list[object]:
     return [pytest.param(variant, marks=pytest.mark.prove) for variant in variants]
 
 
+def prove_after_first(cases: Iterable[object]) -> list[object]:
+    """Return the cases with all but the first marked `prove`. A tuple holds the values of several parameters."""
+    first, *others = cases
+    values = (case if isinstance(case, tuple) else (case,) for case in others)
+    return [first, *(pytest.param(*case, marks=pytest.mark.prove) for case in values)]
+
+
 def alone_in_prove() -> list[pytest.MarkDecorator]:
     """Return the marks of a test that measures time only in `make prove`, and needs the whole machine only there."""
     return [pytest.mark.alone] if proving() else []
